@@ -509,7 +509,8 @@ impl<'a> Incoming<'a> {
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }
         // On a link between brokers, the rule of the API decides.
-        if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
+        if let Some(joining) =
+            (&request as &dyn Any).downcast_ref::<m::ExtendedJoinClusterRequest>()
             && peer.origin().link.is_none()
             && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
         {

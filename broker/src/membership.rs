@@ -11,6 +11,7 @@ pub(crate) mod recovery;
 pub(crate) mod rejoin;
 pub(crate) mod relocation;
 pub(crate) mod seeds;
+pub(crate) mod self_repair;
 pub(crate) mod stale_copy;
 pub(crate) mod succession;
 pub(crate) mod voter_wait;

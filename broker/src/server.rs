@@ -63,6 +63,7 @@ use crate::api::login;
 use crate::auth::certificates::{CertificateError, Certificates};
 use crate::cluster::identity::IdentityError;
 use crate::membership::formation::{Asked, FormationError};
+use crate::membership::mending::flaw_of;
 use crate::net::connection::Dialect;
 use crate::net::listener;
 use crate::net::network_thread::NetworkThread;
@@ -186,6 +187,7 @@ enum Ending {
 pub struct Broker;
 
 /// The inputs of a start.
+#[derive(Clone)]
 struct Launch {
     config: ExtendedBrokerConfig,
     origins: Origins,
@@ -286,25 +288,39 @@ impl Broker {
             if let Some(warning) = check_security_mode(&launch.config)? {
                 warn!("{warning}");
             }
-            let (ending, ending_seen) = watch::channel(None);
-            let (report, reported) = oneshot::channel();
-            let control = std::thread::Builder::new()
-                .name("hw-control".to_owned())
-                .spawn(move || control_thread(launch, report, ending_seen))
-                .map_err(StartError::Thread)?;
-            match reported.await.unwrap_or(Err(StartError::Aborted)) {
-                Ok(started) => Ok(RunningBroker {
-                    started,
-                    ending,
-                    control: Some(control),
-                }),
-                Err(error) => {
-                    // The broker may hold the lock of its data directory until its thread has ended.
-                    let _ = spawn::blocking(move || control.join()).await;
-                    Err(error)
+            // Damage can show at any stage of a start, so the repair begins a new one.
+            match Self::attempt(launch.clone(), None).await {
+                Err(damage) if flaw_of(&damage, &launch.config).is_some() => {
+                    Self::attempt(launch, Some(damage)).await
                 }
+                started => started,
             }
         })
+    }
+
+    /// `damage` is the error of the attempt before.
+    async fn attempt(
+        launch: Launch,
+        damage: Option<StartError>,
+    ) -> Result<RunningBroker, StartError> {
+        let (ending, ending_seen) = watch::channel(None);
+        let (report, reported) = oneshot::channel();
+        let control = std::thread::Builder::new()
+            .name("hw-control".to_owned())
+            .spawn(move || control_thread(launch, damage, report, ending_seen))
+            .map_err(StartError::Thread)?;
+        match reported.await.unwrap_or(Err(StartError::Aborted)) {
+            Ok(started) => Ok(RunningBroker {
+                started,
+                ending,
+                control: Some(control),
+            }),
+            Err(error) => {
+                // The broker may hold the lock of its data directory until its thread has ended.
+                let _ = spawn::blocking(move || control.join()).await;
+                Err(error)
+            }
+        }
     }
 }
 
@@ -427,6 +443,7 @@ type Report = oneshot::Sender<Result<Started, StartError>>;
 
 fn control_thread(
     launch: Launch,
+    damage: Option<StartError>,
     report: Report,
     ending: watch::Receiver<Option<Ending>>,
 ) -> Result<(), ShutdownError> {
@@ -444,7 +461,7 @@ fn control_thread(
             return Ok(());
         }
     };
-    let outcome = runtime.block_on(live(launch, report, ending));
+    let outcome = runtime.block_on(live(launch, damage, report, ending));
     // Blocking work that hangs on a failing disk must not prevent the process from ending.
     runtime.shutdown_timeout(Duration::from_secs(1));
     outcome
@@ -454,12 +471,13 @@ fn control_thread(
 /// ended as well.
 async fn live(
     launch: Launch,
+    damage: Option<StartError>,
     report: Report,
     mut ending: watch::Receiver<Option<Ending>>,
 ) -> Result<(), ShutdownError> {
     let mut control = None;
     let started = tokio::select! {
-        started = Control::start(launch, &mut control) => started,
+        started = Control::start(launch, damage, &mut control) => started,
         _ = wanted_ending(&mut ending) => Err(StartError::Aborted),
     };
     match (started, control) {
@@ -503,7 +521,11 @@ struct Control {
 
 impl Control {
     /// Starts everything. Parts that must be shut down are stored in `control` as soon as they run.
-    async fn start(launch: Launch, control: &mut Option<Self>) -> Result<Started, StartError> {
+    async fn start(
+        launch: Launch,
+        damage: Option<StartError>,
+        control: &mut Option<Self>,
+    ) -> Result<Started, StartError> {
         let began = Instant::now();
         let (mut config, readiness) = (launch.config, launch.progress.0);
         let store = open_store(&config)?;
@@ -556,7 +578,7 @@ impl Control {
             metrics,
             metadata_versions: launch.known,
         };
-        let joined = match node.join(asked).await {
+        let joined = match node.join(asked, damage).await {
             Ok(joined) => joined,
             Err(error) => {
                 http::stop(admin, services).await;

@@ -114,7 +114,7 @@ fn a_hung_broker_is_reported_and_the_other_brokers_are_still_checked() {
 }
 
 /// A broker that cannot serve yet. It is killed when this is dropped.
-struct Starting(Child);
+pub(crate) struct Starting(pub(crate) Child);
 
 impl Drop for Starting {
     fn drop(&mut self) {

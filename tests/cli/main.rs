@@ -36,6 +36,7 @@ mod queues;
 mod quotas;
 mod rejoin;
 mod releases;
+mod replacement;
 mod replication;
 mod schemas;
 mod security;

@@ -5,25 +5,27 @@ use std::path::Path;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::command_line::{command_at, run, run_command};
 use highwater_tests::rot::{dir_of_topic, files, flip_bit};
+use highwater_tests::waiting::until;
 
+use crate::doctor::Starting;
 use crate::output::{Outcome as _, Text as _};
 
 /// The founder, whose log begins with itself as the only voter.
-const HURT: usize = 0;
+pub(crate) const HURT: usize = 0;
 const TOPICS: [(&str, u32); 2] = [("replicated", 3), ("single", 1)];
 const RECORDS: &str = "0\n1\n2\n";
 
-fn ok(cluster: &ClusterProcess, line: &str, input: &str) -> String {
+pub(crate) fn ok(cluster: &ClusterProcess, line: &str, input: &str) -> String {
     let mut command = command_at(&cluster.seeds().join(","), line);
     run_command(&mut command, input.as_bytes()).ok()
 }
 
-fn until_healthy(cluster: &ClusterProcess) {
+pub(crate) fn until_healthy(cluster: &ClusterProcess) {
     ok(cluster, "cluster health --wait healthy --timeout 55s", "");
 }
 
 /// Three brokers, each of which has the only copy of a partition.
-fn filled_cluster() -> ClusterProcess {
+pub(crate) fn filled_cluster() -> ClusterProcess {
     let cluster = ClusterProcess::start(3, QUICK);
     until_healthy(&cluster);
     for (topic, replicas) in TOPICS {
@@ -43,7 +45,7 @@ fn filled_cluster() -> ClusterProcess {
     cluster
 }
 
-fn restart_and_read(cluster: &mut ClusterProcess) {
+pub(crate) fn restart_and_read(cluster: &mut ClusterProcess) {
     cluster.restart(HURT);
     until_healthy(cluster);
     for (topic, _) in TOPICS {
@@ -54,14 +56,12 @@ fn restart_and_read(cluster: &mut ClusterProcess) {
     }
 }
 
-/// The arguments of the command in the refusal of a start, which must name this file.
-fn printed_command(cluster: &ClusterProcess, file: &str) -> String {
-    let said = cluster.refused(HURT);
-    said.assert_has(file);
-    let mut quoted = said.split('`');
-    let command = quoted.find(|text| text.starts_with("highwater quorum rejoin"));
-    let command = command.unwrap_or_else(|| panic!("no command in {said}"));
-    command.trim_start_matches("highwater ").to_owned()
+/// Starts a broker, and kills it once it has logged this reason to wait.
+pub(crate) fn until_it_waits(cluster: &ClusterProcess, index: usize, reason: &str) {
+    let count = || cluster.log(index).matches(reason).count();
+    let (before, mut broker) = (count(), Starting(cluster.spawn(index)));
+    until(reason, || count() > before);
+    assert_eq!(broker.0.try_wait().unwrap(), None, "it has ended");
 }
 
 /// Flips a bit that the checksum of the batch covers.
@@ -84,7 +84,7 @@ fn rejoin(line: &str) -> String {
 }
 
 #[test]
-fn the_suggested_rejoin_command_restores_a_broker_with_corrupt_metadata_files() {
+fn a_broker_with_corrupt_metadata_files_rejoins_by_itself_and_keeps_its_replicas() {
     let mut cluster = filled_cluster();
     let dir = cluster.data_dir(HURT).to_owned();
     let log = dir_of_topic(&dir, "__metadata");
@@ -98,18 +98,61 @@ fn the_suggested_rejoin_command_restores_a_broker_with_corrupt_metadata_files() 
         }),
         ("identity", &|| flip_bit(&dir.join("identity"), 0)),
     ];
-    for (file, damage) in damages {
+    for (number, (file, damage)) in (1..).zip(damages) {
         cluster.terminate(HURT);
         damage();
-        let kept = rejoin(&printed_command(&cluster, file));
-        for name in ["raft", "broker-epoch", "identity"] {
-            assert!(Path::new(&kept).join(name).exists(), "{name} after {file}");
-        }
+        let logged = cluster.log(HURT).len();
         restart_and_read(&mut cluster);
+        cluster.log(HURT)[logged..].assert_has(file);
+        for name in ["raft", "identity"] {
+            let kept = dir.join(format!("before-rejoin-{number}/{name}"));
+            assert!(kept.exists(), "{name} after {file}");
+        }
     }
     // The node counts as a voter again.
     cluster.kill(1);
     ok(&cluster, "topic delete single -y", "");
+}
+
+#[test]
+fn a_broker_with_a_corrupt_vote_leads_again_where_only_it_has_the_last_records() {
+    let mut cluster = filled_cluster();
+    ok(
+        &cluster,
+        "topic create pair -r 2 -c min.insync.replicas=1",
+        "",
+    );
+    ok(&cluster, "partition move pair/0=1,2 --wait", "");
+    cluster.terminate(1);
+    ok(&cluster, "produce pair", "kept\n");
+    cluster.terminate(HURT);
+    flip_bit(&cluster.data_dir(HURT).join("raft/vote"), 500);
+    cluster.restart_all();
+    until_healthy(&cluster);
+    assert_eq!(ok(&cluster, "consume pair -o start -e", ""), "kept\n");
+}
+
+#[test]
+fn a_broker_with_corrupt_metadata_waits_for_the_other_voters_and_changes_nothing() {
+    let mut cluster = filled_cluster();
+    let dir = cluster.data_dir(HURT).to_owned();
+    cluster.terminate(HURT);
+    cluster.kill(1);
+    flip_bit(&dir.join("raft/vote"), 500);
+    let before = files(&dir, "");
+    until_it_waits(&cluster, HURT, "waiting for a healthy metadata quorum");
+    assert_eq!(files(&dir, ""), before);
+    cluster.restart_all();
+    cluster.terminate(HURT);
+    restart_and_read(&mut cluster);
+}
+
+#[test]
+fn a_single_broker_with_corrupt_metadata_stops_and_names_the_file() {
+    let mut cluster = ClusterProcess::start(1, QUICK);
+    cluster.terminate(0);
+    flip_bit(&cluster.data_dir(0).join("raft/vote"), 500);
+    cluster.refused(0).assert_has("raft/vote");
 }
 
 #[test]
@@ -152,10 +195,11 @@ fn a_broker_refuses_to_start_if_its_identity_file_has_another_node_id() {
     cluster
         .refused(HURT)
         .assert_has_all(&["identity", "node 3"]);
-    rejoin(&format!(
+    let kept = rejoin(&format!(
         "quorum rejoin --data-dir {}",
         cluster.data_dir(HURT).display()
     ));
+    assert!(Path::new(&kept).join("broker-epoch").exists());
     assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
     restart_and_read(&mut cluster);
 }

@@ -1,5 +1,4 @@
-//! A broker whose disk was replaced by an empty one. It is rejected under its old node id, and the
-//! message names the remedy, which restores all replicas.
+//! A broker whose disk is empty, damaged or a copy, under load.
 
 use highwater_client::TopicDescription;
 use highwater_tests::broker_process::refused;
@@ -7,7 +6,6 @@ use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::node;
 use highwater_tests::rot::{dir_of_topic, files, flip_bit};
 use highwater_tests::scene::{Plan, Scene, TOPIC};
-use highwater_tests::waiting::retry_async;
 
 const PLAN: Plan<'_> = Plan {
     partitions: 3,
@@ -15,45 +13,29 @@ const PLAN: Plan<'_> = Plan {
     value_bytes: 500,
 };
 
-/// The remedy: remove the node, and start one with a new id in its place.
-async fn replace(scene: &mut Scene, gone: usize) {
-    let admin = scene.health.client().admin();
-    let began = std::time::Instant::now();
-    // Only possible after its session has ended.
-    retry_async("it is removed", || admin.remove_node(node(gone), true)).await;
-    let new = tokio::task::block_in_place(|| scene.cluster.add());
-    let without = |topic: &TopicDescription| {
-        topic.partitions.iter().all(|partition| {
-            partition.isr.contains(&node(new)) && !partition.replicas.contains(&node(gone))
-        })
+/// The broker must have all records. It becomes the leader, so that the final check reads from it.
+async fn restart_and_lead(scene: &mut Scene, index: usize) {
+    tokio::task::block_in_place(|| scene.cluster.restart(index));
+    let has_all = |topic: &TopicDescription| {
+        let mut partitions = topic.partitions.iter();
+        partitions.all(|partition| partition.isr.contains(&node(index)))
     };
-    let what = "the new node has it all";
-    scene.health.until(TOPIC, what, without).await;
-    println!("rebuilt {:?} after the remedy began", began.elapsed());
+    scene.health.until(TOPIC, "it has it all", has_all).await;
     scene.health.voters(3).await;
     scene.progress(30).await;
-    // The new node must have all records. It becomes the leader, so that the final check reads from
-    // it.
     for partition in scene.partitions() {
-        scene.give_lead(partition, new).await;
+        scene.give_lead(partition, index).await;
     }
 }
 
 /// The broker is the first seed, which once formed the cluster. It must not form another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_with_a_wiped_disk_is_refused_and_can_be_replaced_by_a_new_node() {
+async fn a_broker_with_a_wiped_disk_replaces_its_former_self() {
     let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
     let wiped = 0;
     scene.kill(wiped);
     std::fs::remove_dir_all(scene.cluster.data_dir(wiped)).unwrap();
-    let said = tokio::task::block_in_place(|| scene.cluster.refused(wiped));
-    assert!(said.contains("node id 1"), "{said}");
-    assert!(said.contains("node remove 1"), "{said}");
-    // The second attempt must not succeed because of files that the first one has created.
-    let said = tokio::task::block_in_place(|| scene.cluster.refused(wiped));
-    assert!(said.contains("node remove 1"), "{said}");
-    scene.progress(30).await;
-    replace(&mut scene, wiped).await;
+    restart_and_lead(&mut scene, wiped).await;
     scene.wind_up().await;
 }
 
@@ -85,20 +67,17 @@ async fn check_copy(choose: fn(usize) -> usize) {
     scene.wind_up().await;
 }
 
-/// The metadata log of a stopped node is damaged in a part that the node has acknowledged. The node
-/// does not start, because it no longer knows its votes and acknowledgements. It is replaced.
+/// The metadata log of a stopped node is damaged in a part that the node has acknowledged. The other
+/// voters make up for its votes and acknowledgements.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_metadata_log_is_damaged_does_not_start_and_is_replaced() {
+async fn a_node_whose_metadata_log_is_damaged_rejoins_by_itself() {
     let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
     let hurt = 1;
     // A clean shutdown, so that the whole log is before the recovery point.
     tokio::task::block_in_place(|| scene.cluster.terminate(hurt));
     let metadata = dir_of_topic(scene.cluster.data_dir(hurt), "__metadata");
     flip_bit(&files(&metadata, ".log")[0], 20);
-    let said = tokio::task::block_in_place(|| scene.cluster.refused(hurt));
-    assert!(said.contains("damaged"), "{said}");
-    assert!(said.contains("node replace"), "{said}");
     scene.progress(30).await;
-    replace(&mut scene, hurt).await;
+    restart_and_lead(&mut scene, hurt).await;
     scene.wind_up().await;
 }

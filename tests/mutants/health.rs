@@ -30,6 +30,12 @@ pub(crate) fn tests_of(mutant: Mutant) -> &'static [&'static str] {
         ShutdownTrustsOldHeartbeats => {
             &["the_only_reachable_replica_stays_eligible_if_it_shuts_down_during_a_network_split"]
         }
+        ReplacesLastCopy => {
+            &["a_new_directory_waits_while_the_old_one_may_have_the_last_copy_of_a_record"]
+        }
+        ReplacesFromAnywhere => {
+            &["a_new_directory_replaces_a_node_only_at_the_address_of_that_node"]
+        }
         DeputyAnswersSuspect => &["a_broker_that_a_decision_may_fence_gets_no_answer_during_it"],
         DeputyRenewsNoSession => {
             &["a_heartbeat_during_a_decision_gets_the_usual_answer_and_renews_the_session"]

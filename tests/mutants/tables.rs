@@ -596,6 +596,9 @@ pub(crate) fn of_broker_internals(mutant: InternalMutant) -> &'static [&'static 
             &["a_pass_waits_for_memory_for_disk_space_and_for_another_pass_over_its_log"]
         }
         ReloadLocksClientsOut => &["reloading_a_certificate_that_has_lost_a_host_is_refused"],
+        ReplacedDirectoryVotes => {
+            &["raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a_node"]
+        }
         CopyPassesForMoved => &["a_broker_is_a_copy_if_another_process_answers_with_its_node_id"],
         ProtectedRecordsTrimmed => {
             &["the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records"]

@@ -8,6 +8,7 @@
 //! - [`internal_topics`] the topics of coordinators, which grow and shrink with the cluster
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
+//! - [`replace_directory`] another data directory under a node's id
 //! - [`acls`] adding and removing rules of who may do what
 //! - [`quotas`] setting quotas, and judging the storage of topics
 //! - [`metadata_version`] newer formats for the cluster
@@ -45,6 +46,7 @@ pub mod protection;
 pub mod quorum_recovery;
 pub mod quotas;
 mod refusal;
+mod replacement;
 pub mod replication_factor;
 pub(crate) mod room;
 pub mod throttles;
@@ -72,6 +74,7 @@ pub use nodes::{
 pub use producer_ids::allocate_producer_ids;
 pub use quorum_recovery::{NumbersSkipped, recovered_image};
 pub use refusal::ControllerError;
+pub use replacement::replace_directory;
 pub(crate) use replication_factor::follow_moves_of;
 pub use replication_factor::{FactorSet, follow_moves, set_replication_factor};
 pub use topics::{

@@ -74,7 +74,7 @@ whole! {
         rights.check_change(&json!({ "name": request.name, "user": request.user, "expires": request.expires }))
     };
 
-    JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
+    ExtendedJoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
     DiscoverRequest, RegisterBrokerRequest, ExtendedBrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, ExtendedRaftProbeRequest, ExtendedReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,

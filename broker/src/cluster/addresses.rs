@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use highwater_config::SecurityMode;
-use highwater_protocol::ids::{BrokerEpoch, NodeId};
+use highwater_protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
 use highwater_protocol::messages::DiscoverResponse;
 use highwater_quorum::Applied;
 use parking_lot::RwLock;
@@ -87,6 +87,12 @@ impl Addresses {
     pub(crate) fn was_removed(&self, node: NodeId) -> bool {
         let applied = self.applied.get();
         applied.is_some_and(|applied| applied.borrow().image.was_removed(node))
+    }
+
+    /// The data directory of a node, according to the metadata.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<DirectoryId> {
+        let applied = self.applied.get()?.borrow();
+        Some(applied.image.broker(node)?.directory)
     }
 
     /// Lets all further calls to other nodes fail.

@@ -106,7 +106,7 @@ enum Link {
 }
 
 enum Next {
-    Ready(Arc<Connection>),
+    Ready(Arc<Opened>),
     Wait(watch::Receiver<Attempt>),
     Fail(RequestError),
 }
@@ -199,12 +199,22 @@ impl Peers {
         api: Api,
         timeout: Duration,
     ) -> Result<Arc<Connection>, RequestError> {
+        let opened = self.opened(node, api, timeout).await?;
+        Ok(Arc::clone(&opened.connection))
+    }
+
+    async fn opened(
+        &self,
+        node: NodeId,
+        api: Api,
+        timeout: Duration,
+    ) -> Result<Arc<Opened>, RequestError> {
         let (lane, deadline) = (Lane::of(api), Instant::now() + timeout);
         loop {
             let address =
                 (self.addresses)(node).ok_or(ConnectError::UnknownBroker { node_id: node })?;
             match self.next(node, lane, &address) {
-                Next::Ready(connection) => return Ok(connection),
+                Next::Ready(opened) => return Ok(opened),
                 Next::Fail(error) => return Err(error),
                 Next::Wait(mut attempt) => {
                     let done = attempt.wait_for(Option::is_some);
@@ -237,7 +247,7 @@ impl Peers {
             Link::Up(opened, since, at) if at == address && self.dialing.trusts(opened) => {
                 let connection = &opened.connection;
                 if connection.is_live() {
-                    return Next::Ready(Arc::clone(connection));
+                    return Next::Ready(Arc::clone(opened));
                 }
                 // Do not reconnect in a tight loop to a broker that accepts connections only to close them.
                 if since.elapsed() < BACKOFF_MIN {
@@ -299,7 +309,13 @@ impl highwater_quorum::Connections for Peers {
         node: NodeId,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
-        Box::pin(self.connection(node, Api::RaftAppend, timeout))
+        Box::pin(async move {
+            let deadline = Instant::now() + timeout;
+            let opened = self.opened(node, Api::RaftAppend, timeout).await?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            self.dialing.check_directory(&opened, node, left).await?;
+            Ok(Arc::clone(&opened.connection))
+        })
     }
 }
 

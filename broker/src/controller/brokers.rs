@@ -10,9 +10,10 @@ use highwater_coordination::controller::{self as decide, ControllerError, Decisi
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
-    AllocateProducerIdsRequest, BrokerHeartbeatRequest, DrainNodeRequest, JoinClusterRequest,
-    RaiseMetadataVersionRequest, RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest,
-    ReportDeathRequest, SessionEnd,
+    AllocateProducerIdsRequest, BrokerHeartbeatRequest, DrainNodeRequest,
+    ExtendedJoinClusterRequest, ExtendedJoinClusterResponse, JoinClusterRequest,
+    JoinClusterResponse, RaiseMetadataVersionRequest, RegisterBrokerRequest,
+    RegisterBrokerResponse, RemoveNodeRequest, ReportDeathRequest, SessionEnd,
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_replica::refusal::Refusal;
@@ -48,6 +49,21 @@ impl Controller {
         Ok(())
     }
 
+    /// Gives a joining directory the place of a node's directory, if it is at that place.
+    async fn replace_directory(
+        self: &Arc<Self>,
+        request: JoinClusterRequest,
+    ) -> Result<Option<JoinClusterResponse>, ChangeError> {
+        let directory = request.directory;
+        let change =
+            self.change_by_policy(move |policy, now| policy.decide_replacement(now, &request));
+        let (replaced, _) = change.await?;
+        if let Some(replaced) = &replaced {
+            warn!(node = %replaced.node_id, %directory, "the data directory of a node was replaced; its replicas are rebuilt");
+        }
+        Ok(replaced)
+    }
+
     /// Removes a node that joined and never registered if there is no room for another one.
     async fn make_room_for(self: &Arc<Self>, directory: DirectoryId) -> Result<(), ChangeError> {
         let quorum = Arc::clone(&self.quorum);
@@ -61,8 +77,15 @@ impl Controller {
     }
 }
 
-impl ControllerRequest for JoinClusterRequest {
+impl ControllerRequest for ExtendedJoinClusterRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        if self.may_replace
+            && let Some(former) = controller.replace_directory(self.base.clone()).await?
+        {
+            let mut response = ExtendedJoinClusterResponse::from(former);
+            response.replaces = true;
+            return Ok(response);
+        }
         controller.make_room_for(self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
@@ -87,7 +110,7 @@ impl ControllerRequest for JoinClusterRequest {
             }
             info!(node = %joined.node_id, host = at.host, port = at.port, "node joined");
         }
-        Ok(joined)
+        Ok(joined.into())
     }
 }
 

@@ -235,7 +235,9 @@ impl ControllerClient {
         match answer {
             Ok(response) => Attempt::Done(Ok(response)),
             Err(RequestError::Refused { code, message }) => {
-                let is_passing = may_go_elsewhere(api, code) || code == ErrorCode::Busy;
+                // A joining broker asks again by itself, and tells its operator what it waits for.
+                let is_busy = code == ErrorCode::Busy && api != Api::JoinCluster;
+                let is_passing = may_go_elsewhere(api, code) || is_busy;
                 Attempt::failed(Refusal { code, message }, is_passing)
             }
             Err(error) if error.has_no_common_version() && request.is_optional() => {

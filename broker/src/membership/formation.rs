@@ -36,7 +36,7 @@ use highwater_protocol::frame::{
 };
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
-    DiscoverRequest, DiscoverResponse, JoinClusterRequest, Listener,
+    DiscoverRequest, DiscoverResponse, ExtendedJoinClusterRequest, JoinClusterRequest, Listener,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::{ConnectError, PendingConnections, RequestError};
@@ -55,6 +55,7 @@ use crate::membership::seeds;
 use crate::membership::succession::{Successor, look_for_successor, newest};
 use crate::net::handshake::{self, Port};
 use crate::resources::spawn;
+use crate::shared::readiness::Readiness;
 
 /// Time limit for the response of a seed.
 const DISCOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -166,28 +167,30 @@ pub(crate) struct Newcomer {
 impl Newcomer {
     /// Finds or forms the cluster of this broker. Without seeds the broker forms its own. Otherwise
     /// it waits until there is one. Also returns the number of brokers, itself included, for which it has formed the
-    /// cluster; 0 if it has joined.
+    /// cluster; 0 if it has joined. An identity in [`Stage::Member`] is that of a node whose data directory this one replaces.
     ///
     /// # Errors
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn settle(
         &self,
         asked: Asked<'_>,
+        readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         if self.seeds.is_empty() {
             return Ok((self.form(), 1));
         }
-        self.settle_with(asked, &resolve_by_system).await
+        self.settle_with(asked, &resolve_by_system, readiness).await
     }
 
     async fn settle_with(
         &self,
         asked: Asked<'_>,
         resolver: &Resolver,
+        readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         let me = Arc::new(Answerer::new(self.introduction()));
         tokio::select! {
-            settled = self.find_cluster(resolver, &me.promise) => settled,
+            settled = self.find_cluster(resolver, &me.promise, readiness) => settled,
             never = answer_peers(asked, &me) => match never {},
         }
     }
@@ -209,23 +212,19 @@ impl Newcomer {
             quorum: own.quorum,
             ..self.introduction()
         };
-        let me = Arc::new(Answerer::new(me));
         let joining = async {
             loop {
                 let newer =
                     look_for_successor(&self.dialing, &self.seeds, own, self.incarnation).await?;
                 if let Some(Successor { quorum, through }) = newer
-                    && let Join::Done(identity) = self.join(&through, quorum).await?
+                    && let Join::Done(identity) = self.join(&through, quorum, false).await?
                 {
                     return Ok(identity);
                 }
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
-        tokio::select! {
-            identity = joining => identity,
-            never = answer_peers(asked, &me) => match never {},
-        }
+        answering(asked, me, joining).await
     }
 
     /// Asks the other seeds once whether the quorum of a member was replaced. This node does not answer yet, so asking
@@ -239,7 +238,7 @@ impl Newcomer {
     }
 
     /// The addresses of the seeds without those that this node advertises as its own.
-    async fn other_seeds(&self) -> Vec<String> {
+    pub(super) async fn other_seeds(&self) -> Vec<String> {
         let own = self.listeners.iter();
         let own: Vec<_> = own.map(|at| address(&at.host, at.port)).collect();
         let mut others = self.seeds.clone();
@@ -257,7 +256,7 @@ impl Newcomer {
     }
 
     /// The answer to Discover of a node without a cluster.
-    fn introduction(&self) -> DiscoverResponse {
+    pub(super) fn introduction(&self) -> DiscoverResponse {
         DiscoverResponse {
             incarnation: self.incarnation,
             directory: self.directory,
@@ -283,6 +282,7 @@ impl Newcomer {
         &self,
         resolver: &Resolver,
         promise: &Promise,
+        readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         let mut found: Vec<Seed> = self.seeds.iter().map(|seed| Seed::new(seed)).collect();
         let mut reported: Option<Instant> = None;
@@ -302,15 +302,20 @@ impl Newcomer {
                     }
                     Err(reason) => reason,
                 },
-                Next::Join { through, quorum } => match self.join(&through, quorum).await? {
+                Next::Join { through, .. } if !has_controller(&found) => {
+                    format!("the cluster of {through} to have a controller")
+                }
+                Next::Join { through, quorum } => match self.join(&through, quorum, true).await? {
                     Join::Done(identity) => return Ok((identity, 0)),
                     Join::Wait { reason } => reason,
                 },
                 Next::Wait { reason } => reason,
             };
+            let waits_for = format!("looking for a cluster: waiting for {waits_for}");
+            readiness.waits_for(&waits_for);
             if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                 reported = Some(Instant::now());
-                info!(seeds = ?self.seeds, "looking for a cluster: waiting for {waits_for}");
+                info!(seeds = ?self.seeds, "{waits_for}");
                 for error in refusals {
                     warn!(%error, "a seed is there, but does not accept this broker");
                 }
@@ -399,8 +404,11 @@ impl Newcomer {
 
     /// `steady` is the time for which the seeds have had the same addresses, and the same brokers have answered.
     fn judge(&self, found: &[Seed], steady: Duration) -> Result<Next, FormationError> {
-        let answers = found.iter().flat_map(Seed::answered);
+        let mut answers: Vec<_> = found.iter().flat_map(Seed::answered).collect();
+        // The first member is asked to admit this broker, and one that waits for its cluster itself cannot.
+        answers.sort_by_key(|(_, answer)| answer.controller.is_none());
         let members = answers
+            .into_iter()
             .filter_map(|(at, answer)| Some((at.to_string(), answer.cluster_id?, answer.quorum)));
         let members: Vec<_> = members.collect();
         if let Some((first, first_cluster, _)) = members.first()
@@ -462,19 +470,29 @@ impl Newcomer {
             .any(|own| own.eq_ignore_ascii_case(host))
     }
 
-    async fn join(&self, through: &str, quorum: QuorumGeneration) -> Result<Join, FormationError> {
-        let request = JoinClusterRequest {
+    pub(super) async fn join(
+        &self,
+        through: &str,
+        quorum: QuorumGeneration,
+        may_replace: bool,
+    ) -> Result<Join, FormationError> {
+        let mut request = ExtendedJoinClusterRequest::from(JoinClusterRequest {
             directory: self.directory,
             node_id: self.node_id,
             listeners: self.listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
-        };
+        });
+        request.may_replace = may_replace;
         let timeout = self.dialing.stretch.of(JOIN_TIMEOUT);
         match self.dialing.call_at(through, &request, timeout).await {
             Ok(joined) => Ok(Join::Done(Identity {
                 cluster_id: joined.cluster_id,
                 node_id: joined.node_id,
-                stage: Stage::Joined,
+                stage: if joined.replaces {
+                    Stage::Member
+                } else {
+                    Stage::Joined
+                },
                 quorum,
                 successor: None,
                 is_open_by_default: false,
@@ -491,6 +509,12 @@ impl Newcomer {
 
 fn resolve_by_system(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
     seeds::look_up(seed)
+}
+
+/// Without a controller, a request to join would wait for its whole time limit.
+fn has_controller(found: &[Seed]) -> bool {
+    let mut answers = found.iter().flat_map(Seed::answered);
+    answers.any(|(_, answer)| answer.controller.is_some())
 }
 
 /// The brokers that have answered.
@@ -517,7 +541,7 @@ fn in_order_of_claims(found: &[Seed]) -> Vec<(SocketAddr, IncarnationId)> {
 
 /// The outcome of an attempt to join.
 #[derive(Debug)]
-enum Join {
+pub(super) enum Join {
     Done(Identity),
     Wait { reason: String },
 }
@@ -571,6 +595,19 @@ impl Answerer {
     pub(crate) fn new(response: DiscoverResponse) -> Self {
         let promise = Promise::new(response.incarnation);
         Self { response, promise }
+    }
+}
+
+/// Answers Discover with `me` until `work` ends.
+pub(super) async fn answering<T>(
+    asked: Asked<'_>,
+    me: DiscoverResponse,
+    work: impl Future<Output = T>,
+) -> T {
+    let me = Arc::new(Answerer::new(me));
+    tokio::select! {
+        done = work => done,
+        never = answer_peers(asked, &me) => match never {},
     }
 }
 

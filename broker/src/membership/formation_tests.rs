@@ -164,6 +164,21 @@ fn a_broker_joins_an_existing_cluster_even_if_some_seeds_do_not_respond() {
 }
 
 #[test]
+fn a_broker_joins_through_a_seed_that_has_a_controller() {
+    let waiting = answer_of(IncarnationId::random(), Some(ClusterId::random()));
+    let mut led = waiting.clone().unwrap();
+    led.controller = Some(highwater_protocol::messages::BrokerEndpoint {
+        node_id: NODE_ID_FIRST,
+        host: "controller".to_owned(),
+        port: 1,
+        rack: None,
+    });
+    let (through, quorum) = (ADDRESSES[1].to_owned(), QuorumGeneration::ZERO);
+    let next = lowest().judge(&listed(&[waiting, Some(led)]), Duration::ZERO);
+    assert_eq!(next, Ok(Next::Join { through, quorum }));
+}
+
+#[test]
 fn a_broker_refuses_to_join_if_its_seed_brokers_belong_to_different_clusters() {
     let member = || answer_of(IncarnationId::random(), Some(ClusterId::random()));
     let answers = [member(), member()];
@@ -207,7 +222,10 @@ async fn brokers_with_partly_overlapping_dns_results_form_only_one_cluster() {
                 plain: Some(&listener),
                 secured: None,
             };
-            let (_, brokers) = broker.settle_with(asked, &resolver).await.unwrap();
+            let (_, brokers) = broker
+                .settle_with(asked, &resolver, &Readiness::default())
+                .await
+                .unwrap();
             formed.send(brokers).unwrap();
         });
     }

@@ -12,7 +12,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, ExtendedBrokerHeartbeatRequest,
-    RegisterBrokerRequest, RegisterBrokerResponse,
+    ExtendedJoinClusterRequest, RegisterBrokerRequest, RegisterBrokerResponse,
 };
 use highwater_replica::refusal::Refusal;
 use highwater_storage::Engine;
@@ -98,7 +98,7 @@ pub(crate) async fn register(
 
 /// Joins the cluster again under the same id. Returns whether the cluster takes this node.
 pub(crate) async fn join_again(shared: &Shared) -> bool {
-    let request = shared.join_request();
+    let request = ExtendedJoinClusterRequest::from(shared.join_request());
     let joined = shared.controller_client.call(request, REGISTER_TIMEOUT);
     let Err(refusal) = joined.await else {
         return true;

@@ -102,7 +102,36 @@ pub async fn rejoin_quorum(config: &BrokerConfig) -> Result<Rejoined, RejoinErro
     links::check(data_dir, RAFT_TOPIC)?;
     let lock = DirectoryLock::take(data_dir)?;
     let dialing = Dialing::new(Certificates::load(config, Arc::default())?, &config.cluster);
-    let (own, mut addresses) = identify(data_dir, dialing.certificates.is_some())?;
+    let (own, recorded) = identify(data_dir, dialing.certificates.is_some())?;
+    let consent = ask(&dialing, config, own, recorded.into_values().collect()).await?;
+    replace_files(data_dir, &consent, Replicas::Restored, &lock)
+}
+
+/// What the other voters make up for.
+#[derive(Debug)]
+pub(super) struct Consent {
+    /// The identity of the node in their quorum.
+    pub(super) identity: Identity,
+    pub(super) controller_address: String,
+    floor: RaftLogId,
+}
+
+/// What the replicas of a node count as after it has rejoined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replicas {
+    /// What they would count as at any start.
+    Kept,
+    /// Restored from a backup: an operator may have put the directory back.
+    Restored,
+}
+
+/// Looks for the other voters at `addresses` and at the seeds, and asks them for the floor of node `own`.
+pub(super) async fn ask(
+    dialing: &Dialing,
+    config: &BrokerConfig,
+    own: Identity,
+    mut addresses: BTreeSet<String>,
+) -> Result<Consent, RejoinError> {
     for seed in &config.seeds {
         let found = seeds::look_up(seed).await;
         // A name without addresses stays, so that the error names it.
@@ -111,29 +140,26 @@ pub async fn rejoin_quorum(config: &BrokerConfig) -> Result<Rejoined, RejoinErro
     }
     // An election in which this node has voted is decided after this time.
     tokio::time::sleep(config.cluster.election_timeout).await;
-    let found = discover(&dialing, &addresses, &own).await?;
+    let found = discover(dialing, &addresses, &own).await?;
     let identity = Identity {
         stage: Stage::Member,
         quorum: found.quorum,
         successor: None,
         ..own
     };
-    let floor = ask_voters(&dialing, &identity, &found).await?;
-    let kept_in = replace_files(data_dir, identity, &floor, &lock)?;
-    Ok(Rejoined {
-        cluster_id: identity.cluster_id,
-        node_id: identity.node_id,
-        controller: floor.node,
-        kept_in,
+    Ok(Consent {
+        floor: ask_voters(dialing, &identity, &found).await?,
+        controller_address: found.addresses[&found.controller].clone(),
+        identity,
     })
 }
 
 /// The identity of the directory, and the addresses in its metadata. `identity` has no checksum, so the metadata counts
 /// where both can be read. Only a generation of which the directory has files is believed.
-fn identify(
+pub(super) fn identify(
     data_dir: &Path,
     is_secured: bool,
-) -> Result<(Identity, BTreeSet<String>), RejoinError> {
+) -> Result<(Identity, BTreeMap<NodeId, String>), RejoinError> {
     let unknown = || RejoinError::UnknownNode(data_dir.to_owned());
     let (DirectoryIdentity::Intact(directory) | DirectoryIdentity::Lost(directory)) =
         DirectoryIdentity::read(data_dir).map_err(OpenError::from)?
@@ -158,12 +184,14 @@ fn identify(
         successor: written.and_then(|own| own.successor),
         is_open_by_default: written.is_some_and(|own| own.is_open_by_default),
     };
-    let mut addresses = BTreeSet::new();
+    let mut addresses = BTreeMap::new();
     for found in &recorded {
-        for (_, broker) in found.image.brokers() {
+        for (node, broker) in found.image.brokers() {
             let at = broker.for_brokers().filter(|_| is_secured);
             let at = at.unwrap_or_else(|| broker.for_clients());
-            addresses.insert(address(&at.host, at.port));
+            addresses
+                .entry(node)
+                .or_insert_with(|| address(&at.host, at.port));
         }
     }
     Ok((own, addresses))
@@ -309,14 +337,14 @@ fn floor_of(
     Ok(last)
 }
 
-/// Keeps the old files in a new directory, which it returns. After an interruption the node has its old log and vote, or
-/// refuses to start; the command can then be repeated.
-fn replace_files(
+/// Keeps the old files in a new directory. After an interruption the node has its old log and vote, or has to rejoin again.
+pub(super) fn replace_files(
     data_dir: &Path,
-    identity: Identity,
-    floor: &RaftLogId,
+    consent: &Consent,
+    replicas: Replicas,
     lock: &DirectoryLock,
-) -> Result<PathBuf, RejoinError> {
+) -> Result<Rejoined, RejoinError> {
+    let (identity, floor) = (consent.identity, &consent.floor);
     let mut number = 1;
     let kept = loop {
         let kept = data_dir.join(format!("before-rejoin-{number}"));
@@ -342,7 +370,9 @@ fn replace_files(
         DirectoryIdentity::mend(data_dir, lock).map_err(OpenError::from)?;
         give_to_owner_of(data_dir, &directory_file)?;
     }
-    set_aside(&DirectoryIdentity::record_path(data_dir))?;
+    if replicas == Replicas::Restored {
+        set_aside(&DirectoryIdentity::record_path(data_dir))?;
+    }
     identity.write(data_dir)?;
     let dir = raft_dir(data_dir, identity.quorum);
     set_aside(&data_dir.join(raft_partition(identity.quorum).dir_name()))?;
@@ -351,7 +381,12 @@ fn replace_files(
     write_floor(&dir, floor).map_err(io::Error::other)?;
     give_to_owner_of(data_dir, &floor_path(&dir))?;
     File::open(data_dir)?.sync_all()?;
-    Ok(kept)
+    Ok(Rejoined {
+        cluster_id: identity.cluster_id,
+        node_id: identity.node_id,
+        controller: floor.node,
+        kept_in: kept,
+    })
 }
 
 /// The metadata has the keys of passwords.

@@ -33,6 +33,8 @@ highwater_protocol::mutants! {
     ReloadLocksClientsOut,
     /// A broker on a copied directory starts although its original answers.
     CopyPassesForMoved,
+    /// A volume that was replaced votes and acknowledges entries, although it lacks those of its successor.
+    ReplacedDirectoryVotes,
     /// A topic with `protected=records` is trimmed.
     ProtectedRecordsTrimmed,
     /// A survey that a broker has forwarded for a client counts as that broker's own.

@@ -244,7 +244,15 @@ async fn register_and_apply(
     {
         registered = life::register(&shared, request).await;
     }
-    let (epoch, index) = registered.map_err(|refusal| StartError::Register(refusal.message))?;
+    let (epoch, index) = registered.map_err(|refusal| {
+        // Only the refusal of a wrong directory names it.
+        if refusal.message.contains(&shared.directory.to_string())
+            && refusal.code == ErrorCode::NodeRefused
+        {
+            return StartError::Register(format!("{}. {}", refusal.message, mending::REPLACED));
+        }
+        StartError::Register(refusal.message)
+    })?;
     let mut applied = shared.quorum.watch_applied();
     // Fails only if the quorum has ended, which also ends the start.
     let _ = applied.wait_for(|applied| applied.index >= index).await;

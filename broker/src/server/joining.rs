@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_config::{BrokerConfig, ExtendedBrokerConfig, Origins};
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::ids::{DirectoryId, NodeId};
+use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::{
@@ -34,8 +34,10 @@ use crate::cluster::witness::OwnWitness;
 use crate::controller::client::ControllerClient;
 use crate::controller::{Controller, ControllerSettings, millis};
 use crate::membership::formation::{Asked, Newcomer};
-use crate::membership::mending::{node_of, remedy};
+use crate::membership::mending::{REPLACED, flaw_of, node_of, remedy};
+use crate::membership::rejoin::Rejoined;
 use crate::membership::seeds::{are_at_least, may_be_at_least};
+use crate::membership::self_repair::{Flaw, Repair, Unrepairable};
 use crate::membership::{relocation, stale_copy};
 use crate::resources::admission::Budgets;
 use crate::resources::clock::Clock;
@@ -84,20 +86,23 @@ pub(crate) struct Joined {
 }
 
 impl Joining {
-    pub(crate) async fn join(self, asked: Asked<'_>) -> Result<Joined, StartError> {
-        let mut listeners = vec![advertised(&self.config, self.address)];
-        listeners.extend(self.others.iter().cloned());
+    /// `damage` is the error with which the last attempt to start has ended.
+    pub(crate) async fn join(
+        self,
+        asked: Asked<'_>,
+        damage: Option<StartError>,
+    ) -> Result<Joined, StartError> {
+        if let Some(damage) = damage {
+            self.repair(asked, damage).await?;
+        }
         let opening = self.config.clone();
         let directory = blocking_step(move || Directory::open(&opening)).await??;
         let own_id = directory.identity.map(|own| own.node_id);
         let newcomer = Newcomer {
-            seeds: self.config.seeds.clone(),
             node_id: own_id.or(self.config.node_id),
             directory: directory.engine.dir_id(),
             incarnation: directory.engine.incarnation(),
-            listeners: listeners.clone(),
-            metadata_versions: self.metadata_versions.clone(),
-            dialing: Dialing::new(self.certificates.clone(), &self.config.cluster),
+            ..self.newcomer()
         };
         let mut founders = 0;
         let identity = match directory.identity {
@@ -124,15 +129,21 @@ impl Joining {
             }
             None => {
                 self.readiness.waits_for("looking for its cluster");
-                let (identity, brokers) = newcomer.settle(asked).await?;
+                let (identity, brokers) = newcomer.settle(asked, &self.readiness).await?;
                 founders = brokers;
                 identity.write(&self.config.data_dir)?;
+                if identity.stage == Stage::Member {
+                    // From here on the directory is one whose metadata log is missing, also after a crash.
+                    blocking_step(move || drop(directory)).await?;
+                    self.replace(asked, identity.node_id).await?;
+                    return Box::pin(self.join(asked, None)).await;
+                }
                 info!(node = %identity.node_id, cluster = %identity.cluster_id, stage = ?identity.stage, "this broker belongs to a cluster");
                 identity
             }
         };
         let tasks = ClusterTasks::start().map_err(StartError::Thread)?;
-        let assembled = self.assemble(&tasks, directory, identity, founders, listeners);
+        let assembled = self.assemble(&tasks, directory, identity, founders, newcomer.listeners);
         match assembled.await {
             Ok(shared) => Ok(Joined { shared, tasks }),
             Err(error) => {
@@ -140,6 +151,67 @@ impl Joining {
                 Err(error)
             }
         }
+    }
+
+    /// This broker before its data directory is open.
+    fn newcomer(&self) -> Newcomer {
+        let mut listeners = vec![advertised(&self.config, self.address)];
+        listeners.extend(self.others.iter().cloned());
+        Newcomer {
+            seeds: self.config.seeds.clone(),
+            node_id: self.config.node_id,
+            directory: DirectoryId::random(),
+            incarnation: IncarnationId::random(),
+            listeners,
+            metadata_versions: self.metadata_versions.clone(),
+            dialing: Dialing::new(self.certificates.clone(), &self.config.cluster),
+        }
+    }
+
+    async fn rejoin(&self, flaw: Flaw, asked: Asked<'_>) -> Result<Rejoined, Unrepairable> {
+        let repair = Repair {
+            newcomer: &self.newcomer(),
+            config: &self.config,
+            readiness: &self.readiness,
+        };
+        repair.run(flaw, asked).await
+    }
+
+    /// Lets the other nodes make up for `damage`, or returns it as the error.
+    async fn repair(&self, asked: Asked<'_>, damage: StartError) -> Result<(), StartError> {
+        let Some(flaw) = flaw_of(&damage, &self.config) else {
+            return Err(damage);
+        };
+        let cause = match flaw {
+            Flaw::Metadata => damage
+                .to_string()
+                .replace(&format!(". {}", remedy(&self.config)), ""),
+            Flaw::Replaced => REPLACED.to_owned(),
+        };
+        warn!(
+            cause,
+            "this broker cannot use its metadata, and tries to rejoin its cluster"
+        );
+        match self.rejoin(flaw, asked).await {
+            Ok(Rejoined { kept_in, .. }) => {
+                warn!(kept_in = %kept_in.display(), "this broker rejoins its cluster; delete the old files when the cluster is healthy");
+                Ok(())
+            }
+            Err(error) => {
+                warn!(%error, "this broker cannot rejoin its cluster");
+                Err(damage)
+            }
+        }
+    }
+
+    /// Gives a floor to an empty directory that has taken the place of the one that `node` had.
+    async fn replace(&self, asked: Asked<'_>, node: NodeId) -> Result<(), StartError> {
+        warn!(%node, "the data directory is empty, and replaces the one that this node had; the other brokers have all its records");
+        let rejoined = self.rejoin(Flaw::Metadata, asked).await;
+        let rejoined = rejoined.map_err(|error| StartError::Register(error.to_string()))?;
+        // It has only copies of files that are still in place, and does no harm if it stays.
+        let _ = std::fs::remove_dir_all(rejoined.kept_in);
+        Ok(())
     }
 
     /// Ends the start if the directory is a copy of a running broker's, before the original can hear of it.

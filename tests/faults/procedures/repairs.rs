@@ -47,13 +47,7 @@ pub(super) fn replace(site: &mut Site, script: &mut Script) {
     let replace = script.take("node replace");
     let absent = site.attempt(&format!("{replace} --timeout 1s"), "");
     absent.fails(3);
-    // A new disk with the old id: the broker says why it cannot join, and how to get another id.
     site.destroy(2);
-    let taken = site.refused(2);
-    assert!(taken.contains("another data directory"), "{taken}");
-    if site.mode == Mode::Closed {
-        assert!(taken.contains("security issue"), "{taken}");
-    }
 
     // A broker that has all partitions already is no replacement.
     let member = site.attempt(&replace.replace("--with 5", "--with 3"), "");

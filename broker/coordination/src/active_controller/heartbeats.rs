@@ -2,8 +2,8 @@
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RemoveNodeRequest,
-    RemoveNodeResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, JoinClusterRequest, JoinClusterResponse,
+    RegisterBrokerRequest, RemoveNodeRequest, RemoveNodeResponse,
 };
 
 use super::presence::{Contact, Session, Standing};
@@ -11,7 +11,7 @@ use super::{ActiveController, Situation};
 use crate::cluster_image::TopicImage;
 use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
-    proves_end_of_last_life, register_broker, registered_broker, remove_node,
+    proves_end_of_last_life, register_broker, registered_broker, remove_node, replace_directory,
 };
 use crate::mutant::{Mutant, mutate};
 
@@ -197,6 +197,21 @@ impl ActiveController {
             return Ok(Decision::new(records, Registered::Deferred));
         }
         Ok(decision)
+    }
+
+    /// Decides about a joining directory that may [replace](replace_directory) that of a node. In a turn.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`], or why the directory does not replace the node's.
+    pub fn decide_replacement(
+        &mut self,
+        now: &Situation<'_>,
+        request: &JoinClusterRequest,
+    ) -> Result<Decision<Option<JoinClusterResponse>>, ControllerError> {
+        self.take_turn(now)?;
+        let (registry, session_ms) = (&self.memory.registry, self.settings.session_ms);
+        let has_session = |node| registry.is_alive(node, now.now_ms, session_ms);
+        replace_directory(now.image, request, now.next_epoch(), &has_session)
     }
 
     /// A broker is registered: its session begins.

@@ -271,7 +271,7 @@ pub enum ControllerError {
     #[error(
         "node id {node_id} belongs to a node with another data directory ({directory}): set \
          another node.id, or none so that the cluster chooses one; if the old node's data is lost, \
-         run `node replace {node_id} --with NEW` once this broker has its new id \
+         start this broker at the old node's address, or run `node replace {node_id} --with NEW` once this broker has its new id \
          (`node remove {node_id} --force` does not free the id)"
     )]
     NodeIdTaken {
@@ -279,6 +279,26 @@ pub enum ControllerError {
         node_id: NodeId,
         /// The directory that the id belongs to.
         directory: DirectoryId,
+    },
+    /// Another directory is at the address of a node that is not fenced.
+    #[error(
+        "node {node_id} is still active with another data directory; this one replaces it only after its session has ended"
+    )]
+    FormerDirectoryActive {
+        /// The node.
+        node_id: NodeId,
+    },
+    /// Another directory is at the address of a node that may have the last copy of records.
+    #[error(
+        "node {node_id} had another data directory, which may have the only copy of records of {partitions}: no other \
+         broker leads there. Mount that directory again, or start the brokers with the other replicas. If the records \
+         are lost for good, elect another replica with `highwater partition elect --unclean`, or delete the topic"
+    )]
+    FormerDirectoryNeeded {
+        /// The node.
+        node_id: NodeId,
+        /// The first few partitions without a leader.
+        partitions: String,
     },
     /// The limit of nodes that have joined but never registered is reached.
     #[error(
@@ -556,6 +576,8 @@ impl ControllerError {
             // These end by themselves, for example when the first records of the cluster have arrived.
             Self::NoCluster
             | Self::TooManyNewcomers
+            | Self::FormerDirectoryActive { .. }
+            | Self::FormerDirectoryNeeded { .. }
             | Self::ReplicasAway { .. }
             | Self::LogNotReported { .. }
             | Self::OpenMembers { .. } => ErrorCode::Busy,

@@ -18,6 +18,10 @@ highwater_protocol::mutants! {
     SilentBrokerIsSound,
     /// A broker that shuts down leaves its ISRs to brokers that were last heard before the shutdown began.
     ShutdownTrustsOldHeartbeats,
+    /// An empty disk replaces a volume that only failed to mount, and has the last copy of a record.
+    ReplacesLastCopy,
+    /// A second broker that has a node's id by mistake replaces that node while it restarts.
+    ReplacesFromAnywhere,
     /// A broker gets a lease during the decision that fences it.
     DeputyAnswersSuspect,
     /// A heartbeat that is answered during a decision renews the lease, but not the session.

@@ -16,17 +16,19 @@ use std::time::Duration;
 use highwater_config::ClusterConfig;
 use highwater_protocol::api::{Needs, Request};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
-use highwater_protocol::messages::DiscoverResponse;
+use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use highwater_protocol::principal::Principal;
 use highwater_transport::{ConnectError, Connection, Dialer, RequestError, Stretch, Tls, ask};
 use rustls::pki_types::CertificateDer;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::SILENCE_MAX;
 use crate::auth::certificates::{Certificates, Credential};
 use crate::cluster::addresses::Addresses;
+use crate::mutant::internal::{Mutant, mutate};
 
 /// The defaults of `cluster.session.timeout` and `cluster.election.timeout`, which the built-in time limits suit.
 const USUAL_SESSION: Duration = Duration::from_secs(6);
@@ -47,6 +49,8 @@ pub(crate) struct Dialing {
 pub(super) struct Opened {
     pub(super) connection: Arc<Connection>,
     credential: parking_lot::Mutex<Option<Credential>>,
+    /// The data directory of the process, once it was asked.
+    directory: OnceCell<DirectoryId>,
 }
 
 impl Dialing {
@@ -155,6 +159,38 @@ impl Dialing {
         shown.is_none_or(|credential| credential.check(certificates).is_ok())
     }
 
+    /// Checks that a connection leads to the directory that the metadata has for the node. One that was replaced lacks the votes
+    /// and entries of its successor, so it must neither vote nor acknowledge entries.
+    pub(super) async fn check_directory(
+        &self,
+        opened: &Opened,
+        node: NodeId,
+        timeout: Duration,
+    ) -> Result<(), RequestError> {
+        let known = self.addresses.as_ref();
+        let Some(expected) = known.and_then(|known| known.directory_of(node)) else {
+            return Ok(());
+        };
+        let found = opened.directory.get_or_try_init(async || {
+            let incarnation = IncarnationId::random();
+            let answer = opened
+                .connection
+                .call(&DiscoverRequest { incarnation }, timeout)
+                .await;
+            answer.map(|answer| answer.directory)
+        });
+        let found = *found.await?;
+        if mutate!(found == expected, ReplacedDirectoryVotes => true) {
+            return Ok(());
+        }
+        Err(RequestError::Refused {
+            code: ErrorCode::NodeRefused,
+            message: format!(
+                "node {node} runs on the data directory {found}, and not on {expected}"
+            ),
+        })
+    }
+
     /// Checks that the expected node answers: a message of Raft or replication that reached another node would break their
     /// guarantees.
     async fn open_at(
@@ -189,6 +225,7 @@ impl Dialing {
         Ok(Opened {
             connection: Arc::new(connection),
             credential: credential.into(),
+            directory: OnceCell::new(),
         })
     }
 

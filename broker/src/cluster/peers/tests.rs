@@ -2,21 +2,29 @@ use std::future::ready;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{RequestHeader, decode_body, encode_error_response};
-use highwater_protocol::ids::{PartitionId, ProducerEpoch, ProducerId};
-use highwater_protocol::messages::{
-    ProducerIdentity, RaftProbeRequest, RaftProbeResponse, VerifyTransactionRequest,
-    WriteMarkersRequest, WriteMarkersResponse,
+use highwater_protocol::ids::{
+    DirectoryId, IncarnationId, PartitionId, ProducerEpoch, ProducerId, QuorumGeneration,
 };
+use highwater_protocol::messages::{
+    DiscoverResponse, Listener, ProducerIdentity, RaftProbeRequest, RaftProbeResponse,
+    VerifyTransactionRequest, WriteMarkersRequest, WriteMarkersResponse,
+};
+use highwater_protocol::metadata_record::ExtendedMetadataRecord;
+use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::transaction_record::TransactionVersion;
+use highwater_quorum::{Applied, Connections as _};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
 use super::test_broker::{Handling, TestBroker, answer};
 use super::*;
 use crate::access::tests::eventually;
+use crate::cluster::addresses::Addresses;
 
 const ME: NodeId = NodeId::new(1);
 const OTHER: NodeId = NodeId::new(2);
@@ -96,6 +104,53 @@ async fn pair(
     let broker = TestBroker::start(OTHER, cluster, handler).await;
     let peers = peers_at(cluster, broker.address);
     (broker, peers)
+}
+
+#[tokio::test]
+async fn raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a_node() {
+    let (cluster, own) = (ClusterId::random(), DirectoryId::random());
+    let broker = TestBroker::start(OTHER, cluster, move |header, _| {
+        let found = DiscoverResponse {
+            incarnation: IncarnationId::random(),
+            directory: own,
+            cluster_id: Some(cluster),
+            node_id: Some(OTHER),
+            controller: None,
+            quorum: QuorumGeneration::ZERO,
+        };
+        Box::pin(ready(answer(header, &found)))
+    })
+    .await;
+    let applied_with = |directory| {
+        let mut image = ClusterImage::default();
+        let joined = ExtendedMetadataRecord::NodeJoined {
+            node_id: OTHER,
+            directory,
+            listeners: vec![Listener::for_clients("unused", 1)],
+            metadata_versions: MetadataVersions::KNOWN,
+        };
+        image.apply(&joined).unwrap();
+        let image = Arc::new(image);
+        Arc::new(Applied { index: 1, image })
+    };
+    let (metadata, applied) = watch::channel(applied_with(own));
+    let addresses = Addresses::new(SecurityMode::Off);
+    addresses.follow(&Handle::current(), applied);
+    let dialing = Dialing {
+        addresses: Some(addresses),
+        ..Dialing::default()
+    };
+    let address = broker.address.to_string();
+    let book = Arc::new(move |_| Some(address.clone()));
+    let peers = Peers::new(ME, cluster, book, dialing, Handle::current());
+    peers.to(OTHER, PATIENCE).await.unwrap();
+
+    metadata.send_replace(applied_with(DirectoryId::random()));
+    let refused = peers.to(OTHER, PATIENCE).await.unwrap_err();
+    assert!(refused.to_string().contains(&own.to_string()), "{refused}");
+    // A broker with old metadata must still reach the controller, or it could never register a new address.
+    let for_others = peers.connection(OTHER, Api::RegisterBroker, PATIENCE);
+    for_others.await.unwrap();
 }
 
 #[tokio::test]

@@ -139,6 +139,10 @@ fn join_cluster_request_and_response_match_their_vectors() {
         node_id: node(3),
     };
     check(62, &request, &response);
+    let mut request = ExtendedJoinClusterRequest::from(request);
+    let mut response = ExtendedJoinClusterResponse::from(response);
+    (request.may_replace, response.replaces) = (true, true);
+    check_in(ApiVersion(2), 62, &request, &response);
 }
 
 #[test]

@@ -41,7 +41,9 @@ pub(super) fn confirm(args: &ReplaceArgs) -> Result<(), Failure> {
     let old = args.node;
     if old == args.with {
         let message = format!("node {old} cannot replace itself");
-        return Err(Failure::usage(message).hint("a new or empty disk needs a new node id"));
+        return Err(Failure::usage(message).hint(
+            "a broker with an empty disk at its old address takes its node id again by itself",
+        ));
     }
     let question = format!("Remove node {old} and give up its replicas permanently?");
     connect::confirm(&question, args.yes)

@@ -1,0 +1,180 @@
+//! A start without a vote and a metadata log that it can rely on does by itself what `highwater quorum rejoin` does: after
+//! damage, on an empty disk, and on a disk that comes back after another one has replaced it. It waits until the other brokers
+//! can make up for the loss.
+
+use std::time::{Duration, Instant};
+
+use highwater_config::BrokerConfig;
+use highwater_protocol::ids::DirectoryId;
+use highwater_protocol::messages::DiscoverResponse;
+use highwater_storage::lost_identity::DirectoryIdentity;
+use highwater_storage::{DirectoryLock, OpenError, layout};
+use thiserror::Error;
+use tracing::warn;
+
+use crate::cluster::identity::{Identity, Stage};
+use crate::membership::formation::{Asked, FormationError, Join, Newcomer, answering};
+use crate::membership::rejoin::{self, Consent, RejoinError, Rejoined, Replicas};
+use crate::shared::readiness::Readiness;
+
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Interval of the log lines that name what the broker waits for.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What is wrong with a data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    /// Its identity, its vote or its metadata log is damaged or missing.
+    Metadata,
+    /// The cluster has another directory for its node.
+    Replaced,
+}
+
+/// Why a broker cannot repair itself, however long it waits. Unless a file operation has failed, nothing was changed.
+#[derive(Debug, Error)]
+pub(crate) enum Unrepairable {
+    #[error("it knows of no other broker")]
+    Alone,
+    #[error("its metadata is that of another node than node.id")]
+    OtherNode,
+    #[error("the controller does not know its node")]
+    Unknown,
+    #[error(transparent)]
+    Refused(#[from] FormationError),
+    #[error(transparent)]
+    Rejoin(#[from] RejoinError),
+}
+
+/// The repair of a data directory that is not open.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Repair<'a> {
+    pub(crate) newcomer: &'a Newcomer,
+    pub(crate) config: &'a BrokerConfig,
+    pub(crate) readiness: &'a Readiness,
+}
+
+impl Repair<'_> {
+    /// Prepares the directory for a start that fetches the metadata from the other nodes.
+    ///
+    /// # Errors
+    /// [`Unrepairable`]
+    pub(crate) async fn run(self, flaw: Flaw, asked: Asked<'_>) -> Result<Rejoined, Unrepairable> {
+        let (newcomer, data_dir) = (self.newcomer, &self.config.data_dir);
+        let lock = DirectoryLock::take(data_dir).map_err(RejoinError::from)?;
+        let is_secured = newcomer.dialing.certificates.is_some();
+        let (own, mut others) = rejoin::identify(data_dir, is_secured)?;
+        others.remove(&own.node_id);
+        if self.config.node_id.is_some_and(|node| node != own.node_id) {
+            return Err(Unrepairable::OtherNode);
+        }
+        if others.is_empty() && newcomer.other_seeds().await.is_empty() {
+            return Err(Unrepairable::Alone);
+        }
+        let others: Vec<String> = others.into_values().collect();
+        let read = DirectoryIdentity::read(data_dir).map_err(OpenError::from);
+        let (replicas, takes_over) = match read.map_err(RejoinError::from)? {
+            DirectoryIdentity::Intact(_) if flaw == Flaw::Metadata => (Replicas::Kept, None),
+            DirectoryIdentity::Intact(id) => (Replicas::Restored, Some(id)),
+            // A journal that cannot be replayed may have the only copy of records, as a lost disk may.
+            DirectoryIdentity::Lost(id) if data_dir.join(layout::JOURNAL).exists() => {
+                (Replicas::Restored, Some(id))
+            }
+            DirectoryIdentity::Lost(_) | DirectoryIdentity::Unknown => (Replicas::Restored, None),
+        };
+        let waiting = async {
+            let mut waits = Waits::new(self.readiness);
+            if let Some(directory) = takes_over {
+                self.take_over(own, &others, directory, &mut waits).await?;
+            }
+            // Only now, because the replaced directory may have voted until then.
+            self.consent(own, &others, &mut waits).await
+        };
+        // A broker with an empty disk must learn that the cluster exists, and not form another. The answer names no node,
+        // because this process does not act as one yet.
+        let me = DiscoverResponse {
+            cluster_id: Some(own.cluster_id),
+            quorum: own.quorum,
+            ..newcomer.introduction()
+        };
+        let consent = answering(asked, me, waiting).await?;
+        Ok(rejoin::replace_files(data_dir, &consent, replicas, &lock)?)
+    }
+
+    /// Waits for a majority of the other voters.
+    async fn consent(
+        self,
+        own: Identity,
+        others: &[String],
+        waits: &mut Waits<'_>,
+    ) -> Result<Consent, Unrepairable> {
+        loop {
+            let others = others.iter().cloned().collect();
+            match rejoin::ask(&self.newcomer.dialing, self.config, own, others).await {
+                Err(RejoinError::NoQuorum(reason)) => {
+                    let what = format!(
+                        "a healthy metadata quorum without this node: {reason}. Start the other voters; if a majority of \
+                         them is lost for good, see `highwater quorum recover`"
+                    );
+                    waits.pause_for(&what).await;
+                }
+                consent => return Ok(consent?),
+            }
+        }
+    }
+
+    /// Waits until the controller takes `directory` for that of the node, as it would take an empty one.
+    async fn take_over(
+        self,
+        own: Identity,
+        others: &[String],
+        directory: DirectoryId,
+        waits: &mut Waits<'_>,
+    ) -> Result<(), Unrepairable> {
+        let successor = Newcomer {
+            node_id: Some(own.node_id),
+            directory,
+            ..self.newcomer.clone()
+        };
+        loop {
+            let consent = self.consent(own, others, waits).await?;
+            let (controller, quorum) = (&consent.controller_address, consent.identity.quorum);
+            match successor.join(controller, quorum, true).await? {
+                Join::Done(joined) if joined.stage == Stage::Member => return Ok(()),
+                Join::Done(_) => return Err(Unrepairable::Unknown),
+                Join::Wait { reason } => waits.pause_for(&reason).await,
+            }
+        }
+    }
+}
+
+/// Tells `/readyz` and the log what a repair waits for.
+struct Waits<'a> {
+    readiness: &'a Readiness,
+    reported: Option<Instant>,
+}
+
+impl<'a> Waits<'a> {
+    fn new(readiness: &'a Readiness) -> Self {
+        readiness.waits_for("rejoining its cluster");
+        let reported = None;
+        Self {
+            readiness,
+            reported,
+        }
+    }
+
+    async fn pause_for(&mut self, what: &str) {
+        let text = format!("rejoining its cluster: waiting for {what}");
+        self.readiness.waits_for(&text);
+        if self
+            .reported
+            .is_none_or(|last| last.elapsed() >= REPORT_INTERVAL)
+        {
+            self.reported = Some(Instant::now());
+            warn!("{text}");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

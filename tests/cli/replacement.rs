@@ -1,0 +1,119 @@
+//! A broker whose data directory is empty, or was replaced, takes the place of its former self.
+
+use std::fs;
+
+use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::waiting::until;
+
+use crate::doctor::Starting;
+use crate::rejoin::{HURT, filled_cluster, ok, restart_and_read, until_healthy, until_it_waits};
+
+fn cluster_with_replicated_records() -> ClusterProcess {
+    let cluster = filled_cluster();
+    ok(&cluster, "topic delete single -y", "");
+    cluster
+}
+
+/// Reads with the replaced broker as one of only two, so that it must vote and have the records.
+fn read_without_another_broker(cluster: &mut ClusterProcess) -> String {
+    until_healthy(cluster);
+    cluster.kill(1);
+    ok(cluster, "topic create proof -r 2", "");
+    let read = ok(cluster, "consume replicated -o start -e", "");
+    let mut values: Vec<_> = read.lines().collect();
+    values.sort_unstable();
+    values.concat()
+}
+
+#[test]
+fn a_broker_with_an_empty_disk_takes_its_node_id_its_vote_and_its_replicas_again() {
+    let mut cluster = cluster_with_replicated_records();
+    for _ in 0..2 {
+        cluster.kill(HURT);
+        fs::remove_dir_all(cluster.data_dir(HURT)).unwrap();
+        cluster.restart(HURT);
+        until_healthy(&cluster);
+    }
+    assert!(!cluster.data_dir(HURT).join("before-rejoin-1").exists());
+    assert_eq!(read_without_another_broker(&mut cluster), "000111222");
+}
+
+#[test]
+fn an_empty_disk_waits_for_a_volume_that_has_the_only_copy_of_a_partition() {
+    let mut cluster = filled_cluster();
+    let dir = cluster.data_dir(HURT).to_owned();
+    let unmounted = dir.with_extension("unmounted");
+    cluster.terminate(HURT);
+    fs::rename(&dir, &unmounted).unwrap();
+    // The second start must not succeed because of files that the first one has created.
+    for _ in 0..2 {
+        until_it_waits(&cluster, HURT, "the only copy of records of single/");
+    }
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&unmounted, &dir).unwrap();
+    restart_and_read(&mut cluster);
+    assert!(!dir.join("before-rejoin-1").exists());
+}
+
+#[test]
+fn a_volume_that_comes_back_after_its_replacement_catches_up() {
+    let mut cluster = cluster_with_replicated_records();
+    let dir = cluster.data_dir(HURT).to_owned();
+    let unmounted = dir.with_extension("unmounted");
+    cluster.terminate(HURT);
+    fs::rename(&dir, &unmounted).unwrap();
+    cluster.restart(HURT);
+    until_healthy(&cluster);
+    ok(&cluster, "produce replicated", "3\n");
+    cluster.terminate(HURT);
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&unmounted, &dir).unwrap();
+    cluster.restart(HURT);
+    assert!(dir.join("before-rejoin-1/raft/vote").exists());
+    assert_eq!(read_without_another_broker(&mut cluster), "0001112223");
+}
+
+/// Broker 3 misses a topic that the other two commit. The old volume of broker 1 lacks it too, and must not elect broker 3.
+#[test]
+fn a_replaced_volume_does_not_help_to_elect_a_voter_that_lacks_committed_metadata() {
+    let mut cluster = cluster_with_replicated_records();
+    let dir = cluster.data_dir(HURT).to_owned();
+    let unmounted = dir.with_extension("unmounted");
+    cluster.terminate(HURT);
+    fs::rename(&dir, &unmounted).unwrap();
+    cluster.restart(HURT);
+    until_healthy(&cluster);
+    cluster.terminate(2);
+    ok(&cluster, "topic create late -r 2", "");
+    cluster.kill(1);
+    cluster.kill(HURT);
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(&unmounted, &dir).unwrap();
+
+    let reports = |index| cluster.log(index).matches("waiting to register").count();
+    let before = reports(2);
+    let started = [HURT, 2].map(|index| Starting(cluster.spawn(index)));
+    // A report comes every 5 s, which is longer than the wait of a voter after a kill.
+    until("it has waited in vain", || reports(2) >= before + 2);
+    drop(started);
+    cluster.restart_all();
+    until_healthy(&cluster);
+    assert!(ok(&cluster, "topic list", "").contains("late"));
+}
+
+#[test]
+fn two_empty_disks_of_three_neither_form_a_cluster_nor_outvote_the_last_copy() {
+    let mut cluster = ClusterProcess::start(3, QUICK);
+    until_healthy(&cluster);
+    for index in [0, 1] {
+        cluster.kill(index);
+    }
+    for index in [0, 1] {
+        fs::remove_dir_all(cluster.data_dir(index)).unwrap();
+    }
+    let _other = Starting(cluster.spawn(1));
+    until_it_waits(&cluster, 0, "to have a controller");
+    for index in [0, 1] {
+        assert!(!cluster.data_dir(index).join("identity").exists());
+    }
+}
