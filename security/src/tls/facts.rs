@@ -15,6 +15,9 @@ use crate::mutant::{Mutant, mutate};
 /// every user may add a computer with any name.
 const CONTAINERS: [&str; 2] = ["Users", "Managed Service Accounts"];
 
+/// The end of the domains whose nodes a host name can name. No public authority signs such a name.
+const HOST_DOMAINS: &str = ".highwater.invalid";
+
 /// The name of a broker in its certificate: the URI `highwater://DOMAIN/node/ID`.
 ///
 /// The domain stands for the cluster, whose id does not exist yet when the certificates are made.
@@ -34,6 +37,14 @@ impl NodeName {
         let name = Self { domain, node };
         // One spelling for each name.
         (name.to_string() == uri).then_some(name)
+    }
+
+    /// The host name `node-ID.DOMAIN`, for issuers that cannot write a URI, such as Helm. It counts only in domains that are
+    /// meant for it, because the authority of another cluster may check URIs more strictly than host names.
+    fn of_host(host: &str) -> Option<Self> {
+        let (node, domain) = host.strip_prefix("node-")?.split_once('.')?;
+        let name = Self::parse(&format!("highwater://{domain}/node/{node}"))?;
+        domain.ends_with(HOST_DOMAINS).then_some(name)
     }
 }
 
@@ -114,7 +125,9 @@ impl Facts {
     /// The node, if the certificate names exactly one.
     #[must_use]
     pub fn node(&self) -> Option<NodeName> {
-        let mut names = self.uris.iter().filter_map(|uri| NodeName::parse(uri));
+        let uris = self.uris.iter().filter_map(|uri| NodeName::parse(uri));
+        let hosts = self.hosts.iter().filter_map(|one| NodeName::of_host(one));
+        let mut names = uris.chain(hosts);
         names.next().filter(|_| names.next().is_none())
     }
 }

@@ -167,6 +167,23 @@ fn a_ca_for_client_certificates_cannot_issue_broker_certificates_even_under_a_tr
 }
 
 #[test]
+fn a_host_name_names_a_node_only_in_a_domain_that_is_meant_for_it() {
+    let node_of = |hosts: &[&str]| {
+        let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
+        let params = CertificateParams::new(hosts).unwrap();
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let name = Facts::of(certificate.der()).unwrap().node();
+        name.as_ref().map(NodeName::to_string)
+    };
+    let (first, second) = ("node-1.a.highwater.invalid", "node-2.a.highwater.invalid");
+    let found = node_of(&["localhost", first]).unwrap();
+    assert_eq!(found, "highwater://a.highwater.invalid/node/1");
+    assert_eq!(node_of(&["node-1.shop"]), None);
+    assert_eq!(node_of(&["node-01.a.highwater.invalid"]), None);
+    assert_eq!(node_of(&[first, second]), None);
+}
+
+#[test]
 fn of_two_common_names_the_second_is_the_user_only_below_a_container_of_accounts() {
     let key = || KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
