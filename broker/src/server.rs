@@ -63,7 +63,6 @@ use crate::api::login;
 use crate::auth::certificates::{CertificateError, Certificates};
 use crate::cluster::identity::IdentityError;
 use crate::membership::formation::{Asked, FormationError};
-use crate::membership::mending::flaw_of;
 use crate::net::connection::Dialect;
 use crate::net::listener;
 use crate::net::network_thread::NetworkThread;
@@ -290,7 +289,7 @@ impl Broker {
             }
             // Damage can show at any stage of a start, so the repair begins a new one.
             match Self::attempt(launch.clone(), None).await {
-                Err(damage) if flaw_of(&damage, &launch.config).is_some() => {
+                Err(damage) if joining::flaw_of(&damage, &launch.config).is_some() => {
                     Self::attempt(launch, Some(damage)).await
                 }
                 started => started,

@@ -12,8 +12,6 @@ use highwater_storage::{DirectoryLock, OpenError, layout};
 use tracing::warn;
 
 use crate::cluster::identity::{self, Identity, IdentityError, Stage, rejoin_command};
-use crate::membership::self_repair::Flaw;
-use crate::server::StartError;
 
 /// The reason why the identity of a directory was not repaired.
 #[derive(Debug)]
@@ -44,17 +42,6 @@ pub(crate) fn remedy(config: &BrokerConfig) -> String {
 
 /// Ends the refusal of a registration for which the cluster has another directory.
 pub(crate) const REPLACED: &str = "Another data directory has taken the place of this one";
-
-/// The flaw for which a start has failed, if the other nodes can make up for it. Damage of that kind is reported with the
-/// [`remedy`].
-pub(crate) fn flaw_of(error: &StartError, config: &BrokerConfig) -> Option<Flaw> {
-    match error {
-        StartError::Quorum(reason) if reason.contains(&remedy(config)) => Some(Flaw::Metadata),
-        StartError::Identity(IdentityError::Damaged { .. }) => Some(Flaw::Metadata),
-        StartError::Register(reason) if reason.ends_with(REPLACED) => Some(Flaw::Replaced),
-        _ => None,
-    }
-}
 
 /// What the metadata in a data directory says about that directory.
 #[derive(Debug)]

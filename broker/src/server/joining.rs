@@ -25,7 +25,7 @@ use crate::auth::certificates::Certificates;
 use crate::auth::logins::Logins;
 use crate::cluster::addresses::Addresses;
 use crate::cluster::health::Health;
-use crate::cluster::identity::{self, Identity, Stage};
+use crate::cluster::identity::{self, Identity, IdentityError, Stage};
 use crate::cluster::lease::Lease;
 use crate::cluster::metadata::Metadata;
 use crate::cluster::peers::{Dialing, Peers};
@@ -34,7 +34,7 @@ use crate::cluster::witness::OwnWitness;
 use crate::controller::client::ControllerClient;
 use crate::controller::{Controller, ControllerSettings, millis};
 use crate::membership::formation::{Asked, Newcomer};
-use crate::membership::mending::{REPLACED, flaw_of, node_of, remedy};
+use crate::membership::mending::{REPLACED, node_of, remedy};
 use crate::membership::rejoin::Rejoined;
 use crate::membership::seeds::{are_at_least, may_be_at_least};
 use crate::membership::self_repair::{Flaw, Repair, Unrepairable};
@@ -392,6 +392,17 @@ impl Joining {
             config,
             origins: self.origins,
         }))
+    }
+}
+
+/// The flaw for which a start has failed, if the other nodes can make up for it. Damage of that kind is reported with the
+/// [`remedy`].
+pub(super) fn flaw_of(error: &StartError, config: &BrokerConfig) -> Option<Flaw> {
+    match error {
+        StartError::Quorum(reason) if reason.contains(&remedy(config)) => Some(Flaw::Metadata),
+        StartError::Identity(IdentityError::Damaged { .. }) => Some(Flaw::Metadata),
+        StartError::Register(reason) if reason.ends_with(REPLACED) => Some(Flaw::Replaced),
+        _ => None,
     }
 }
 
