@@ -52,6 +52,8 @@ pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
 pub use membership::rejoin::{RejoinError, Rejoined, rejoin_quorum};
 #[doc(hidden)]
 pub use membership::voter_wait::{VoterWait, VoterWaitError};
+#[doc(hidden)]
+pub use resources::allocator::fit_allocator;
 pub use server::embedded::{EmbeddedBroker, EmbeddedError};
 pub use server::embedded_builder::EmbeddedBuilder;
 pub use server::embedded_cluster::EmbeddedCluster;

@@ -1,6 +1,7 @@
 //! What the machine gives a broker, and how it is shared out: time, threads, memory, disk space, and the quotas of callers.
 
 pub(crate) mod admission;
+pub(crate) mod allocator;
 pub(crate) mod clock;
 pub(crate) mod disk_probe;
 pub(crate) mod disk_space;

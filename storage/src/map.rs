@@ -367,6 +367,17 @@ pub fn request_time_slice(slice: Duration) -> io::Result<()> {
     }
 }
 
+/// Gives glibc's allocator at most `arenas` heaps, and makes it return freed blocks of `large_bytes` or more to the system.
+#[cfg(target_env = "gnu")]
+pub fn limit_allocator(arenas: u16, large_bytes: i32) {
+    // SAFETY: the calls take only integers, and the allocator ignores values that it cannot use.
+    unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, arenas.into());
+        libc::mallopt(libc::M_MMAP_THRESHOLD, large_bytes);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, large_bytes.saturating_mul(2));
+    }
+}
+
 fn scheduling() -> io::Result<libc::sched_attr> {
     // SAFETY: the struct has only integers, and the call writes at most the size that it is given.
     unsafe {

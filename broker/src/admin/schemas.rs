@@ -108,14 +108,14 @@ impl Registry {
             return Err(too_large());
         }
         // Only what has arrived counts, so that idle uploads keep nobody out.
-        let (mut reserved, mut bytes) = (self.reserve(0)?, Vec::new());
+        let (mut reserved, mut bytes) = (self.reserve(0, 0)?, Vec::new());
         while let Some(part) = body.next().await {
             let part = part.map_err(|error| Failure::new(400, error))?;
             let size = bytes.len() + part.len();
             if size > BODY_BYTES_MAX {
                 return Err(too_large());
             }
-            reserved.merge(self.reserve(size - reserved.num_permits())?);
+            reserved.merge(self.reserve(size, reserved.num_permits())?);
             bytes.extend_from_slice(&part);
         }
         let is_head = head.method == Method::HEAD;
@@ -129,7 +129,7 @@ impl Registry {
         let response = api::schemas::call(&shared, Some(&origin), request.clone()).await;
         let warning = api::schemas::warning(&shared, &request, response.status);
         drop((request, reserved));
-        let reserved = self.reserve(response.body.len())?;
+        let reserved = self.reserve(response.body.len(), 0)?;
         let text = Bytes::from_owner(Counted(response.body, reserved));
         Ok(Answered {
             status: response.status,
@@ -138,8 +138,9 @@ impl Registry {
         })
     }
 
-    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
-        let counted = bytes.saturating_sub(FREE_BYTES).min(self.memory_bytes) as u32;
+    /// Reserves what a body of `bytes` needs beyond what it `holds`. One that is larger than all the memory fits alone.
+    fn reserve(&self, bytes: usize, holds: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let counted = (bytes.saturating_sub(FREE_BYTES).min(self.memory_bytes) - holds) as u32;
         let reserved = Arc::clone(&self.memory).try_acquire_many_owned(counted);
         reserved.map_err(|_| Failure::new(50301, "too many large requests at once; try again"))
     }

@@ -16,6 +16,7 @@ use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::refusal::Refusal;
 
 use super::produce::Rejection;
+use crate::resources::memory::Memory;
 
 /// A batch may decompress to this many times `max.message.bytes`, and the batches of a request together to this many
 /// times `max.message.bytes` and their own size.
@@ -45,21 +46,24 @@ pub(super) struct Decompression {
     of_others: usize,
     /// Bytes that the network thread may still decompress.
     room: usize,
+    /// What the broker's memory allows for one batch.
+    piece_bytes_max: usize,
 }
 
 impl Decompression {
-    pub(super) fn of(request: &ProduceRequest) -> Self {
+    pub(super) fn of(request: &ProduceRequest, memory: &Memory) -> Self {
         let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-        Self::of_bytes(partitions.map(|asked| asked.records.len()).sum())
+        Self::of_bytes(partitions.map(|asked| asked.records.len()).sum(), memory)
     }
 
     /// For batches of this size that count as a request of their own.
-    pub(super) const fn of_bytes(received: usize) -> Self {
+    pub(super) const fn of_bytes(received: usize, memory: &Memory) -> Self {
         Self {
             received,
             bytes: 0,
             of_others: 0,
             room: ON_NETWORK_THREAD_BYTES_MAX,
+            piece_bytes_max: memory.piece_bytes_max,
         }
     }
 
@@ -76,8 +80,8 @@ impl Decompression {
     /// The limits of one batch, and of the request.
     fn limits(&self, message_bytes_max: u32) -> (usize, usize) {
         let message_bytes_max = message_bytes_max as usize;
-        // Compaction and readers could not open a larger one.
-        let of_batch = DECOMPRESSED_BYTES_MAX_DEFAULT.min(message_bytes_max * RATIO_MAX);
+        // That is never more than compaction and readers can open.
+        let of_batch = self.piece_bytes_max.min(message_bytes_max * RATIO_MAX);
         (of_batch, (message_bytes_max + self.received) * RATIO_MAX)
     }
 
@@ -151,6 +155,11 @@ impl Decompression {
             RecordError::Compression(error @ CompressionError::TooLarge { .. }) => {
                 let message = match of_batch {
                     DECOMPRESSED_BYTES_MAX_DEFAULT => format!("{error} (the limit of any batch)"),
+                    limit if limit == self.piece_bytes_max => {
+                        format!(
+                            "{error} (an eighth of this broker's memory; send smaller batches, or give it more)"
+                        )
+                    }
                     _ => format!("{error} ({RATIO_MAX} times max.message.bytes of the topic)"),
                 };
                 let code = ErrorCode::BatchTooLarge;
@@ -158,5 +167,24 @@ impl Decompression {
             }
             other => Rejection::of_batch(other, true),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_config::BrokerConfig;
+
+    use super::*;
+
+    #[test]
+    fn a_batch_may_decompress_to_at_most_an_eighth_of_the_memory() {
+        let limit_with = |bytes| {
+            let memory = Memory::of(bytes, &BrokerConfig::default());
+            Decompression::of_bytes(0, &memory)
+                .limits(MESSAGE_BYTES_FOR_ANY_BATCH)
+                .0
+        };
+        assert_eq!(limit_with(256 << 20), 32 << 20);
+        assert_eq!(limit_with(8 << 30), DECOMPRESSED_BYTES_MAX_DEFAULT);
     }
 }

@@ -59,8 +59,10 @@ impl Peer {
 
     /// The size limit of its requests. Brokers cannot split the write of a queue's partition.
     pub(crate) fn frame_bytes_max(&self, shared: &Shared) -> u32 {
-        let least = self.node_id().map_or(0, |_| STORE_BYTES_MAX);
-        shared.config.network.frame_bytes_max.max(least)
+        match self.node_id() {
+            Some(_) => shared.config.network.frame_bytes_max.max(STORE_BYTES_MAX),
+            None => shared.limits.memory.request_bytes_max(&shared.config),
+        }
     }
 }
 

@@ -113,7 +113,7 @@ fn produce(
         Ok(transaction) => transaction,
         Err(refusal) => return refuse_request(shared, peer, request, reply, refusal),
     };
-    let mut decompression = Decompression::of(request);
+    let mut decompression = Decompression::of(request, &shared.limits.memory);
     let mut outcomes = Outcomes::new(request, peer);
     outcomes.response.throttle_ms = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
     let mut producing = Producing {

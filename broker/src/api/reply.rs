@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_protocol::api::{Api, Repeat, Request};
+use highwater_protocol::api::{AnsweredBy, Api, Repeat, Request};
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_response;
@@ -130,6 +130,9 @@ impl<R: Request> Reply<R> {
 
     /// An error for the whole request.
     pub(super) fn refuse(self, shared: &Shared, refusal: Refusal) -> Response {
+        if refusal.code == ErrorCode::Busy && R::API.answered_by() == AnsweredBy::Coordinator {
+            shared.metrics.coordinator_busy(R::API, &refusal);
+        }
         match self.to {
             To::Client(sender) => sender.refuse(R::API, shared, &refusal),
             To::Translator(translate) => translate(shared, Err(refusal)),

@@ -17,6 +17,12 @@ const MIB: u64 = 1 << 20;
 /// This fraction of the memory (1/n) is in no budget. It is for the program, its stacks, the metadata and the page cache.
 const UNDIVIDED_PART: u64 = 8;
 
+/// One piece of work may take this fraction of the memory (1/n). From 1 GiB on, the limits of the protocol are lower.
+const PIECE_PART: u64 = 8;
+
+/// A schema can take this many times its text while it is parsed.
+const PARSING_FACTOR: usize = 256;
+
 /// A quiet replica, with what the kernel needs for it.
 const BYTES_PER_REPLICA: u64 = 12 << 10;
 
@@ -86,6 +92,8 @@ pub(crate) struct Memory {
     pub(crate) parsed_schema_bytes: usize,
     /// For decompressing and validating records.
     pub(crate) record_bytes: usize,
+    /// The most that one piece of work may take, such as a decompressed batch. It runs even if its budget is smaller.
+    pub(crate) piece_bytes_max: usize,
     /// For the page tables and indexes of sealed segments.
     pub(crate) mapped_bytes: u64,
     /// The sum of all budgets. It exceeds the memory only because of values that the operator has set.
@@ -156,9 +164,27 @@ impl Memory {
             registry_request_bytes: size(schemas / 9),
             parsed_schema_bytes: size(schemas / 9 * NINTHS_OF_REGISTRY),
             record_bytes: size(records),
+            piece_bytes_max: size(bytes / PIECE_PART).min(DECOMPRESSED_BYTES_MAX_DEFAULT),
             mapped_bytes: maps,
             total_bytes: shares.iter().sum(),
         }
+    }
+
+    /// The size limit of a client's request. A limit that the operator has set stays. Several large requests can be in memory
+    /// at once, because each address may have one.
+    pub(crate) fn request_bytes_max(&self, config: &BrokerConfig) -> u32 {
+        match config.network.frame_bytes_max {
+            FRAME_BYTES_MAX_DEFAULT => {
+                FRAME_BYTES_MAX_DEFAULT.min((self.piece_bytes_max / 2) as u32)
+            }
+            set => set,
+        }
+    }
+
+    /// The size limit of a schema with its references, if the memory does not allow the usual limits.
+    pub(crate) fn schema_bytes_max(&self) -> Option<usize> {
+        let is_small = self.piece_bytes_max < DECOMPRESSED_BYTES_MAX_DEFAULT;
+        is_small.then_some(2 * self.piece_bytes_max / PARSING_FACTOR)
     }
 
     /// The most memory of a list that is sent in one response. One address gets half of the bytes in flight.
@@ -272,6 +298,27 @@ mod tests {
         assert!(memory.in_flight_bytes / 2 > 2 * MIB, "{memory:?}");
         assert!(memory.replicas_max >= 1000, "{memory:?}");
         assert!(memory.connections_max >= 150, "{memory:?}");
+    }
+
+    #[test]
+    fn below_one_gib_the_largest_batch_request_and_schema_shrink_with_the_memory() {
+        let mut config = BrokerConfig::default();
+        let largest = |bytes, config: &BrokerConfig| {
+            let memory = Memory::of(bytes, config);
+            let request = memory.request_bytes_max(config);
+            (memory.piece_bytes_max, request, memory.schema_bytes_max())
+        };
+        assert_eq!(
+            largest(SMALLEST, &config),
+            (16 << 20, 8 << 20, Some(128 << 10))
+        );
+        assert_eq!(largest(GIB, &config), (128 << 20, 64 << 20, None));
+        config.network.frame_bytes_max = 32 << 20;
+        assert_eq!(
+            largest(SMALLEST, &config).1,
+            32 << 20,
+            "the operator has set it"
+        );
     }
 
     #[test]

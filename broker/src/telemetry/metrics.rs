@@ -63,7 +63,7 @@ pub(crate) use self::scrape::{
 pub(crate) use self::stalls::Stalls;
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
-use super::refusals::RefusalLog;
+use super::refusals::{BusyLog, RefusalLog};
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -100,6 +100,7 @@ pub(crate) struct Metrics {
     stalls: Arc<Stalls>,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
     refusals: RefusalLog,
+    busy: BusyLog,
 }
 
 impl Metrics {
@@ -176,6 +177,7 @@ impl Metrics {
             stalls,
             schema_requests,
             refusals: RefusalLog::default(),
+            busy: BusyLog::default(),
         }
     }
 
@@ -252,6 +254,11 @@ impl Metrics {
         if let Some(api) = self.apis.of(api) {
             api.errors.add(code);
         }
+    }
+
+    /// Logs why a coordinator has answered `Busy`.
+    pub(crate) fn coordinator_busy(&self, api: Api, refusal: &Refusal) {
+        self.busy.note(api, refusal);
     }
 
     /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.

@@ -1,9 +1,10 @@
-//! Logs why batches are refused. Many producers drop the reason, or never get it.
+//! Logs why batches are refused, and why coordinators are busy. Many clients drop the reason, or never get it.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_replica::refusal::Refusal;
@@ -66,6 +67,25 @@ impl RefusalLog {
             warn!(
                 ?topic,
                 code, client, suppressed, "refused a batch: {reason}"
+            );
+        }
+    }
+}
+
+/// The recent lines about coordinators that have no room. Kafka's clients get only a code that means "try again".
+#[derive(Debug, Default)]
+pub(super) struct BusyLog(Mutex<Recent>);
+
+impl BusyLog {
+    pub(super) fn note(&self, api: Api, refusal: &Refusal) {
+        let noted = self.0.lock().note(api.name(), Instant::now());
+        if let Some(suppressed) = noted {
+            let reason: String = refusal.message.chars().take(REASON_CHARS_MAX).collect();
+            warn!(
+                api = api.name(),
+                suppressed,
+                ?reason,
+                "a coordinator refused a request for now"
             );
         }
     }

@@ -116,6 +116,7 @@ impl BrokerArgs {
 /// Runs the broker, which has its own threads and runtimes. The runtime here only waits for
 /// signals.
 pub(crate) fn run(args: &BrokerArgs) -> Outcome {
+    highwater_broker::fit_allocator();
     console::abort_on_panic_outside();
     let mut options = args.load_options()?;
     let mut file = ConfigFile::read(&options);

@@ -457,7 +457,10 @@ impl Schemas {
             true => Ok(()),
             false => refuse(
                 42205,
-                "the registry is full: delete unused subjects permanently",
+                format!(
+                    "the registry is full at {} bytes, which follows from the broker's memory: delete unused subjects permanently",
+                    self.bytes_max
+                ),
             ),
         }
     }

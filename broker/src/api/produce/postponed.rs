@@ -47,7 +47,7 @@ pub(super) fn answer(
         producer_turns,
         ..peer.for_one_request()
     };
-    let mut validation = Validation::of(request);
+    let mut validation = Validation::of(request, &shared);
     let shared = Arc::clone(shared);
     let work = async move {
         for mut batches in waiting {
@@ -156,7 +156,7 @@ impl Postponed {
         let mut lent = if rules.is_strict {
             decompression.clone()
         } else {
-            Decompression::of_bytes(records.len())
+            Decompression::of_bytes(records.len(), &shared.limits.memory)
         };
         let done = on_own_thread(shared, move || {
             lent.begin_partition();

@@ -96,11 +96,11 @@ pub(super) struct Validation {
 }
 
 impl Validation {
-    pub(super) fn of(request: &ProduceRequest) -> Self {
+    pub(super) fn of(request: &ProduceRequest, shared: &Shared) -> Self {
         Self {
             arrived: Instant::now(),
             deadline: None,
-            decompression: Decompression::of(request),
+            decompression: Decompression::of(request, &shared.limits.memory),
         }
     }
 

@@ -79,7 +79,14 @@ impl Asked<'_> {
             hash: unknown.clone(),
             guid: unknown,
         };
-        Source::new(schemas, &Arc::new(schema))
+        let source = Source::new(schemas, &Arc::new(schema))?;
+        match self.shared.limits.memory.schema_bytes_max() {
+            Some(limit) if source.bytes() > limit => Err(invalid(format!(
+                "with its references it has {} bytes, and the memory of this broker allows {limit}; give the brokers more memory",
+                source.bytes()
+            ))),
+            _ => Ok(source),
+        }
     }
 
     /// Why a schema cannot follow these versions.

@@ -91,6 +91,12 @@ impl Source {
         all.map(|(name, one)| (name.as_str(), &*one.text)).collect()
     }
 
+    /// The size of all texts.
+    pub(super) fn bytes(&self) -> usize {
+        let referenced = self.referenced.iter().map(|(_, one)| one.text.len());
+        self.schema.text.len() + referenced.sum::<usize>()
+    }
+
     pub(super) fn parse(&self) -> Result<Schema, Failure> {
         Schema::parse(self.schema.kind, &self.schema.text, &self.texts()).map_err(invalid)
     }
