@@ -70,11 +70,11 @@ spec:
       nodeSelector:
         kubernetes.io/arch: amd64
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 7171
-        runAsGroup: 7171
         fsGroup: 7171
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 7171
+        runAsNonRoot: true
+        runAsUser: 7171
         seccompProfile:
           type: RuntimeDefault
       affinity:
@@ -124,7 +124,7 @@ spec:
             - { name: HIGHWATER_CLIENT_TLS_TRUST_FILE, value: /etc/highwater/nodes-ca.pem }
             - { name: HIGHWATER_CLIENT_USER, value: admin }
             - { name: HIGHWATER_CLIENT_PASSWORD_FILE, value: /etc/highwater/admin.password }
-            - { name: HIGHWATER_ADMIN_HOSTS, value: "highwater.$(NAMESPACE).svc" }
+            - { name: HIGHWATER_ADMIN_HOSTS, value: "highwater.$(NAMESPACE).svc,highwater,highwater.$(NAMESPACE),highwater.$(NAMESPACE).svc.cluster.local,$(POD_NAME).highwater.$(NAMESPACE).svc.cluster.local" }
             - { name: HIGHWATER_SCHEMAS_LISTEN, value: "0.0.0.0:7190" }
           ports:
             - { name: client, containerPort: 7171 }
@@ -154,9 +154,10 @@ spec:
               memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - { name: data, mountPath: /var/lib/highwater }
             # Without subPath, so that renewed certificates reach running brokers.

@@ -15,14 +15,22 @@ EVERYTHING: dict[str, Any] = {
     "replicas": 5,
     "image": {"repository": "registry.example:5000/a/highwater", "tag": "1.0", "pullPolicy": "Always", "pullSecrets": ["pull"]},
     "storage": {"size": "1Ti", "className": "fast"},
-    "settings": {"retention.bytes": 50_000_000_000, "security.plain": True, "admin.hosts": ["a.example", "b.example"]},
-    "security": {"certificates": "cert-manager", "certManager": {
+    "settings": {"retention.bytes": 50_000_000_000, "security.plain": True, "admin.hosts": ["a.example", "b.example"],
+                 "audit.file": "/$(FOLDER)/audit"},
+    "security": {"certificates": "cert-manager", "extraNames": ["*.more.example", "2001:db8::1"], "certManager": {
         "issuerRef": {"kind": "ClusterIssuer", "name": "ours"}, "trustSecret": "trust", "adminSecret": "admin",
         "nodeIds": {"highwater-2": 1_000_003}}},
     "zones": {"names": ["a", "b"], "strict": True, "asRacks": True},
     "tolerations": [{"key": "brokers", "operator": "Exists"}],
     "priorityClassName": "high",
     "podAnnotations": {"a": "b"},
+    "podLabels": {"c": "d"},
+    "commonLabels": {"team": "data"},
+    "commonAnnotations": {"owner": "us"},
+    "serviceAccount": {"create": True, "annotations": {"role": "tier"}},
+    "podSecurityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": 1_000_660_000},
+    "extraEnv": [{"name": "FOLDER", "value": "logs"}],
+    "extraEnvFrom": [{"secretRef": {"name": "bucket"}}],
     "extraVolumes": [{"name": "oidc", "configMap": {"name": "oidc"}}],
     "extraVolumeMounts": [{"name": "oidc", "mountPath": "/oidc"}],
     "external": {"type": "NodePort", "host": "192.0.2.1", "native": True, "annotations": {"name": "*.example"}},
@@ -54,6 +62,13 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"serviceMonitor": {"enabled": True, "tokenSecret": ""}}, "needs a token"),
     ({"prometheusRule": {"enabled": True, "skip": ["nothing"]}}, "no rule has the code nothing"),
     ({"replicas": 5, "update": {"drainedTo": 3}}, "drainedTo differs"),
+    ({"extraEnv": [{"name": "HIGHWATER_DATA_DIR", "value": "/tmp"}]}, "HIGHWATER_DATA_DIR cannot be set"),
+    ({"podLabels": {"app.kubernetes.io/name": "ours"}}, "podLabels: app.kubernetes.io/name"),
+    ({"podLabels": {"team": "two words"}}, "team"),
+    ({"podSecurityContext": {"runAsUsr": 1}}, "runAsUsr"),
+    ({"podSecurityContext": {"runAsUser": 0}}, "needs runAsNonRoot false"),
+    ({"serviceAccount": {"annotations": {"a": "b"}}}, "no effect"),
+    ({"security": {"extraNames": ["https://a.example"]}}, "extraNames"),
 ]
 
 
@@ -98,7 +113,7 @@ class Chart(Case):
             "HIGHWATER_KAFKA_ADVERTISED_LISTENERS": "kafka://highwater-2.highwater.streams.svc:9092,outside://192.0.2.1:30902",
             "HIGHWATER_RETENTION_BYTES": "50000000000",
             "HIGHWATER_SECURITY_PLAIN": "on",
-            "HIGHWATER_ADMIN_HOSTS": "highwater.streams.svc,a.example,b.example",
+            "HIGHWATER_AUDIT_FILE": "/logs/audit",
             "HIGHWATER_HEAL_AFTER": "1h",
             "HIGHWATER_SCHEMAS_LISTEN": "0.0.0.0:7190",
         }
@@ -107,10 +122,22 @@ class Chart(Case):
         service, certificate = objects["Service/highwater-2-external"], objects["Certificate/highwater-2"]["spec"]
         self.assertEqual([(port["port"], port["nodePort"]) for port in service["spec"]["ports"]], [(9094, 30902), (7171, 30712)])
         self.assertEqual(service["spec"]["selector"]["statefulset.kubernetes.io/pod-name"], "highwater-2")
-        self.assertEqual(service["metadata"]["annotations"], {"name": "highwater-2.example"})
+        self.assertEqual(service["metadata"]["annotations"]["name"], "highwater-2.example")
         self.assertEqual(certificate["uris"], ["highwater://highwater.streams.svc/node/1000003"])
-        self.assertIn("192.0.2.1", certificate["ipAddresses"])
+        self.assertEqual(certificate["ipAddresses"], ["192.0.2.1", "2001:db8::1", "127.0.0.1"])
+        names = {"highwater", "highwater.streams", "highwater.streams.svc", "highwater.streams.svc.cluster.local", "highwater-2.more.example"}
+        self.assertLessEqual(names, set(certificate["dnsNames"]))
+        self.assertLessEqual(names | {"a.example", "b.example"}, set(found["HIGHWATER_ADMIN_HOSTS"].split(",")))
         self.assertFalse([name for name in objects if name.startswith(("Issuer/", "Secret/"))])
+
+    def test_labels_reach_the_objects_and_null_leaves_the_user_to_the_platform(self) -> None:
+        objects = render(EVERYTHING)
+        pod = objects["StatefulSet/highwater"]["spec"]["template"]
+        for one in [pod, *(one for name, one in objects.items() if not name.endswith("-update"))]:
+            self.assertEqual((one["metadata"]["labels"]["team"], one["metadata"]["annotations"]["owner"]), ("data", "us"))
+        self.assertEqual(pod["spec"]["serviceAccountName"], objects["ServiceAccount/highwater"]["metadata"]["name"])
+        ids = {key: pod["spec"]["securityContext"].get(key) for key in EVERYTHING["podSecurityContext"]}
+        self.assertEqual(ids, EVERYTHING["podSecurityContext"])
 
     def test_further_brokers_do_not_change_the_pods_of_the_others(self) -> None:
         three, five = (render({"replicas": number})["StatefulSet/highwater"]["spec"]["template"] for number in [3, 5])

@@ -43,6 +43,8 @@ security:
   #   cert-manager  a Certificate for each broker
   #   none          an open cluster: no TLS, and everybody who reaches a pod is an administrator
   certificates: secret
+  # Further names and addresses under which clients reach the brokers. A * stands for the name of the pod.
+  extraNames: []
   certManager:
     # An issuer of your own, such as { kind: ClusterIssuer, name: brokers }. It must keep URI names, and allow server and client
     # authentication. Everybody who can use it can become a broker. Empty: the chart makes an authority that lasts ten years.
@@ -77,7 +79,34 @@ nodeSelector:
   kubernetes.io/arch: amd64
 tolerations: []
 priorityClassName: ""
+clusterDomain: cluster.local
+
+# Of all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
+# Of the brokers' pods.
+podLabels: {}
 podAnnotations: {}
+
+# The brokers need no rights in Kubernetes. An account can give them an identity in a cloud, for tiered storage.
+serviceAccount:
+  create: false
+  # Empty: `highwater` with `create`, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
+  automountToken: false
+
+# Each key replaces one of the chart's, which meet the Pod Security Standard `restricted` with user and group 7171. Any ids work.
+# Where the platform assigns them, as OpenShift does, use { runAsUser: null, runAsGroup: null, fsGroup: null }. If you change
+# runAsUser on existing volumes, change fsGroup too, so that Kubernetes opens the files to the new user. Helm 3 forgets a null
+# with --reuse-values.
+podSecurityContext: {}
+# Likewise for the containers.
+securityContext: {}
+
+# The `env` and `envFrom` of the brokers, in Kubernetes' form. A value in `settings` can use $(NAME) of these variables.
+extraEnv: []
+extraEnvFrom: []
 # For files that settings name, such as oidc.trust.file.
 extraVolumes: []
 extraVolumeMounts: []

@@ -66,6 +66,23 @@
 {{- end }}
 {{- end }}
 
+{{/* The variables of the value `settings`, and of the settings that the chart suggests. */}}
+{{- define "highwater.settingVariables" -}}
+{{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
+{{- /* The registry and the admin endpoint answer only to names that they know, but to any address. */}}
+{{- $hosts := list }}
+{{- range include "highwater.hosts" (dict "root" . "pod" "$(POD_NAME)" "namespace" "$(NAMESPACE)") | fromJsonArray | rest }}
+{{- if not (regexMatch "^[0-9.]+$|:" .) }}
+{{- $hosts = append $hosts . }}
+{{- end }}
+{{- end }}
+{{- $_ := set $settings "admin.hosts" (get $settings "admin.hosts" | append $hosts | compact | join ",") }}
+{{- $suggested := dict "schemas.listen" "0.0.0.0:7190" }}
+{{- range $key, $value := mergeOverwrite $suggested $settings }}
+- { name: {{ include "highwater.variable" $key }}, value: {{ quote $value }} }
+{{- end }}
+{{- end }}
+
 {{- define "highwater.variable" -}}
 HIGHWATER_{{ upper . | replace "." "_" }}
 {{- end }}

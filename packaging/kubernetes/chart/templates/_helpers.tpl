@@ -1,3 +1,5 @@
+{{/* With --reuse-values, Helm leaves out the values that are newer than the release. So no template may rely on their defaults. */}}
+
 {{- define "highwater.image" -}}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default (printf "%s-scratch" .Chart.AppVersion) }}
 {{- end }}
@@ -18,11 +20,24 @@ nodeSelector:
   {{- toYaml (.Values.nodeSelector | default dict) | nindent 2 }}
 {{- end }}
 
+{{/* Takes a map of defaults and the map of the user, in which null removes a key. */}}
+{{- define "highwater.override" -}}
+{{- $result := first . }}
+{{- range $key, $value := last . }}
+{{- $result = kindIs "invalid" $value | ternary (omit $result $key) (set $result $key $value) }}
+{{- end }}
+{{- toYaml $result }}
+{{- end }}
+
+{{- define "highwater.podSecurity" -}}
+{{- $defaults := dict "runAsNonRoot" true "runAsUser" 7171 "runAsGroup" 7171 "fsGroup" 7171
+  "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- include "highwater.override" (list $defaults .Values.podSecurityContext) }}
+{{- end }}
+
 {{- define "highwater.containerSecurity" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities:
-  drop: [ALL]
+{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{- include "highwater.override" (list $defaults .Values.securityContext) }}
 {{- end }}
 
 {{- define "highwater.adminSecret" -}}
@@ -42,4 +57,56 @@ capabilities:
 {{- define "highwater.nodeId" -}}
 {{- $number := last . }}
 {{- dig (printf "highwater-%d" $number) (add1 $number) (first .).Values.security.certManager.nodeIds | int }}
+{{- end }}
+
+{{/* The metadata of an object. Takes the root, its name, and optionally its own labels and annotations. */}}
+{{- define "highwater.metadata" -}}
+name: {{ .name }}
+{{- with merge (dict) (.labels | default dict) (.root.Values.commonLabels | default dict) }}
+labels:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with merge (dict) (.annotations | default dict) (.root.Values.commonAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The metadata of a pod. Takes the root, its app.kubernetes.io/name, and the values with podLabels and podAnnotations. */}}
+{{- define "highwater.podMetadata" -}}
+labels:
+  {{- merge (dict "app.kubernetes.io/name" .name) (.values.podLabels | default dict) (.root.Values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge (dict) (.annotations | default dict) (.values.podAnnotations | default dict) (.root.Values.commonAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "highwater.serviceAccount" -}}
+{{- with .Values.serviceAccount }}{{ .name | default (.create | default false | ternary "highwater" "") }}{{ end }}
+{{- end }}
+
+{{/* The names and addresses under which clients reach a pod. Takes the root, the pod's name and its namespace. */}}
+{{- define "highwater.hosts" -}}
+{{- $values := .root.Values }}
+{{- $service := printf "highwater.%s.svc" .namespace }}
+{{- $full := printf "%s.%s" $service ($values.clusterDomain | default "cluster.local") }}
+{{- $hosts := list (print .pod "." $service) $service "highwater" (print "highwater." .namespace) $full (print .pod "." $full) }}
+{{- range concat (list $values.external.host) ($values.security.extraNames | default list) | compact }}
+{{- $hosts = append $hosts (replace "*" $.pod .) }}
+{{- end }}
+{{- uniq $hosts | toJson }}
+{{- end }}
+
+{{/* The alternative names of a pod's certificate, as `names` and `addresses`. Takes the root and the pod's name. */}}
+{{- define "highwater.certified" -}}
+{{- $root := first . }}
+{{- $hosts := include "highwater.hosts" (dict "root" $root "pod" (last .) "namespace" $root.Release.Namespace) | fromJsonArray }}
+{{- $found := dict "names" list "addresses" list }}
+{{- /* `kubectl exec` and `kubectl port-forward` use the loopback address. */}}
+{{- range concat $hosts (list "localhost" "127.0.0.1") | uniq }}
+{{- $kind := regexMatch "^[0-9.]+$|:" . | ternary "addresses" "names" }}
+{{- $_ := set $found $kind (append (get $found $kind) .) }}
+{{- end }}
+{{- toJson $found }}
 {{- end }}

@@ -1,9 +1,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: highwater
-  labels:
-    app.kubernetes.io/name: highwater
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" (dict "app.kubernetes.io/name" "highwater")) | nindent 2 }}
 spec:
   # A pod is ready only when its broker has caught up, so no eviction stops a broker that the others depend on.
   maxUnavailable: 1

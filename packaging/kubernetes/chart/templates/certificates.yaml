@@ -6,14 +6,14 @@
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  name: highwater-self-signed
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater-self-signed") | nindent 2 }}
 spec:
   selfSigned: {}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: highwater-nodes-ca
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater-nodes-ca") | nindent 2 }}
 spec:
   secretName: highwater-nodes-ca
   issuerRef: { name: highwater-self-signed }
@@ -26,35 +26,26 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  name: highwater-nodes
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater-nodes") | nindent 2 }}
 spec:
   ca: { secretName: highwater-nodes-ca }
 {{- end }}
 {{- range $number := until (int .Values.replicas) }}
 {{- $pod := printf "highwater-%d" $number }}
-{{- /* `kubectl exec` and `kubectl port-forward` use the loopback address. */}}
-{{- $names := list (printf "%s.%s" $pod $service) $service "localhost" }}
-{{- $addresses := list "127.0.0.1" }}
-{{- with replace "*" $pod $.Values.external.host }}
-{{- if regexMatch "^[0-9.]+$" . }}
-{{- $addresses = append $addresses . }}
-{{- else }}
-{{- $names = append $names . }}
-{{- end }}
-{{- end }}
+{{- $certified := include "highwater.certified" (list $ $pod) | fromJson }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ $pod }}
+  {{- include "highwater.metadata" (dict "root" $ "name" $pod) | nindent 2 }}
 spec:
   secretName: {{ $pod }}-tls
   issuerRef: {{ $values.issuerRef | default (dict "name" "highwater-nodes") | toJson }}
   commonName: {{ $pod }}
   # The node id. Brokers accept each other only if the part before it is the same.
   uris: ["highwater://{{ $service }}/node/{{ include "highwater.nodeId" (list $ $number) }}"]
-  dnsNames: {{ uniq $names | toJson }}
-  ipAddresses: {{ uniq $addresses | toJson }}
+  dnsNames: {{ toJson $certified.names }}
+  ipAddresses: {{ toJson $certified.addresses }}
   usages: [digital signature, server auth, client auth]
   duration: {{ $values.duration }}
   privateKey: {{ merge (dict "rotationPolicy" "Always") $values.privateKey | toJson }}
@@ -63,11 +54,9 @@ spec:
 ---
 apiVersion: v1
 kind: Secret
+# The volumes outlive the release, and their cluster knows only this password.
 metadata:
-  name: highwater-admin
-  annotations:
-    # The volumes outlive the release, and their cluster knows only this password.
-    helm.sh/resource-policy: keep
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater-admin" "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 data:
   {{- $existing := lookup "v1" "Secret" .Release.Namespace "highwater-admin" }}
   password: {{ dig "data" "password" (randAlphaNum 32 | b64enc) $existing | quote }}

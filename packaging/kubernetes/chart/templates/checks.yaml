@@ -15,6 +15,24 @@
 {{- fail (printf "settings: %s cannot be set, because the chart decides it" $key) }}
 {{- end }}
 {{- end }}
+{{- range .Values.extraEnv }}
+{{- if has .name (append $taken "HIGHWATER_CONFIG") }}
+{{- fail (printf "extraEnv: %s cannot be set, because the chart decides it" .name) }}
+{{- end }}
+{{- end }}
+{{- range $value := list "commonLabels" "podLabels" }}
+{{- if hasKey (get $.Values $value | default dict) "app.kubernetes.io/name" }}
+{{- fail (printf "%s: app.kubernetes.io/name cannot be set, because the chart selects its pods by it" $value) }}
+{{- end }}
+{{- end }}
+{{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
+{{- fail "serviceAccount.annotations has no effect without serviceAccount.create" }}
+{{- end }}
+{{- with include "highwater.podSecurity" . | fromYaml }}
+{{- if and .runAsNonRoot (eq (toString .runAsUser) "0") }}
+{{- fail "podSecurityContext: runAsUser 0 needs runAsNonRoot false" }}
+{{- end }}
+{{- end }}
 {{- if and (ge $replicas 3) (has (get $settings "cluster.voters") (list "1" "2")) }}
 {{- fail "settings: with cluster.voters below 3, the restart of one broker costs the quorum" }}
 {{- end }}

@@ -1,26 +1,29 @@
-{{- $external := .Values.external }}
-{{- if $external.type }}
-{{- range $number := until (int .Values.replicas) }}
-{{- $pod := printf "highwater-%d" $number }}
----
+{{/* The beginning of a Service for clients outside. Takes the root, its name, and the name for which a * stands. */}}
+{{- define "highwater.outside" -}}
+{{- $external := (first .).Values.external }}
+{{- $annotations := dict }}
+{{- range $name, $value := $external.annotations }}
+{{- $_ := set $annotations $name (replace "*" (last $) $value) }}
+{{- end }}
+{{- $labels := dict "app.kubernetes.io/name" "highwater-external" -}}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $pod }}-external
-  labels:
-    app.kubernetes.io/name: highwater-external
-  {{- with $external.annotations }}
-  annotations:
-    {{- range $name, $value := . }}
-    {{ quote $name }}: {{ replace "*" $pod $value | quote }}
-    {{- end }}
-  {{- end }}
+  {{- include "highwater.metadata" (dict "root" (first .) "name" (index . 1) "labels" $labels "annotations" $annotations) | nindent 2 }}
 spec:
   type: {{ $external.type }}
   externalTrafficPolicy: {{ $external.trafficPolicy }}
   {{- if and (eq $external.type "LoadBalancer") $external.sourceRanges }}
   loadBalancerSourceRanges: {{ toJson $external.sourceRanges }}
   {{- end }}
+{{- end }}
+
+{{- $external := .Values.external }}
+{{- if $external.type }}
+{{- range $number := until (int .Values.replicas) }}
+{{- $pod := printf "highwater-%d" $number }}
+---
+{{ include "highwater.outside" (list $ (print $pod "-external") $pod) }}
   # A broker serves clients while it catches up.
   publishNotReadyAddresses: true
   selector:

@@ -4,8 +4,8 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: highwater
-  labels: {{ merge (dict) .labels (dict "app.kubernetes.io/name" "highwater") | toJson }}
+  {{- $labels := merge (dict) .labels (dict "app.kubernetes.io/name" "highwater") }}
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" $labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -54,8 +54,8 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: highwater
-  labels: {{ merge (dict) .labels (dict "app.kubernetes.io/name" "highwater") | toJson }}
+  {{- $labels := merge (dict) .labels (dict "app.kubernetes.io/name" "highwater") }}
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" $labels) | nindent 2 }}
 spec:
   groups:
     {{- toYaml $groups | nindent 4 }}

@@ -1,9 +1,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: highwater
-  labels:
-    app.kubernetes.io/name: highwater
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" (dict "app.kubernetes.io/name" "highwater")) | nindent 2 }}
 spec:
   # Clients connect to each broker by its own name, so there is no load balancer.
   clusterIP: None

@@ -2,9 +2,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: highwater
-  labels:
-    app.kubernetes.io/name: highwater
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" (dict "app.kubernetes.io/name" "highwater")) | nindent 2 }}
 spec:
   serviceName: highwater
   replicas: {{ int .Values.replicas }}
@@ -21,29 +19,21 @@ spec:
       app.kubernetes.io/name: highwater
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: highwater
-      {{- with .Values.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "highwater.podMetadata" (dict "root" . "name" "highwater" "values" .Values) | nindent 6 }}
     spec:
       # Longer than shutdown.timeout (30s): the broker hands over its partitions, and then flushes the logs.
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      automountServiceAccountToken: false
+      {{- with include "highwater.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
       enableServiceLinks: false
       {{- include "highwater.placement" . | trim | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 7171
-        runAsGroup: 7171
-        fsGroup: 7171
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "highwater.podSecurity" . | nindent 8 }}
       {{- if or .Values.oneBrokerPerNode .Values.zones.names }}
       affinity:
         {{- with .Values.zones.names }}
@@ -81,12 +71,14 @@ spec:
           # certificate.
           env:
             {{- include "highwater.environment" . | nindent 12 }}
-            {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
-            {{- /* Clients of the schema registry name the service as the host. */}}
-            {{- $hosts := list "highwater.$(NAMESPACE).svc" (get $settings "admin.hosts") | compact | join "," }}
-            {{- range $key, $value := set $settings "admin.hosts" $hosts | mergeOverwrite (dict "schemas.listen" "0.0.0.0:7190") }}
-            - { name: {{ include "highwater.variable" $key }}, value: {{ quote $value }} }
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
+            {{- include "highwater.settingVariables" . | trim | nindent 12 }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - { name: client, containerPort: 7171 }
             - { name: kafka, containerPort: 9092 }

@@ -68,11 +68,7 @@ spec:
       serviceAccountName: highwater-update
       {{- include "highwater.placement" $ | trim | nindent 6 }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 7171
-        runAsGroup: 7171
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "highwater.podSecurity" $ | nindent 8 }}
       containers:
         - name: update
           image: {{ quote $.Values.update.image }}
