@@ -134,6 +134,16 @@ external:
   # Local keeps the addresses of clients, by which brokers limit connections and failed logins. With NodePort, a broker is then
   # reachable only at the node of its pod.
   trafficPolicy: Cluster
+  # The Service highwater-bootstrap, which leads to any broker that is ready. It has the type, annotations and ranges above.
+  bootstrap:
+    enabled: true
+    # Empty: `external.host`, with highwater-bootstrap for the *.
+    host: ""
+    # Whether it also leads to the schema registry, and to the listener for producers that use HTTP.
+    schemas: false
+    http: false
+    # With NodePort: ports for kafka, native, schemas and http. Kubernetes chooses those that are missing.
+    nodePorts: {}
 
 # Both need the Prometheus operator, which may select them by their labels.
 serviceMonitor:

@@ -66,9 +66,17 @@
 {{- end }}
 {{- end }}
 
-{{/* The variables of the value `settings`, and of the settings that the chart suggests. */}}
+{{/* The value `settings`, on top of those that the chart suggests. */}}
+{{- define "highwater.allSettings" -}}
+{{- $suggested := dict "schemas.listen" "0.0.0.0:7190" }}
+{{- if (.Values.external.bootstrap).http }}
+{{- $_ := set $suggested "http.listen" "0.0.0.0:8082" }}
+{{- end }}
+{{- include "highwater.settings" (list "" .Values.settings) | fromYaml | mergeOverwrite $suggested | toYaml }}
+{{- end }}
+
 {{- define "highwater.settingVariables" -}}
-{{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
+{{- $settings := include "highwater.allSettings" . | fromYaml }}
 {{- /* The registry and the admin endpoint answer only to names that they know, but to any address. */}}
 {{- $hosts := list }}
 {{- range include "highwater.hosts" (dict "root" . "pod" "$(POD_NAME)" "namespace" "$(NAMESPACE)") | fromJsonArray | rest }}
@@ -77,8 +85,7 @@
 {{- end }}
 {{- end }}
 {{- $_ := set $settings "admin.hosts" (get $settings "admin.hosts" | append $hosts | compact | join ",") }}
-{{- $suggested := dict "schemas.listen" "0.0.0.0:7190" }}
-{{- range $key, $value := mergeOverwrite $suggested $settings }}
+{{- range $key, $value := $settings }}
 - { name: {{ include "highwater.variable" $key }}, value: {{ quote $value }} }
 {{- end }}
 {{- end }}

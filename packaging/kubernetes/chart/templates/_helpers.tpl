@@ -86,13 +86,25 @@ annotations:
 {{- with .Values.serviceAccount }}{{ .name | default (.create | default false | ternary "highwater" "") }}{{ end }}
 {{- end }}
 
+{{/* Empty without the Service highwater-bootstrap. */}}
+{{- define "highwater.bootstrapHost" -}}
+{{- with .Values.external }}
+{{- if and .type (.bootstrap).enabled }}{{ .bootstrap.host | default (replace "*" "highwater-bootstrap" .host) }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The port of the listener `schemas` or `http`, if it is on. Takes the root and that name. */}}
+{{- define "highwater.port" -}}
+{{- get (include "highwater.allSettings" (first .) | fromYaml) (print (last .) ".listen") | regexFind "[0-9]+$" }}
+{{- end }}
+
 {{/* The names and addresses under which clients reach a pod. Takes the root, the pod's name and its namespace. */}}
 {{- define "highwater.hosts" -}}
 {{- $values := .root.Values }}
 {{- $service := printf "highwater.%s.svc" .namespace }}
 {{- $full := printf "%s.%s" $service ($values.clusterDomain | default "cluster.local") }}
 {{- $hosts := list (print .pod "." $service) $service "highwater" (print "highwater." .namespace) $full (print .pod "." $full) }}
-{{- range concat (list $values.external.host) ($values.security.extraNames | default list) | compact }}
+{{- range concat (list $values.external.host (include "highwater.bootstrapHost" .root)) ($values.security.extraNames | default list) | compact }}
 {{- $hosts = append $hosts (replace "*" $.pod .) }}
 {{- end }}
 {{- uniq $hosts | toJson }}

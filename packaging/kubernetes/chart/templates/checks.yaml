@@ -52,6 +52,11 @@
 {{- else if or $external.host $external.native }}
 {{- fail "external.type is missing: LoadBalancer or NodePort" }}
 {{- end }}
+{{- with $external.bootstrap }}
+{{- if and (or .host .schemas .http .nodePorts) (not (and $external.type .enabled)) }}
+{{- fail "external.bootstrap has no effect without external.type and external.bootstrap.enabled" }}
+{{- end }}
+{{- end }}
 
 {{- $pods := dict }}
 {{- if eq $source "cert-manager" }}

@@ -44,3 +44,28 @@ spec:
     {{- end }}
 {{- end }}
 {{- end }}
+{{- if include "highwater.bootstrapHost" . }}
+{{- $ports := dict "kafka" 9094 }}
+{{- if $external.native }}
+{{- $_ := set $ports "native" 7171 }}
+{{- end }}
+{{- range list "schemas" "http" }}
+{{- if get $external.bootstrap . }}
+{{- $problem := printf "external.bootstrap.%s needs a port in the setting %s.listen" . . }}
+{{- $_ := include "highwater.port" (list $ .) | required $problem | set $ports . }}
+{{- end }}
+{{- end }}
+---
+{{ include "highwater.outside" (list . "highwater-bootstrap" "highwater-bootstrap") }}
+  # Any broker will do here, so those that are not ready are left out.
+  selector:
+    app.kubernetes.io/name: highwater
+  ports:
+    {{- range $name, $port := $ports }}
+    - name: {{ $name }}
+      port: {{ $port }}
+      {{- with and (eq $external.type "NodePort") (get ($external.bootstrap.nodePorts | default dict) $name) }}
+      nodePort: {{ int . }}
+      {{- end }}
+    {{- end }}
+{{- end }}

@@ -15,3 +15,6 @@ spec:
     - { name: broker, port: 7175 }
     - { name: admin, port: 7180 }
     - { name: schemas, port: 7190 }
+    {{- with include "highwater.port" (list . "http") }}
+    - { name: http, port: {{ . }} }
+    {{- end }}

@@ -86,6 +86,9 @@ spec:
             - { name: admin, containerPort: 7180 }
             - { name: console, containerPort: 7170 }
             - { name: schemas, containerPort: 7190 }
+            {{- with include "highwater.port" (list . "http") }}
+            - { name: http, containerPort: {{ . }} }
+            {{- end }}
             {{- if .Values.external.type }}
             - { name: kafka-outside, containerPort: 9094 }
             {{- end }}
