@@ -39,10 +39,12 @@ terminationGracePeriodSeconds: 90
 
 security:
   # The source of the certificates. It cannot change after the installation, because the brokers would refuse each other.
+  #   auto          `secret` if that Secret exists, or if Helm cannot look, as with `helm template`. Otherwise the chart makes an
+  #                 authority, certificates for ten years, and a password.
   #   secret        the Secret `highwater`, which kubernetes-secret makes from the files of `highwater security init`
   #   cert-manager  a Certificate for each broker
   #   none          an open cluster: no TLS, and everybody who reaches a pod is an administrator
-  certificates: secret
+  certificates: auto
   # Further names and addresses under which clients reach the brokers. A * stands for the name of the pod.
   extraNames: []
   certManager:

@@ -1,6 +1,6 @@
 {{/* The variables that the chart sets. Kubernetes replaces $(NAME) only by those that come earlier. */}}
 {{- define "highwater.environment" -}}
-{{- $source := .Values.security.certificates }}
+{{- $source := .cluster.source }}
 {{- $external := .Values.external }}
 {{- $inside := "$(POD_NAME).highwater.$(NAMESPACE).svc" -}}
 - name: POD_NAME

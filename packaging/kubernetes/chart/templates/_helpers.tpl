@@ -40,20 +40,27 @@ nodeSelector:
 {{- include "highwater.override" (list $defaults .Values.securityContext) }}
 {{- end }}
 
-{{- define "highwater.adminSecret" -}}
-{{ .Values.security.certManager.adminSecret | default "highwater-admin" }}
+{{/* The Secret and the key with the password of the user admin. */}}
+{{- define "highwater.password" -}}
+{{- if eq .cluster.source "secret" -}}
+{ name: highwater, key: admin.password }
+{{- else -}}
+{ name: {{ .Values.security.certManager.adminSecret | default "highwater-admin" | quote }}, key: password }
+{{- end }}
 {{- end }}
 
 {{/* The Secret and the key with the authorities of the nodes. */}}
 {{- define "highwater.trust" -}}
-{{- if eq .Values.security.certificates "secret" -}}
+{{- if eq .cluster.source "secret" -}}
 { name: highwater, key: nodes-ca.pem }
+{{- else if eq .cluster.source "chart" -}}
+{ name: highwater-certificates, key: nodes-ca.pem }
 {{- else -}}
 { name: {{ .Values.security.certManager.trustSecret | default "highwater-0-tls" | quote }}, key: ca.crt }
 {{- end }}
 {{- end }}
 
-{{/* The node id that cert-manager gives to a pod. Takes the root and the pod's number. */}}
+{{/* The node id in the certificate of a pod. Takes the root and the pod's number. */}}
 {{- define "highwater.nodeId" -}}
 {{- $number := last . }}
 {{- dig (printf "highwater-%d" $number) (add1 $number) (first .).Values.security.certManager.nodeIds | int }}

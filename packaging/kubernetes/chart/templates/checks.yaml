@@ -1,6 +1,7 @@
 {{- /* What values.schema.json cannot express. This file makes no object. */}}
 {{- $replicas := int .Values.replicas }}
-{{- $source := .Values.security.certificates }}
+{{- include "highwater.inspect" . }}
+{{- $source := .cluster.source }}
 {{- $external := .Values.external }}
 
 {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
@@ -39,7 +40,7 @@
 
 {{- if $external.type }}
 {{- if eq $source "none" }}
-{{- fail "external.type would expose an open cluster; set security.certificates to secret or cert-manager" }}
+{{- fail "external.type would expose an open cluster; set security.certificates to auto, secret or cert-manager" }}
 {{- else if not $external.host }}
 {{- fail "external.host is missing: the host that clients use, such as *.brokers.example.com" }}
 {{- else if and (eq $external.type "LoadBalancer") (not (contains "*" $external.host)) }}
@@ -85,15 +86,10 @@
 {{- if not (has (int .Values.update.drainedTo) (list 0 $replicas)) }}
 {{- fail "update.drainedTo differs from replicas; set it to 0, so that it does not confirm a later change" }}
 {{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "highwater" }}
-{{- $before := "none" }}
-{{- range .spec.template.spec.volumes }}
-{{- if eq .name "certificates" }}
-{{- $before = hasKey . "secret" | ternary "secret" "cert-manager" }}
-{{- end }}
-{{- end }}
-{{- if ne $before $source }}
-{{- fail (printf "security.certificates cannot change from %s to %s: restarted brokers and the others would refuse each other" $before $source) }}
+{{- with .cluster.set }}
+{{- if ne $.cluster.running $source }}
+{{- $names := list $.cluster.running $source | join " to " | replace "chart" "auto" }}
+{{- fail (printf "security.certificates cannot change from %s: restarted brokers and the others would refuse each other" $names) }}
 {{- end }}
 {{- /* Only an upgrade runs the Job that asks the cluster. */}}
 {{- $isChecked := or (and $.Values.update.image $.Release.IsUpgrade) (eq (int $.Values.update.drainedTo) $replicas) }}

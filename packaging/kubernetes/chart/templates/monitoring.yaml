@@ -1,3 +1,4 @@
+{{- include "highwater.inspect" . }}
 {{- with .Values.serviceMonitor }}
 {{- if .enabled }}
 ---

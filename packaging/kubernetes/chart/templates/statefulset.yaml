@@ -1,4 +1,5 @@
-{{- $source := .Values.security.certificates -}}
+{{- include "highwater.inspect" . }}
+{{- $source := .cluster.source -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -126,11 +127,14 @@ spec:
             secretName: highwater
             # 0440: other users must not read the keys.
             defaultMode: 288
-        {{- else if eq $source "cert-manager" }}
+        {{- else if ne $source "none" }}
         - name: certificates
           projected:
             defaultMode: 288
             sources:
+              {{- if eq $source "chart" }}
+              - secret: { name: highwater-certificates }
+              {{- else }}
               {{- range until (int .Values.replicas) }}
               - secret:
                   name: highwater-{{ . }}-tls
@@ -141,8 +145,9 @@ spec:
               - secret:
                   name: {{ (include "highwater.trust" . | fromYaml).name | quote }}
                   items: [{ key: ca.crt, path: nodes-ca.pem }]
+              {{- end }}
               - secret:
-                  name: {{ include "highwater.adminSecret" . | quote }}
+                  name: {{ (include "highwater.password" . | fromYaml).name | quote }}
                   items: [{ key: password, path: admin.password }]
         {{- end }}
         {{- with .Values.extraVolumes }}

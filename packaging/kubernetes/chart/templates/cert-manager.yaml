@@ -50,15 +50,4 @@ spec:
   duration: {{ $values.duration }}
   privateKey: {{ merge (dict "rotationPolicy" "Always") $values.privateKey | toJson }}
 {{- end }}
-{{- if not $values.adminSecret }}
----
-apiVersion: v1
-kind: Secret
-# The volumes outlive the release, and their cluster knows only this password.
-metadata:
-  {{- include "highwater.metadata" (dict "root" $ "name" "highwater-admin" "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
-data:
-  {{- $existing := lookup "v1" "Secret" .Release.Namespace "highwater-admin" }}
-  password: {{ dig "data" "password" (randAlphaNum 32 | b64enc) $existing | quote }}
-{{- end }}
 {{- end }}

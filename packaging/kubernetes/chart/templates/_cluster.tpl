@@ -1,0 +1,48 @@
+{{/*
+Looks at the namespace once, and stores the result in `.cluster` for all templates:
+
+  isVisible  false for `helm template`, whose lookups find nothing
+  set        the StatefulSet as it runs, if there is one
+  claims     the pods that have a volume claim
+  running    the source of the certificates of that StatefulSet
+  source     the source to use: chart, secret, cert-manager or none
+*/}}
+{{- define "highwater.inspect" -}}
+{{- if not .cluster }}
+{{- $namespace := .Release.Namespace }}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" $namespace "" }}
+{{- $cluster := dict "isVisible" (not (empty $claims)) "claims" list "running" "" }}
+{{- $_ := set . "cluster" $cluster }}
+{{- range $claims.items }}
+{{- if regexMatch "^data-highwater-[0-9]+$" .metadata.name }}
+{{- $_ := set $cluster "claims" (trimPrefix "data-" .metadata.name | append $cluster.claims) }}
+{{- end }}
+{{- end }}
+
+{{- $_ := set $cluster "set" (lookup "apps/v1" "StatefulSet" $namespace "highwater") }}
+{{- with $cluster.set }}
+{{- $_ := set $cluster "running" "none" }}
+{{- range .spec.template.spec.volumes }}
+{{- if and (eq .name "certificates") .secret }}
+{{- $_ := set $cluster "running" "secret" }}
+{{- else if eq .name "certificates" }}
+{{- $isOurs := eq (first .projected.sources).secret.name "highwater-certificates" }}
+{{- $_ := set $cluster "running" (ternary "chart" "cert-manager" $isOurs) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- $source := .Values.security.certificates }}
+{{- if eq $source "auto" }}
+{{- if has $cluster.running (list "chart" "secret") }}
+{{- $source = $cluster.running }}
+{{- else if or (not $cluster.isVisible) (lookup "v1" "Secret" $namespace "highwater") }}
+{{- /* A chart that cannot see its authority would make a new one every time. */}}
+{{- $source = "secret" }}
+{{- else }}
+{{- $source = "chart" }}
+{{- end }}
+{{- end }}
+{{- $_ := set $cluster "source" $source }}
+{{- end }}
+{{- end }}
