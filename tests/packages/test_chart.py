@@ -83,10 +83,10 @@ class Chart(Case):
     def test_the_plain_manifest_is_the_chart_with_its_defaults(self) -> None:
         remedy = "run: packaging/kubernetes/render >packaging/kubernetes/highwater.yaml"
         self.assertEqual(run(SOURCE / "render"), (SOURCE / "highwater.yaml").read_text(), remedy)
-        self.assertEqual(render({}), objects_of((FOLDER / "kubernetes.yaml").read_text()))
+        self.assertEqual(render({}, "--no-hooks"), objects_of((FOLDER / "kubernetes.yaml").read_text()))
 
     def test_what_kubernetes_cannot_change_in_an_installation_stays(self) -> None:
-        objects, labels = render({}), {"app.kubernetes.io/name": "highwater"}
+        objects, labels = render({}, "--no-hooks"), {"app.kubernetes.io/name": "highwater"}
         self.assertEqual(set(objects), {"Service/highwater", "PodDisruptionBudget/highwater", "StatefulSet/highwater"})
         spec = objects["StatefulSet/highwater"]["spec"]
         self.assertEqual((spec["selector"], spec["serviceName"]), ({"matchLabels": labels}, "highwater"))

@@ -113,6 +113,11 @@ extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
+# The pods of the chart's Jobs and of `helm test`. A service mesh must not give them a sidecar that never ends.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
+
 # A Service for each broker, for clients outside of Kubernetes.
 external:
   # LoadBalancer, NodePort, or empty for none.
