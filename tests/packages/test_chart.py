@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import tomllib
 from typing import Any
 
 import kubernetes_validate  # type: ignore[import-not-found]
@@ -35,6 +36,11 @@ EVERYTHING: dict[str, Any] = {
     "extraVolumeMounts": [{"name": "oidc", "mountPath": "/oidc"}],
     "external": {"type": "NodePort", "host": "192.0.2.1", "native": True, "annotations": {"name": "*.example"},
                  "bootstrap": {"schemas": True, "http": True, "nodePorts": {"kafka": 30800}}},
+    "apply": {
+        "topics": [{"name": "orders", "partitions": 12, "settings": {"retention": {"bytes": 50_000_000_000}}}],
+        "users": [{"name": "shop", "passwordSecret": {"name": "shop"}}],
+        "acls": [{"principal": "shop", "allow": ["write"], "topics": ["orders"]}],
+    },
     "serviceMonitor": {"enabled": True},
     "prometheusRule": {"enabled": True, "skip": ["cluster-open"]},
     "update": {"image": "tools"},
@@ -67,6 +73,8 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"podLabels": {"app.kubernetes.io/name": "ours"}}, "podLabels: app.kubernetes.io/name"),
     ({"external": {"bootstrap": {"http": True}}}, "external.bootstrap has no effect"),
     ({"external": {"type": "NodePort", "host": "a", "bootstrap": {"http": True}}, "settings": {"http.listen": "off"}}, "needs a port"),
+    ({"apply": {"topics": [{"name": "orders", "partition": 3}]}}, "partition"),
+    ({"apply": {"topics": [{"name": "orders", "replicas": 5}]}}, "orders cannot have 5 replicas"),
     ({"podLabels": {"team": "two words"}}, "team"),
     ({"podSecurityContext": {"runAsUsr": 1}}, "runAsUsr"),
     ({"podSecurityContext": {"runAsUser": 0}}, "needs runAsNonRoot false"),
@@ -141,6 +149,14 @@ class Chart(Case):
         self.assertEqual(pod["spec"]["serviceAccountName"], objects["ServiceAccount/highwater"]["metadata"]["name"])
         ids = {key: pod["spec"]["securityContext"].get(key) for key in EVERYTHING["podSecurityContext"]}
         self.assertEqual(ids, EVERYTHING["podSecurityContext"])
+
+    def test_declared_entries_become_the_file_of_apply(self) -> None:
+        pod = render(EVERYTHING)["Job/highwater-apply"]["spec"]["template"]
+        self.assertEqual(tomllib.loads(pod["metadata"]["annotations"]["highwater/apply"]), {
+            "topic": [{"name": "orders", "partitions": 12, "settings": {"retention": {"bytes": "50000000000"}}}],
+            "user": [{"name": "shop", "password": {"file": "user-0"}}],
+            "acl": EVERYTHING["apply"]["acls"],
+        })
 
     def test_further_brokers_do_not_change_the_pods_of_the_others(self) -> None:
         three, five = (render({"replicas": number})["StatefulSet/highwater"]["spec"]["template"] for number in [3, 5])

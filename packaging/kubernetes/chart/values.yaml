@@ -113,6 +113,20 @@ extraEnvFrom: []
 extraVolumes: []
 extraVolumeMounts: []
 
+# Entries as in the file of `highwater apply` (docs/reference/FORMATS.md). Each installation and upgrade applies them.
+apply:
+  # - { name: orders, partitions: 12, settings: { retention.ms: 3d } }
+  topics: []
+  queues: []
+  # - { name: shop, passwordSecret: { name: shop, key: password } }
+  users: []
+  # - { principal: shop, allow: [read, write], topics: [orders] }
+  acls: []
+  quotas: []
+  # Whether to remove undeclared entries of the kinds that have any here. An undeclared topic or queue is then an error: the
+  # chart never deletes records.
+  prune: false
+
 # The pods of the chart's Jobs and of `helm test`. A service mesh must not give them a sidecar that never ends.
 jobs:
   podLabels: {}

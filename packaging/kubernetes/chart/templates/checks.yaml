@@ -34,6 +34,11 @@
 {{- fail "podSecurityContext: runAsUser 0 needs runAsNonRoot false" }}
 {{- end }}
 {{- end }}
+{{- range (.Values.apply).topics }}
+{{- if gt (int .replicas) $replicas }}
+{{- fail (printf "apply.topics: %s cannot have %d replicas on %d brokers" .name (int .replicas) $replicas) }}
+{{- end }}
+{{- end }}
 {{- if and (ge $replicas 3) (has (get $settings "cluster.voters") (list "1" "2")) }}
 {{- fail "settings: with cluster.voters below 3, the restart of one broker costs the quorum" }}
 {{- end }}
