@@ -49,9 +49,8 @@ spec:
   replicas: 3
   # The first start needs all seeds, and every later one a majority of the voters.
   podManagementPolicy: Parallel
-  # With Parallel, a rolling update of Kubernetes stops a broker although another one is down, and ignores the budget. So a
-  # change here restarts no pod: kubernetes-update does that.
   updateStrategy:
+    # A change here restarts no pod: kubernetes-update does that, and only while the cluster can spare one.
     type: OnDelete
     # Lets `kubectl apply` remove this from a StatefulSet that has had rolling updates.
     rollingUpdate: null

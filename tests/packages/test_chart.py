@@ -75,6 +75,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"external": {"type": "NodePort", "host": "a", "bootstrap": {"http": True}}, "settings": {"http.listen": "off"}}, "needs a port"),
     ({"apply": {"topics": [{"name": "orders", "partition": 3}]}}, "partition"),
     ({"apply": {"topics": [{"name": "orders", "replicas": 5}]}}, "orders cannot have 5 replicas"),
+    ({"update": {"image": "tools", "strategy": "RollingUpdate"}}, "update.strategy cannot be"),
     ({"podLabels": {"team": "two words"}}, "team"),
     ({"podSecurityContext": {"runAsUsr": 1}}, "runAsUsr"),
     ({"podSecurityContext": {"runAsUser": 0}}, "needs runAsNonRoot false"),
@@ -91,7 +92,7 @@ class Chart(Case):
     def test_the_plain_manifest_is_the_chart_with_its_defaults(self) -> None:
         remedy = "run: packaging/kubernetes/render >packaging/kubernetes/highwater.yaml"
         self.assertEqual(run(SOURCE / "render"), (SOURCE / "highwater.yaml").read_text(), remedy)
-        self.assertEqual(render({}, "--no-hooks"), objects_of((FOLDER / "kubernetes.yaml").read_text()))
+        self.assertEqual(render({"update": {"strategy": "OnDelete"}}, "--no-hooks"), objects_of((FOLDER / "kubernetes.yaml").read_text()))
 
     def test_what_kubernetes_cannot_change_in_an_installation_stays(self) -> None:
         objects, labels = render({}, "--no-hooks"), {"app.kubernetes.io/name": "highwater"}

@@ -180,19 +180,19 @@ prometheusRule:
   # The codes of rules to leave out.
   skip: []
 
-# Kubernetes' own rolling update could stop a broker while another one is down, so a changed StatefulSet restarts no pod.
 update:
-  # An image with bash, kubectl and jq. It gets the rights of the brokers' administrator, so choose one that you trust.
-  #
-  # With one, Jobs make `helm upgrade` and `helm rollback` complete; give those a --timeout that covers all restarts. The Jobs
-  # refuse a lower `replicas` that would cost a replica or the quorum, remove the drained nodes, and restart the brokers one at
-  # a time, each only while the cluster can spare it. After a refused rollback, Helm shows the release as pending until you
-  # roll back to the revision that runs.
-  #
-  # Without one, run kubernetes-update after an upgrade. `helm upgrade` then refuses a lower `replicas` unless `drainedTo`
-  # confirms it, but `helm rollback` and `helm template` cannot check that.
-  image: ""
-  # Time limit of each wait.
+  # RollingUpdate  Kubernetes restarts the brokers one at a time, and stops at one that does not come back.
+  # OnDelete       No pod restarts until you run kubernetes-update, which waits for as long as another broker is down.
+  # Empty: RollingUpdate, unless `image` is set.
+  strategy: ""
+  # With RollingUpdate: how long a broker that is to stop goes on serving while the cluster is not healthy.
+  holdSeconds: 120
+  # Whether an upgrade may restart brokers although a pod is not ready. That can interrupt the service.
+  force: false
+  # Time limit of each Job. Helm's --timeout also applies.
   waitSeconds: 1800
   # The value of `replicas` for which `kubernetes-shrink check` has passed.
   drainedTo: 0
+  # Deprecated. An image with bash, kubectl and jq, in which Jobs run kubernetes-shrink and kubernetes-update with the rights of
+  # the brokers' administrator. You then drain the nodes yourself before you lower `replicas`.
+  image: ""

@@ -4,6 +4,8 @@ Looks at the namespace once, and stores the result in `.cluster` for all templat
   isVisible  false for `helm template`, whose lookups find nothing
   set        the StatefulSet as it runs, if there is one
   claims     the pods that have a volume claim
+  unready    the pods of that StatefulSet that are missing or not ready
+  isRolling  whether Kubernetes restarts the pods after a change
   running    the source of the certificates of that StatefulSet
   source     the source to use: chart, secret, cert-manager or none
 */}}
@@ -11,7 +13,7 @@ Looks at the namespace once, and stores the result in `.cluster` for all templat
 {{- if not .cluster }}
 {{- $namespace := .Release.Namespace }}
 {{- $claims := lookup "v1" "PersistentVolumeClaim" $namespace "" }}
-{{- $cluster := dict "isVisible" (not (empty $claims)) "claims" list "running" "" }}
+{{- $cluster := dict "isVisible" (not (empty $claims)) "claims" list "unready" list "running" "" }}
 {{- $_ := set . "cluster" $cluster }}
 {{- range $claims.items }}
 {{- if regexMatch "^data-highwater-[0-9]+$" .metadata.name }}
@@ -20,7 +22,19 @@ Looks at the namespace once, and stores the result in `.cluster` for all templat
 {{- end }}
 
 {{- $_ := set $cluster "set" (lookup "apps/v1" "StatefulSet" $namespace "highwater") }}
+{{- $_ := set $cluster "isRolling" (not (or .Values.update.image (eq (toString .Values.update.strategy) "OnDelete"))) }}
 {{- with $cluster.set }}
+{{- range until (int .spec.replicas) }}
+{{- $name := printf "highwater-%d" . }}
+{{- $pod := lookup "v1" "Pod" $namespace $name }}
+{{- $isReady := false }}
+{{- range ($pod.status).conditions }}
+{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp)) }}
+{{- end }}
+{{- if not $isReady }}
+{{- $_ := set $cluster "unready" (append $cluster.unready $name) }}
+{{- end }}
+{{- end }}
 {{- $_ := set $cluster "running" "none" }}
 {{- range .spec.template.spec.volumes }}
 {{- if and (eq .name "certificates") .secret }}

@@ -129,3 +129,12 @@ annotations:
 {{- end }}
 {{- toJson $found }}
 {{- end }}
+
+{{/* A size in bytes. Kubernetes respells sizes: 1.5Gi becomes 1536Mi. */}}
+{{- define "highwater.bytes" -}}
+{{- $bytes := regexFind "^[0-9.]+" . }}
+{{- range until (get (dict "k" 1 "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (regexFind "[kKMGTPE]" .) | int) }}
+{{- $bytes = mulf $bytes (hasSuffix "i" $ | ternary 1024 1000) }}
+{{- end }}
+{{- hasSuffix "m" . | ternary 1000 1 | divf $bytes | ceil | int64 }}
+{{- end }}

@@ -28,4 +28,8 @@
   "commands" (list (dict "name" "apply" "args" $args)) }}
 {{- $wait := dict "name" "wait" "args" (list "cluster" "health" "--wait=healthy" (printf "--timeout=%ds" (int .Values.update.waitSeconds))) }}
 {{- include "highwater.job" (merge (dict "name" "highwater-apply" "hook" "post-install,post-upgrade" "weight" 2 "steps" (list $wait)) $job) }}
+{{- /* Where the cluster as it runs can take the file, an error in it stops the upgrade before any pod changes. */}}
+{{- if and .cluster.set (not .cluster.unready) (not .Values.update.force) (le (int .Values.replicas) (int .cluster.set.spec.replicas)) }}
+{{- include "highwater.job" (merge (dict "name" "highwater-apply-first" "hook" "pre-upgrade" "weight" -3) $job) }}
+{{- end }}
 {{- end }}

@@ -88,6 +88,9 @@
 {{- end }}
 {{- end }}
 
+{{- if and .Values.update.image (eq (toString .Values.update.strategy) "RollingUpdate") }}
+{{- fail "update.strategy cannot be RollingUpdate with update.image, whose Jobs restart the pods themselves" }}
+{{- end }}
 {{- if not (has (int .Values.update.drainedTo) (list 0 $replicas)) }}
 {{- fail "update.drainedTo differs from replicas; set it to 0, so that it does not confirm a later change" }}
 {{- end }}
@@ -95,6 +98,19 @@
 {{- if ne $.cluster.running $source }}
 {{- $names := list $.cluster.running $source | join " to " | replace "chart" "auto" }}
 {{- fail (printf "security.certificates cannot change from %s: restarted brokers and the others would refuse each other" $names) }}
+{{- end }}
+{{- /* A rolling update begins with the last pod. If that is down itself, the upgrade may be its repair. */}}
+{{- $first := printf "highwater-%d" (sub (min .spec.replicas $replicas) 1) }}
+{{- $restarts := ne (dig "annotations" "highwater/pod-digest" "" .metadata) (include "highwater.pod" $ | sha256sum) }}
+{{- if and $.cluster.isRolling $restarts $.cluster.unready (not (has $first $.cluster.unready)) (not $.Values.update.force) }}
+{{- fail (printf "the upgrade would stop %s while these pods are not ready: %s. Wait for them, or accept an interruption with --set update.force=true" $first (join ", " $.cluster.unready)) }}
+{{- end }}
+{{- $claim := (first .spec.volumeClaimTemplates).spec }}
+{{- $size := $claim.resources.requests.storage }}
+{{- if ne (include "highwater.bytes" $size) (include "highwater.bytes" $.Values.storage.size) }}
+{{- fail (printf "storage.size cannot change from %s; to enlarge the volumes, edit the claims" $size) }}
+{{- else if ne ($claim.storageClassName | default "") $.Values.storage.className }}
+{{- fail (printf "storage.className cannot change from %q" ($claim.storageClassName | default "")) }}
 {{- end }}
 {{- /* Only an upgrade runs the Job that asks the cluster. */}}
 {{- $isChecked := or (and $.Values.update.image $.Release.IsUpgrade) (eq (int $.Values.update.drainedTo) $replicas) }}

@@ -1,159 +1,29 @@
 {{- include "highwater.inspect" . }}
-{{- $source := .cluster.source -}}
+{{- $pod := include "highwater.pod" . }}
+{{- $annotations := .cluster.isVisible | ternary (dict "highwater/pod-digest" (sha256sum $pod)) dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" (dict "app.kubernetes.io/name" "highwater")) | nindent 2 }}
+  {{- include "highwater.metadata" (dict "root" $ "name" "highwater" "labels" (dict "app.kubernetes.io/name" "highwater") "annotations" $annotations) | nindent 2 }}
 spec:
   serviceName: highwater
   replicas: {{ int .Values.replicas }}
   # The first start needs all seeds, and every later one a majority of the voters.
   podManagementPolicy: Parallel
-  # With Parallel, a rolling update of Kubernetes stops a broker although another one is down, and ignores the budget. So a
-  # change here restarts no pod: kubernetes-update does that.
   updateStrategy:
+    {{- if .cluster.isRolling }}
+    type: RollingUpdate
+    {{- else }}
+    # A change here restarts no pod: kubernetes-update does that, and only while the cluster can spare one.
     type: OnDelete
     # Lets `kubectl apply` remove this from a StatefulSet that has had rolling updates.
     rollingUpdate: null
+    {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: highwater
   template:
-    metadata:
-      {{- include "highwater.podMetadata" (dict "root" . "name" "highwater" "values" .Values) | nindent 6 }}
-    spec:
-      # Longer than shutdown.timeout (30s): the broker hands over its partitions, and then flushes the logs.
-      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      {{- with include "highwater.serviceAccount" . }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
-      automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
-      enableServiceLinks: false
-      {{- include "highwater.placement" . | trim | nindent 6 }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      securityContext:
-        {{- include "highwater.podSecurity" . | nindent 8 }}
-      {{- if or .Values.oneBrokerPerNode .Values.zones.names }}
-      affinity:
-        {{- with .Values.zones.names }}
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms:
-              - matchExpressions:
-                  - { key: topology.kubernetes.io/zone, operator: In, values: {{ toJson . }} }
-        {{- end }}
-        {{- if .Values.oneBrokerPerNode }}
-        # Two brokers on one machine fail together. Remove this rule for a trial on a single node.
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: highwater
-        {{- end }}
-      {{- end }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" .Values.zones.strict }}
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: highwater
-      containers:
-        - name: broker
-          image: {{ include "highwater.image" . }}
-          {{- with .Values.image.pullPolicy }}
-          imagePullPolicy: {{ . }}
-          {{- end }}
-          command: [highwater, broker]
-          # Any other setting can be added: `highwater config explain KEY` names its variable. The node id comes from the
-          # certificate.
-          env:
-            {{- include "highwater.environment" . | nindent 12 }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-            {{- include "highwater.settingVariables" . | trim | nindent 12 }}
-          {{- with .Values.extraEnvFrom }}
-          envFrom:
-            {{- toYaml . | nindent 12 }}
-          {{- end }}
-          ports:
-            - { name: client, containerPort: 7171 }
-            - { name: kafka, containerPort: 9092 }
-            - { name: broker, containerPort: 7175 }
-            - { name: admin, containerPort: 7180 }
-            - { name: console, containerPort: 7170 }
-            - { name: schemas, containerPort: 7190 }
-            {{- with include "highwater.port" (list . "http") }}
-            - { name: http, containerPort: {{ . }} }
-            {{- end }}
-            {{- if .Values.external.type }}
-            - { name: kafka-outside, containerPort: 9094 }
-            {{- end }}
-          # Never /readyz: a long recovery would be killed again and again, and so would healthy brokers without a quorum.
-          livenessProbe:
-            httpGet: { path: /healthz, port: admin }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: "/readyz?in_sync=true", port: admin }
-            periodSeconds: 2
-            timeoutSeconds: 5
-            # Readiness routes no traffic here, and the budget must learn of a failure at once.
-            failureThreshold: 1
-          # The broker derives its own limits from that of the memory. The rest of the memory caches records.
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            {{- include "highwater.containerSecurity" . | nindent 12 }}
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/highwater }
-            {{- if ne $source "none" }}
-            # Without subPath, so that renewed certificates reach running brokers.
-            - { name: certificates, mountPath: /etc/highwater, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or (ne $source "none") .Values.extraVolumes }}
-      volumes:
-        {{- if eq $source "secret" }}
-        - name: certificates
-          secret:
-            secretName: highwater
-            # 0440: other users must not read the keys.
-            defaultMode: 288
-        {{- else if ne $source "none" }}
-        - name: certificates
-          projected:
-            defaultMode: 288
-            sources:
-              {{- if eq $source "chart" }}
-              - secret: { name: highwater-certificates }
-              {{- else }}
-              {{- range until (int .Values.replicas) }}
-              - secret:
-                  name: highwater-{{ . }}-tls
-                  items:
-                    - { key: tls.crt, path: highwater-{{ . }}.pem }
-                    - { key: tls.key, path: highwater-{{ . }}.key }
-              {{- end }}
-              - secret:
-                  name: {{ (include "highwater.trust" . | fromYaml).name | quote }}
-                  items: [{ key: ca.crt, path: nodes-ca.pem }]
-              {{- end }}
-              - secret:
-                  name: {{ (include "highwater.password" . | fromYaml).name | quote }}
-                  items: [{ key: password, path: admin.password }]
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- end }}
+    {{- $pod | nindent 4 }}
   volumeClaimTemplates:
     - metadata:
         name: data
