@@ -106,12 +106,8 @@ spec:
             # where the cluster copies the label of the node to its pods; elsewhere it takes one StatefulSet for each zone.
             # - name: HIGHWATER_RACK
             #   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            - name: HIGHWATER_CLUSTER_SEEDS
-              value: highwater-0.highwater.$(NAMESPACE).svc:7175,highwater-1.highwater.$(NAMESPACE).svc:7175,highwater-2.highwater.$(NAMESPACE).svc:7175
             - { name: HIGHWATER_ADVERTISED_LISTEN, value: "$(POD_NAME).highwater.$(NAMESPACE).svc:7171" }
             - { name: HIGHWATER_KAFKA_ADVERTISED_LISTENERS, value: "$(POD_NAME).highwater.$(NAMESPACE).svc:9092" }
-            # A folder of its own, because the root of a volume belongs to root and may have lost+found.
-            - { name: HIGHWATER_DATA_DIR, value: /var/lib/highwater/data }
             - { name: HIGHWATER_SECURITY_MODE, value: "on" }
             - { name: HIGHWATER_BROKER_TLS_CERTIFICATE_FILE, value: "/etc/highwater/$(POD_NAME).pem" }
             - { name: HIGHWATER_BROKER_TLS_KEY_FILE, value: "/etc/highwater/$(POD_NAME).key" }
@@ -123,6 +119,11 @@ spec:
             - { name: HIGHWATER_CLIENT_TLS_TRUST_FILE, value: /etc/highwater/nodes-ca.pem }
             - { name: HIGHWATER_CLIENT_USER, value: admin }
             - { name: HIGHWATER_CLIENT_PASSWORD_FILE, value: /etc/highwater/admin.password }
+            # List every pod, or pods with empty volumes could form a second cluster while the others are down.
+            - name: HIGHWATER_CLUSTER_SEEDS
+              value: highwater-0.highwater.$(NAMESPACE).svc:7175,highwater-1.highwater.$(NAMESPACE).svc:7175,highwater-2.highwater.$(NAMESPACE).svc:7175
+            # A folder of its own, because the root of a volume belongs to root and may have lost+found.
+            - { name: HIGHWATER_DATA_DIR, value: /var/lib/highwater/data }
             - { name: HIGHWATER_ADMIN_HOSTS, value: "highwater.$(NAMESPACE).svc,highwater,highwater.$(NAMESPACE),highwater.$(NAMESPACE).svc.cluster.local,$(POD_NAME).highwater.$(NAMESPACE).svc.cluster.local" }
             - { name: HIGHWATER_SCHEMAS_LISTEN, value: "0.0.0.0:7190" }
           ports:

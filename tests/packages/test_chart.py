@@ -159,9 +159,9 @@ class Chart(Case):
             "acl": EVERYTHING["apply"]["acls"],
         })
 
-    def test_further_brokers_do_not_change_the_pods_of_the_others(self) -> None:
-        three, five = (render({"replicas": number})["StatefulSet/highwater"]["spec"]["template"] for number in [3, 5])
-        self.assertEqual(three, five)
+    def test_every_pod_is_a_seed(self) -> None:
+        seeds = variables(render({"replicas": 5}), "highwater-0")["HIGHWATER_CLUSTER_SEEDS"]
+        self.assertEqual(seeds.split(","), [f"highwater-{number}.highwater.streams.svc:7175" for number in range(5)])
 
     def test_the_alert_rules_are_those_of_the_binary(self) -> None:
         rules = yaml.safe_load(run(BINARY, "monitoring", "alerts", "--skip=cluster-open"))

@@ -4,9 +4,13 @@
 
 # Number of brokers. With fewer than three, a restart interrupts the service.
 #
-# To grow, raise it; with `certificates: secret`, issue the new nodes and apply the Secret first. To shrink, run
-# `highwater node drain NODE --wait` for the nodes of the last pods, lower it, and delete their claims afterwards.
+# An upgrade with a lower number drains the last brokers, and removes their nodes. With `certificates: secret`, issue the nodes
+# of further pods and apply the Secret before you raise it.
 replicas: 3
+
+# A pod's node id is its number plus one, and 1000 more each time that it returns after the cluster has shrunk. To give a pod
+# another id, such as { highwater-2: 103 }, also delete its claim. With `certificates: secret`, the certificates decide.
+nodeIds: {}
 
 image:
   repository: highwater
@@ -56,9 +60,7 @@ security:
     duration: 2160h
     privateKey:
       algorithm: ECDSA
-    # A pod's node id is its number plus one, and an id is never used twice. So a pod needs another one after the loss of its
-    # volume, or when it returns after the cluster has shrunk: { highwater-2: 103 }. Upgrade, wait until its Certificate is
-    # ready, delete its claim and the pod, and remove the old node.
+    # Deprecated: use the value `nodeIds` at the top.
     nodeIds: {}
     # A Secret whose `password` is that of the user admin. Empty: the chart makes `highwater-admin` with a random one. Tools
     # that use `helm template`, such as Argo CD, need your own, because they would get a new password every time.
@@ -191,7 +193,7 @@ update:
   force: false
   # Time limit of each Job. Helm's --timeout also applies.
   waitSeconds: 1800
-  # The value of `replicas` for which `kubernetes-shrink check` has passed.
+  # The value of `replicas` for which `kubernetes-shrink check` has passed. The chart then neither drains nor removes a node.
   drainedTo: 0
   # Deprecated. An image with bash, kubectl and jq, in which Jobs run kubernetes-shrink and kubernetes-update with the rights of
   # the brokers' administrator. You then drain the nodes yourself before you lower `replicas`.

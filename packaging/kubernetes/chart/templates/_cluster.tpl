@@ -8,6 +8,8 @@ Looks at the namespace once, and stores the result in `.cluster` for all templat
   isRolling  whether Kubernetes restarts the pods after a change
   running    the source of the certificates of that StatefulSet
   source     the source to use: chart, secret, cert-manager or none
+
+It also adds what _nodes.tpl describes.
 */}}
 {{- define "highwater.inspect" -}}
 {{- if not .cluster }}
@@ -58,5 +60,6 @@ Looks at the namespace once, and stores the result in `.cluster` for all templat
 {{- end }}
 {{- end }}
 {{- $_ := set $cluster "source" $source }}
+{{- include "highwater.inspectNodes" . }}
 {{- end }}
 {{- end }}

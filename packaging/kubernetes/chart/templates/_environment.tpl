@@ -16,13 +16,6 @@
 # - name: HIGHWATER_RACK
 #   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
 {{- end }}
-{{- /* At most three, so that further brokers do not change the pods of the others. */}}
-{{- $seeds := list }}
-{{- range until (int (min 3 .Values.replicas)) }}
-{{- $seeds = append $seeds (printf "highwater-%d.highwater.$(NAMESPACE).svc:%d" . (eq $source "none" | ternary 7171 7175)) }}
-{{- end }}
-- name: HIGHWATER_CLUSTER_SEEDS
-  value: {{ join "," $seeds }}
 {{- $native := printf "%s:7171" $inside }}
 {{- $kafka := printf "%s:9092" $inside }}
 {{- if $external.type }}
@@ -45,8 +38,6 @@
 {{- end }}
 - { name: HIGHWATER_ADVERTISED_LISTEN, value: {{ quote $native }} }
 - { name: HIGHWATER_KAFKA_ADVERTISED_LISTENERS, value: {{ quote $kafka }} }
-# A folder of its own, because the root of a volume belongs to root and may have lost+found.
-- { name: HIGHWATER_DATA_DIR, value: /var/lib/highwater/data }
 {{- if eq $source "none" }}
 - { name: HIGHWATER_SECURITY_MODE, value: "off" }
 {{- else }}
@@ -63,6 +54,25 @@
 - { name: HIGHWATER_CLIENT_TLS_TRUST_FILE, value: /etc/highwater/nodes-ca.pem }
 - { name: HIGHWATER_CLIENT_USER, value: admin }
 - { name: HIGHWATER_CLIENT_PASSWORD_FILE, value: /etc/highwater/admin.password }
+{{- end }}
+{{- end }}
+
+{{/* The seeds and the data directory. In a ConfigMap, they can change with the number of brokers and restart none. */}}
+{{- define "highwater.identity" -}}
+{{- if .cluster.isVisible -}}
+# In two steps, because a takeover of the manifest cannot turn a `value` into a `valueFrom`.
+- name: SEEDS
+  valueFrom: { configMapKeyRef: { name: highwater-brokers, key: seeds } }
+- { name: HIGHWATER_CLUSTER_SEEDS, value: $(SEEDS) }
+- { name: HIGHWATER_CONFIG, value: "/etc/highwater-brokers/$(POD_NAME).toml" }
+# Unsets the image's variable, which would override the file.
+- { name: HIGHWATER_DATA_DIR, value: "" }
+{{- else -}}
+# List every pod, or pods with empty volumes could form a second cluster while the others are down.
+- name: HIGHWATER_CLUSTER_SEEDS
+  value: {{ include "highwater.seeds" (dict "root" . "namespace" "$(NAMESPACE)") }}
+# A folder of its own, because the root of a volume belongs to root and may have lost+found.
+- { name: HIGHWATER_DATA_DIR, value: /var/lib/highwater/data }
 {{- end }}
 {{- end }}
 

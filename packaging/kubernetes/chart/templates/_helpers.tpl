@@ -60,12 +60,6 @@ nodeSelector:
 {{- end }}
 {{- end }}
 
-{{/* The node id in the certificate of a pod. Takes the root and the pod's number. */}}
-{{- define "highwater.nodeId" -}}
-{{- $number := last . }}
-{{- dig (printf "highwater-%d" $number) (add1 $number) (first .).Values.security.certManager.nodeIds | int }}
-{{- end }}
-
 {{/* The metadata of an object. Takes the root, its name, and optionally its own labels and annotations. */}}
 {{- define "highwater.metadata" -}}
 name: {{ .name }}

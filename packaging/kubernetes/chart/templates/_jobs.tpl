@@ -8,7 +8,7 @@ Takes the root, and these:
   files     sources of a projected volume at /files
   isOffline true if the pod needs no cluster, whose Secrets may not exist yet
 
-A container is a dict with `name` and `args`, and optionally `env`.
+A container is a dict with `name` and `args`, and optionally `env` and `lifecycle`.
 */}}
 {{- define "highwater.jobPod" -}}
 {{- $root := .root }}
@@ -53,6 +53,9 @@ securityContext:
     # Only the image's own user may enter its working directory, or read its client.toml.
     workingDir: /
     env: {{ concat (list (dict "name" "XDG_CONFIG_HOME" "value" "/nowhere")) $login (.env | default list) | toJson }}
+    {{- with .lifecycle }}
+    lifecycle: {{ toJson . }}
+    {{- end }}
     terminationMessagePolicy: FallbackToLogsOnError
     resources:
       requests: { cpu: 10m, memory: 32Mi }

@@ -55,6 +55,7 @@ spec:
       # certificate.
       env:
         {{- include "highwater.environment" . | nindent 8 }}
+        {{- include "highwater.identity" . | nindent 8 }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -107,10 +108,13 @@ spec:
         # Without subPath, so that renewed certificates reach running brokers.
         - { name: certificates, mountPath: /etc/highwater, readOnly: true }
         {{- end }}
+        {{- if .cluster.isVisible }}
+        - { name: brokers, mountPath: /etc/highwater-brokers, readOnly: true }
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  {{- if or (ne $source "none") .Values.extraVolumes }}
+  {{- if or (ne $source "none") .cluster.isVisible .Values.extraVolumes }}
   volumes:
     {{- if eq $source "secret" }}
     - name: certificates
@@ -140,6 +144,9 @@ spec:
           - secret:
               name: {{ (include "highwater.password" . | fromYaml).name | quote }}
               items: [{ key: password, path: admin.password }]
+    {{- end }}
+    {{- if .cluster.isVisible }}
+    - { name: brokers, configMap: { name: highwater-brokers } }
     {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}

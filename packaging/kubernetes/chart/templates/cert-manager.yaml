@@ -1,4 +1,5 @@
-{{- if eq .Values.security.certificates "cert-manager" }}
+{{- include "highwater.inspect" . }}
+{{- if eq .cluster.source "cert-manager" }}
 {{- $values := .Values.security.certManager }}
 {{- $service := printf "highwater.%s.svc" .Release.Namespace }}
 {{- if not $values.issuerRef }}
@@ -43,7 +44,7 @@ spec:
   issuerRef: {{ $values.issuerRef | default (dict "name" "highwater-nodes") | toJson }}
   commonName: {{ $pod }}
   # The node id. Brokers accept each other only if the part before it is the same.
-  uris: ["highwater://{{ $service }}/node/{{ include "highwater.nodeId" (list $ $number) }}"]
+  uris: ["highwater://{{ $service }}/node/{{ index $.cluster.ids $number }}"]
   dnsNames: {{ toJson $certified.names }}
   ipAddresses: {{ toJson $certified.addresses }}
   usages: [digital signature, server auth, client auth]

@@ -1,6 +1,8 @@
 {{- /* Only the binary knows the values that a setting can have. This also shows that the image can be pulled. */}}
 {{- include "highwater.inspect" . }}
 {{- $variables := include "highwater.environment" . | fromYamlArray }}
+{{- $seeds := include "highwater.seeds" (dict "root" . "namespace" .Release.Namespace) }}
+{{- $variables = append $variables (dict "name" "HIGHWATER_CLUSTER_SEEDS" "value" $seeds) }}
 {{- range deepCopy (.Values.extraEnv | default list) }}
 {{- /* The same release may have yet to create what they refer to. */}}
 {{- range pick (.valueFrom | default dict) "secretKeyRef" "configMapKeyRef" }}

@@ -5,7 +5,8 @@
 {{- $external := .Values.external }}
 
 {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
-{{- $taken := list "HIGHWATER_NODE_ID" "HIGHWATER_LISTEN" "HIGHWATER_ADMIN_LISTEN" "HIGHWATER_BROKER_LISTEN" "HIGHWATER_KAFKA_LISTENERS" }}
+{{- $taken := list "HIGHWATER_NODE_ID" "HIGHWATER_LISTEN" "HIGHWATER_ADMIN_LISTEN" "HIGHWATER_BROKER_LISTEN" "HIGHWATER_KAFKA_LISTENERS"
+  "HIGHWATER_CLUSTER_SEEDS" "HIGHWATER_DATA_DIR" }}
 {{- range include "highwater.environment" . | fromYamlArray }}
 {{- $taken = append $taken .name }}
 {{- end }}
@@ -64,22 +65,35 @@
 {{- end }}
 {{- end }}
 
-{{- $pods := dict }}
 {{- if eq $source "cert-manager" }}
 {{- with .Values.security.certManager.privateKey }}
 {{- if and .size (ne (eq .algorithm "ECDSA") (lt (int .size) 2048)) }}
 {{- fail (printf "security.certManager.privateKey: the size %d does not fit %s" (int .size) .algorithm) }}
 {{- end }}
 {{- end }}
-{{- range until $replicas }}
-{{- $id := include "highwater.nodeId" (list $ .) }}
-{{- if hasKey $pods $id }}
-{{- fail (printf "security.certManager.nodeIds: highwater-%d and highwater-%d would both be node %s" (get $pods $id) . $id) }}
-{{- end }}
-{{- $_ := set $pods $id . }}
-{{- end }}
 {{- else if or .Values.security.certManager.issuerRef .Values.security.certManager.nodeIds }}
 {{- fail "security.certManager has no effect unless security.certificates is cert-manager" }}
+{{- end }}
+
+{{- if and .Values.nodeIds (or (eq $source "secret") (and (eq $source "none") (not .cluster.isVisible))) }}
+{{- fail "nodeIds has no effect with the certificates of the Secret highwater, or in an open cluster with `helm template`" }}
+{{- end }}
+{{- $origin := eq $source "secret" | ternary "the Secret highwater" (empty .Values.nodeIds | ternary "security.certManager.nodeIds" "nodeIds") }}
+{{- $secret := (lookup "v1" "Secret" .Release.Namespace "highwater").data }}
+{{- $removed := list }}
+{{- range .cluster.retired }}
+{{- $removed = concat $removed . }}
+{{- end }}
+{{- $pods := dict }}
+{{- range $number, $id := .cluster.ids }}
+{{- if and (eq $source "secret") $secret (not (hasKey $secret (printf "highwater-%d.pem" $number))) }}
+{{- fail (printf "replicas: the Secret highwater has no certificate for highwater-%d. Run `highwater security issue` with an id that was never used, and apply the Secret again" $number) }}
+{{- else if and $id (hasKey $pods $id) }}
+{{- fail (printf "%s: highwater-%d and highwater-%d would both be node %s" $origin (get $pods $id) $number $id) }}
+{{- else if and $id (has $id $removed) }}
+{{- fail (printf "%s: highwater-%d would be node %s, which has left the cluster. It needs an id that was never used" $origin $number $id) }}
+{{- end }}
+{{- $_ := set $pods $id $number }}
 {{- end }}
 
 {{- with .Values.serviceMonitor }}
@@ -112,9 +126,14 @@
 {{- else if ne ($claim.storageClassName | default "") $.Values.storage.className }}
 {{- fail (printf "storage.className cannot change from %q" ($claim.storageClassName | default "")) }}
 {{- end }}
-{{- /* Only an upgrade runs the Job that asks the cluster. */}}
-{{- $isChecked := or (and $.Values.update.image $.Release.IsUpgrade) (eq (int $.Values.update.drainedTo) $replicas) }}
-{{- if and (lt $replicas (int .spec.replicas)) (not $isChecked) }}
-{{- fail (printf "lowering replicas from %d to %d can cost records and the quorum. Drain the nodes of the last pods. Then set update.image, or run `kubernetes-shrink check %s %d` and add --set update.drainedTo=%d" (int .spec.replicas) $replicas $.Release.Namespace $replicas $replicas) }}
 {{- end }}
+
+{{- /* Only an upgrade runs the Jobs that ask the cluster. */}}
+{{- $isChecked := or .cluster.drains (and .Values.update.image .Release.IsUpgrade) (eq (int .Values.update.drainedTo) $replicas) }}
+{{- if and .cluster.leaving (not $isChecked) }}
+{{- $before := add $replicas (len .cluster.leaving) }}
+{{- if not .Release.IsUpgrade }}
+{{- fail (printf "replicas: the cluster in this namespace has %d brokers. Install it with that number, and lower it with an upgrade" $before) }}
+{{- end }}
+{{- fail (printf "lowering replicas from %d to %d can cost records and the quorum, and the chart does not know the node ids of the last pods. Drain their nodes, run `kubernetes-shrink check %s %d`, and add --set update.drainedTo=%d" $before $replicas .Release.Namespace $replicas $replicas) }}
 {{- end }}

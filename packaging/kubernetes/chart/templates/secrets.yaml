@@ -52,7 +52,7 @@ data:
   {{- $pod := printf "highwater-%d" $number }}
   {{- $certified := include "highwater.certified" (list $ $pod) | fromJson }}
   {{- /* Helm cannot write a URI, so a host name has the node id. */}}
-  {{- $names := printf "node-%s.%s.highwater.invalid" (include "highwater.nodeId" (list $ $number)) $namespace | append $certified.names }}
+  {{- $names := printf "node-%s.%s.highwater.invalid" (index $.cluster.ids $number) $namespace | append $certified.names }}
   {{- $digest := list $names $certified.addresses $authority.Cert | toJson | sha256sum | b64enc }}
   {{- if ne (get $issued (print $pod ".digest")) $digest }}
   {{- $new := genSignedCertWithKey $pod $certified.addresses $names $days $authority (genPrivateKey "ecdsa") }}
