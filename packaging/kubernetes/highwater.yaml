@@ -1,9 +1,5 @@
-# A secured cluster of three brokers. docs/start/INSTALL.md has the commands; it needs the Secret `highwater` first.
+# A secured cluster of three brokers. docs/start/KUBERNETES.md has the commands; it needs the Secret `highwater` first.
 # packaging/kubernetes/render makes this file from the Helm chart.
-#
-# Tested: the schemas of Kubernetes, and that containers with this command, environment, Secret, user and probes form a
-# cluster and keep their data (tests/packages/test_kubernetes.py); updates and evictions against its control plane
-# (test_kubernetes_updates.py). Not tested: a real Kubernetes cluster, with its scheduler, volumes and DNS.
 
 apiVersion: policy/v1
 kind: PodDisruptionBudget

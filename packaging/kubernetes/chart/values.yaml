@@ -1,4 +1,4 @@
-# The objects have fixed names, so a namespace holds one cluster. docs/start/INSTALL.md has the commands.
+# The objects have fixed names, so a namespace holds one cluster. docs/start/KUBERNETES.md has the commands.
 #
 # To take over an installation of kubernetes.yaml, add --take-ownership to `helm install`, and with Helm 4 --server-side=false.
 
