@@ -1,0 +1,66 @@
+"""Releases of the chart 0.3.0 upgrade with their values and their data. Their brokers run this build, too."""
+
+from cert_manager import issuing
+from namespace import IMAGE, PACKAGING, RELEASED_CHART, Namespace, run
+from traffic import counted
+
+
+class OwnCertificates(Namespace):
+    def test_a_release_keeps_its_certificates_and_changes_its_size(self) -> None:
+        self.values |= {"oneBrokerPerNode": False, "replicas": 4}
+        self.issue("init", {0: 1, 1: 2, 2: 3, 3: 10})
+        self.helm("install", chart=RELEASED_CHART)
+        self.wait_for_brokers(4)
+        secret, before = self.get("secret", "highwater")["data"], self.pods()
+        with counted(self) as traffic:
+            with traffic.during("upgrade from 0.3.0 to three brokers"):
+                self.helm("upgrade", "--wait", "--reuse-values", "--set=image.tag=second,replicas=3")
+            self.assertEqual((self.replaced(before), self.node_ids()), (sorted(before), [1, 2, 3]))
+            self.assertEqual(self.get("secret", "highwater")["data"], secret)
+
+            # From here on the values are today's defaults, with `auto`.
+            self.values["image"]["tag"] = "second"
+            self.assert_refused("node 10, which has left", "upgrade")
+            self.issue("issue", {3: 11})
+            self.helm("upgrade", "--wait")
+            self.assertEqual(self.node_ids(), [1, 2, 3, 11])
+            self.assert_refused("no certificate for highwater-4", "upgrade", "--set=replicas=5")
+            self.assertNotIn("highwater-authority", self.kubectl("get", "secrets"))
+
+
+class CertManager(Namespace):
+    def test_a_release_keeps_its_password_and_its_node_ids_and_changes_its_size(self) -> None:
+        self.enterContext(issuing(self))
+        self.values |= {"oneBrokerPerNode": False, "replicas": 4,
+                        "security": {"certificates": "cert-manager", "certManager": {"nodeIds": {"highwater-2": 103}}}}
+        self.helm("install", chart=RELEASED_CHART)
+        self.wait_for_brokers(4)
+        password = self.secret("highwater-admin", "password")
+        with counted(self):
+            self.helm("upgrade", "--wait", "--set=replicas=3")
+            self.assertEqual(self.node_ids(), [1, 2, 103])
+            self.helm("upgrade", "--wait")
+            self.assertEqual((self.node_ids(), self.secret("highwater-admin", "password")), ([1, 2, 103, 1004], password))
+
+
+class Open(Namespace):
+    def test_an_open_release_with_its_own_jobs_upgrades_and_then_does_without_them(self) -> None:
+        self.values |= {"oneBrokerPerNode": False, "security": {"certificates": "none"}, "update": {"image": f"{IMAGE}:tools"}}
+        self.helm("install", chart=RELEASED_CHART)
+        self.wait_for_brokers()
+        before = self.pods()
+        with counted(self):
+            self.assert_refused("is not drained", "upgrade", "--set=replicas=2")
+            self.helm("upgrade")
+            self.assertEqual(self.replaced(before), sorted(before))
+
+            del self.values["update"]
+            self.assert_refused("does not know the node ids", "upgrade", "--set=replicas=2")
+            self.helm("upgrade", "--wait", "--set=replicas=4")
+            self.assertEqual(self.node_ids(), [1, 2, 3, 1004])
+            self.wait_for_brokers(4)
+            self.highwater("node", "drain", 1004, "--wait")
+            run(PACKAGING / "chart/files/shrink", "check", self.name, 3)
+            self.helm("upgrade", "--wait", "--set=update.drainedTo=3")
+            run(PACKAGING / "chart/files/shrink", "remove", self.name, 3)
+            self.assertEqual(self.node_ids(), [1, 2, 3])

@@ -1,0 +1,32 @@
+"""Changes of the number of brokers."""
+
+from namespace import Namespace
+from traffic import counted
+
+
+class Size(Namespace):
+    def test_the_cluster_grows_and_shrinks_repeatedly_and_no_rollback_changes_its_size(self) -> None:
+        self.values["oneBrokerPerNode"] = False
+        self.helm("install", "--wait")
+        before = self.pods()
+        with counted(self, copies=True) as traffic:
+            for ids in [[1, 2, 3, 4, 5], [1, 2, 3], [1, 2, 3, 1004, 1005], [1, 2, 3, 1004]]:
+                with traffic.during(f"change to {len(ids)} brokers"):
+                    self.helm("upgrade", "--wait", f"--set=replicas={len(ids)}")
+                    self.assertEqual(self.node_ids(), ids)
+                    self.wait_for_brokers(len(ids))
+            self.assertEqual(self.replaced(before), [])
+            self.assert_refused("node 5, which has left", "upgrade", "--set=replicas=5,nodeIds.highwater-4=5")
+            self.assert_refused("rollback-must-keep-the-brokers", "rollback", 1)
+            self.helm("rollback", 5, "--wait")
+            self.helm("test")
+
+
+class TooSmall(Namespace):
+    def test_no_broker_leaves_while_a_topic_needs_it(self) -> None:
+        self.helm("install", "--wait")
+        with counted(self):
+            self.assert_refused("highwater-drain", "upgrade", "--set=replicas=2", "--timeout=45s")
+            self.values["apply"] = {"topics": [{"name": name, "replicas": 2} for name in ["counted", "copied"]]}
+            self.helm("upgrade", "--set=replicas=2")
+            self.assertEqual(self.node_ids(), [1, 2])
