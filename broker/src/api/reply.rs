@@ -130,8 +130,8 @@ impl<R: Request> Reply<R> {
 
     /// An error for the whole request.
     pub(super) fn refuse(self, shared: &Shared, refusal: Refusal) -> Response {
-        if refusal.code == ErrorCode::Busy && R::API.answered_by() == AnsweredBy::Coordinator {
-            shared.metrics.coordinator_busy(R::API, &refusal);
+        if R::API.answered_by() == AnsweredBy::Coordinator {
+            shared.metrics.coordinator_refused(R::API.name(), &refusal);
         }
         match self.to {
             To::Client(sender) => sender.refuse(R::API, shared, &refusal),

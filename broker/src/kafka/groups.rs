@@ -64,10 +64,12 @@ impl Handlers {
     ) -> Result<GroupReply, Refusal> {
         let groups = Coordinators::groups;
         match ask_one(&self.shared, groups, group_id, request, held_max).await? {
-            GroupReply::Refused(refusal) => Err(Refusal {
-                code: refusal.code,
-                message: refusal.message,
-            }),
+            GroupReply::Refused(refusal) => {
+                let (code, message) = (refusal.code, refusal.message);
+                let refusal = Refusal { code, message };
+                self.shared.metrics.coordinator_refused("groups", &refusal);
+                Err(refusal)
+            }
             reply => Ok(reply),
         }
     }

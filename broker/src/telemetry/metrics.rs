@@ -256,9 +256,11 @@ impl Metrics {
         }
     }
 
-    /// Logs why a coordinator has answered `Busy`.
-    pub(crate) fn coordinator_busy(&self, api: Api, refusal: &Refusal) {
-        self.busy.note(api, refusal);
+    /// Logs the reason if a coordinator has answered `Busy`. `about` names the kind of request.
+    pub(crate) fn coordinator_refused(&self, about: &'static str, refusal: &Refusal) {
+        if refusal.code == ErrorCode::Busy {
+            self.busy.note(about, refusal);
+        }
     }
 
     /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_replica::refusal::Refusal;
@@ -77,12 +76,12 @@ impl RefusalLog {
 pub(super) struct BusyLog(Mutex<Recent>);
 
 impl BusyLog {
-    pub(super) fn note(&self, api: Api, refusal: &Refusal) {
-        let noted = self.0.lock().note(api.name(), Instant::now());
+    pub(super) fn note(&self, about: &'static str, refusal: &Refusal) {
+        let noted = self.0.lock().note(about, Instant::now());
         if let Some(suppressed) = noted {
             let reason: String = refusal.message.chars().take(REASON_CHARS_MAX).collect();
             warn!(
-                api = api.name(),
+                about,
                 suppressed,
                 ?reason,
                 "a coordinator refused a request for now"
