@@ -47,7 +47,7 @@ pub(super) fn answer(
         producer_turns,
         ..peer.for_one_request()
     };
-    let mut validation = Validation::of(request, &shared);
+    let mut validation = Validation::of(request, shared);
     let shared = Arc::clone(shared);
     let work = async move {
         for mut batches in waiting {
