@@ -102,3 +102,10 @@ class Values(Namespace):
         self.assertEqual(ask("schemas", "/subjects"), [])
         ask("http", "/topics/orders", b'{"records": [{"value": 1}]}')
         self.assertEqual(sorted(self.highwater("consume", "orders", "--exit-at-end").split()), ["1", "kafka", "kafka", "kafka"])
+
+        # The Job that applies the values before an upgrade must not wait for a Secret.
+        self.assert_refused("Secret shpo", "upgrade", '--set-json=apply.users=[{"name": "shop", "passwordSecret": {"name": "shpo"}}]')
+        before = self.secret("highwater-certificates", "highwater-0.pem")
+        self.kubectl("delete", "secret", "highwater-certificates")
+        self.helm("upgrade", "--wait")
+        self.assertNotEqual(self.secret("highwater-certificates", "highwater-0.pem"), before)

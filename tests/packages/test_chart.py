@@ -52,6 +52,9 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"replicas": 0}, "replicas"),
     ({"image": {"repository": "highwater:1.0"}}, "repository"),
     ({"storage": {"size": "20GB"}}, "size"),
+    ({"resources": {"limits": {"memory": "4096m"}}}, "resources.limits.memory: 4096m"),
+    ({"resources": {"limits": {"memory": 4096}}}, "resources.limits.memory: 4096"),
+    ({"resources": {"requests": {"memory": "4GB"}}}, "resources.requests.memory: 4GB"),
     ({"settings": {"retention.days": 3}}, "no setting retention.days"),
     ({"settings": {"security": {"mode": "off"}}}, "security.mode cannot be set"),
     ({"settings": {"node.id": 1}}, "node.id cannot be set"),
@@ -158,6 +161,13 @@ class Chart(Case):
             "user": [{"name": "shop", "password": {"file": "user-0"}}],
             "acl": EVERYTHING["apply"]["acls"],
         })
+
+    def test_a_key_without_entries_is_empty(self) -> None:
+        self.assertEqual(render(dict.fromkeys(["settings", "tolerations", "podAnnotations", "extraVolumes", "extraVolumeMounts"])), render({}))
+
+    def test_memory_can_be_spelled_in_all_ways_of_kubernetes(self) -> None:
+        for size in ["1.5Gi", "4G", "4e9", 4_000_000_000, "1288490188800m", None]:
+            render({"resources": {"requests": {"memory": size}, "limits": {"memory": size}}})
 
     def test_every_pod_is_a_seed(self) -> None:
         seeds = variables(render({"replicas": 5}), "highwater-0")["HIGHWATER_CLUSTER_SEEDS"]

@@ -54,7 +54,8 @@ nodeSelector:
 {{- if eq .cluster.source "secret" -}}
 { name: highwater, key: nodes-ca.pem }
 {{- else if eq .cluster.source "chart" -}}
-{ name: highwater-certificates, key: nodes-ca.pem }
+{{- /* Not highwater-certificates, which is missing during the upgrade that renews them. */ -}}
+{ name: highwater-authority, key: tls.crt }
 {{- else -}}
 { name: {{ .Values.security.certManager.trustSecret | default "highwater-0-tls" | quote }}, key: ca.crt }
 {{- end }}

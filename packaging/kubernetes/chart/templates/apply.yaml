@@ -30,6 +30,15 @@
 {{- include "highwater.job" (merge (dict "name" "highwater-apply" "hook" "post-install,post-upgrade" "weight" 2 "steps" (list $wait)) $job) }}
 {{- /* Where the cluster as it runs can take the file, an error in it stops the upgrade before any pod changes. */}}
 {{- if and .cluster.set (not .cluster.unready) (not .Values.update.force) (le (int .Values.replicas) (int .cluster.set.spec.replicas)) }}
+{{- /* The Job would wait for a missing Secret until Helm's time is up, and name no reason. */}}
+{{- range $user := $values.users }}
+{{- with .passwordSecret }}
+{{- $key := .key | default "password" }}
+{{- if not (hasKey ((lookup "v1" "Secret" $.Release.Namespace .name).data | default dict) $key) }}
+{{- fail (printf "apply.users: the passwordSecret of %s needs a Secret %s with the key %s. Create it first" $user.name .name $key) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- include "highwater.job" (merge (dict "name" "highwater-apply-first" "hook" "pre-upgrade" "weight" -3) $job) }}
 {{- end }}
 {{- end }}

@@ -35,6 +35,15 @@
 {{- fail "podSecurityContext: runAsUser 0 needs runAsNonRoot false" }}
 {{- end }}
 {{- end }}
+{{- range $kind, $amounts := .Values.resources }}
+{{- with ($amounts).memory }}
+{{- /* Kubernetes takes a limit of 4096m for four bytes, and stops a broker for it. */}}
+{{- $isTiny := and (eq $kind "limits") (regexMatch "^[1-9][0-9]{0,5}m?$" (toString .)) }}
+{{- if or $isTiny (not (regexMatch "^[+]?[0-9.]+([KMGTPE]i|[mkMGTPE]|[eE][-+]?[0-9]+)?$" (toString . | trim))) }}
+{{- fail (printf "resources.%s.memory: %v needs a unit such as Mi or Gi" $kind .) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- range (.Values.apply).topics }}
 {{- if gt (int .replicas) $replicas }}
 {{- fail (printf "apply.topics: %s cannot have %d replicas on %d brokers" .name (int .replicas) $replicas) }}
