@@ -115,6 +115,9 @@ pub const OVERLAPPING_COMMITS: MetadataVersion = MetadataVersion::new(12);
 /// from such a list which logs have existed.
 pub const KNOWN_LOG_SLOTS: MetadataVersion = MetadataVersion::new(12);
 
+/// The version from which on a follower removes partitions from its fetch session. An older leader would keep them.
+pub const FORGETTING_FOLLOWERS: MetadataVersion = MetadataVersion::new(12);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {

@@ -375,6 +375,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         DueReportDropped => {
             &["a_follower_does_not_report_its_fsynced_offset_separately_if_a_fetch_already_sent_it"]
         }
+        LeaverNotForgotten => {
+            &["a_partition_that_is_no_longer_followed_leaves_the_session_and_the_others_stay"]
+        }
         LostReportForgotten => {
             &["the_next_fetch_carries_the_followers_fsynced_offset_if_a_progress_report_was_lost"]
         }

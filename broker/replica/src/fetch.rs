@@ -145,6 +145,7 @@ impl Fetches<'_> {
         now: Moment,
     ) -> Result<Fetch, Refusal> {
         self.note_readers(&request, now);
+        let forgotten = request.forgotten;
         let mut request = request.base;
         request.bytes_max = request.bytes_max.min(self.bytes_max);
         request.bytes_min = request.bytes_min.min(request.bytes_max);
@@ -157,7 +158,8 @@ impl Fetches<'_> {
                     .leaders
                     .is_registered(replica.node_id, replica.broker_epoch))
         {
-            let session = self.sessions.take(replica, asked, now)?;
+            let mut session = self.sessions.take(replica, asked, now)?;
+            session.forget(&forgotten);
             return session.answer(self, request, now);
         }
         let found = self.look(&request, &locality, Some(now), Vec::new());

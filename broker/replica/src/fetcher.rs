@@ -9,7 +9,7 @@
 //! ```
 //! The caller sends the requests and waits. It has one fetcher for each [`Lane`].
 //!
-//! - `request` one fetch for many partitions; `session` while all partitions are in sync, a fetch only has
+//! - `request` one fetch for many partitions; `session` in the lane of replicas in sync, a fetch only has
 //!   those that changed
 //! - `pacing` how much the replicas that are not in sync may fetch
 //! - `spread` how many threads append an answer
@@ -25,7 +25,7 @@ use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Partitio
 use highwater_protocol::messages::{ExtendedFetchRequest, FetchPartitionResult, FetchResponse};
 use tracing::{debug, error, warn};
 
-use crate::following::{self, Lane, Revision, Source, Standing};
+use crate::following::{self, Lane, Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
 use crate::partition::{Followed, Partition};
@@ -39,18 +39,15 @@ mod spread;
 pub use spread::Spread;
 
 use pacing::{Allowance, Pacing};
-use request::{Asked, Draft, PARTITIONS_MAX, paired};
+use request::{Asked, Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX, paired};
 use session::Session;
 
 /// First pause after a failure. It doubles with each further failure up to the longest.
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
 
-/// After a topic was created or deleted, more such changes are expected for this time.
+/// After a partition has entered or left the lane, more such changes are expected for this time.
 const AMENDMENTS_EXPECTED_MS: u64 = 1000;
-
-/// A session outlasts so many consecutive refusals of a partition by a leader whose metadata differs.
-const REFUSALS_IN_SESSION_MAX: u32 = 5;
 
 /// The pause of a lane without partitions. The first one ends it.
 const EMPTY_LANE_MS: u64 = 60_000;
@@ -64,10 +61,10 @@ pub struct Fetcher {
     first: Option<Key>,
     /// Partitions with errors, and when to request them again.
     pauses: BTreeMap<Key, Pause>,
-    /// The fetch session, while all partitions are in order.
+    /// Only [`Lane::InSync`] has one, because a leader keeps one for each follower.
     session: Option<Session>,
-    /// The revision at the last request, and the time of the last amendment in that revision.
-    amended: (Revision, Option<Moment>),
+    /// When a partition has last entered or left the lane.
+    amended: Option<Moment>,
     /// Number of consecutive failed requests.
     failures: u32,
     lacks_catchup: bool,
@@ -107,6 +104,8 @@ pub struct Situation {
     pub move_bytes: u64,
     /// Time until they allow more, in ms.
     pub move_wait_ms: u64,
+    /// All leaders can remove partitions from a fetch session.
+    pub can_forget: bool,
 }
 
 /// The next step of a fetcher.
@@ -153,7 +152,7 @@ impl Fetcher {
     /// Fetches the partitions of one lane from this leader.
     pub fn new(source: Arc<Source>, lane: Lane) -> Self {
         Self {
-            amended: (source.revision(), None),
+            amended: None,
             source,
             lane,
             first: None,
@@ -176,47 +175,50 @@ impl Fetcher {
 
     /// Plans the next request: within a session only the changed partitions, otherwise all.
     pub fn next(&mut self, now: &Situation) -> Next {
-        let revision = self.source.revision();
         let amendments = match self.lane {
             Lane::InSync => self.source.take_amendments(),
             Lane::CatchUp => BTreeSet::new(),
         };
-        let expects_more = self.expects_amendments(revision, !amendments.is_empty(), now.now);
+        if !amendments.is_empty() {
+            self.amended = Some(now.now);
+        }
         self.lacks_catchup = false;
         self.pacing.begin_request(now);
+        self.next_in_session(amendments, now)
+            .unwrap_or_else(|| self.next_of_all(now))
+    }
+
+    /// `None`: there is no session, or it is over.
+    fn next_in_session(&mut self, amendments: BTreeSet<Key>, now: &Situation) -> Option<Next> {
+        let mut session = self.session.take()?;
         // Without room on the disk a replica that lacks no record still stays in sync, and one that diverges is
         // truncated.
-        if let Some(session) = self.session.take()
-            && let Some(bytes_max) = now.bytes_max
-            && let Some(session) = session.amend(&self.source, revision, amendments, expects_more)
-        {
-            // Within a session, a partition that is no longer refused may get no answer that would end its pause.
-            self.pauses
-                .retain(|_, pause| now.now.millis_since(pause.until) < BACKOFF_MAX_MS);
-            let pause_ms = |key: &Key| {
-                let pause = self.pauses.get(key);
-                pause.map_or(0, |pause| pause.until.millis_since(now.now))
-            };
-            let each = self
-                .last_answer
-                .partition_bytes_max(bytes_max, self.appenders);
-            let mut draft = Draft::new(now);
-            if let Some(session) = session.go_on(&mut draft, &self.source, each, pause_ms) {
-                if expects_more {
-                    session.expect_amendments(&mut draft);
-                }
-                return Self::send(draft, Some(session));
-            }
+        let bytes_max = now.bytes_max?;
+        for key in amendments {
+            session.renew(key);
         }
+        let due = session.take_due(&self.source);
+        let followed = self.source.partitions_among(self.lane, &due);
+        let each = self
+            .last_answer
+            .partition_bytes_max(bytes_max, self.appenders);
+        let mut draft = Draft::new(now);
+        self.fill(&followed, each, &mut draft, &mut Vec::new(), now);
+        let session = session.go_on(&mut draft, &due, &followed, now.can_forget)?;
+        Some(self.send(draft, Some(session), now.now))
+    }
+
+    fn next_of_all(&mut self, now: &Situation) -> Next {
         let mut draft = Draft::new(now);
         let mut throttled = Vec::new();
         let followed = self.source.partitions_in(self.lane);
-        let later = self.fill(&followed, &mut draft, &mut throttled, now);
+        let each = PARTITION_BYTES_MAX;
+        let later = self.fill(&followed, each, &mut draft, &mut throttled, now);
         if followed.is_empty() {
             return Next::Pause(EMPTY_LANE_MS);
         }
         if let Some(look) = self.pacing.look(throttled, now) {
-            return Self::send(look, None);
+            return self.send(look, None, now.now);
         }
         if draft.is_empty() {
             return Next::Pause(later.unwrap_or(BACKOFF_MAX_MS));
@@ -225,44 +227,20 @@ impl Fetcher {
             // A replica that lacks nothing must leave this lane before the next record comes.
             draft.wait_at_most(0);
         }
-        let has_nothing_else = later.is_none() && self.pauses.is_empty();
-        let is_in_order = has_nothing_else && now.bytes_max.is_some() && draft.is_all_in_sync();
-        let session = is_in_order.then(|| Session::begin(&mut draft, now.random, revision));
-        if expects_more && let Some(session) = &session {
+        let has_session = self.lane == Lane::InSync
+            && now.bytes_max.is_some()
+            && followed.len() <= PARTITIONS_MAX;
+        let session = has_session.then(|| Session::begin(&mut draft, &followed, now.random));
+        self.send(draft, session, now.now)
+    }
+
+    fn send(&self, mut draft: Draft, session: Option<Session>, now: Moment) -> Next {
+        let is_recent = |at: Moment| now.millis_since(at) < AMENDMENTS_EXPECTED_MS;
+        if let Some(session) = &session
+            && self.amended.is_some_and(is_recent)
+        {
             session.expect_amendments(&mut draft);
         }
-        Self::send(draft, session)
-    }
-
-    /// Whether topics were lately created or deleted, and nothing else has changed since. Other changes end the session, and
-    /// short waits would then only cause more fetches of all partitions.
-    fn expects_amendments(&mut self, revision: Revision, has_new: bool, now: Moment) -> bool {
-        if revision != self.amended.0 {
-            self.amended = (revision, None);
-        } else if has_new {
-            self.amended.1 = Some(now);
-        }
-        let is_recent = |at: Moment| now.millis_since(at) < AMENDMENTS_EXPECTED_MS;
-        self.amended.1.is_some_and(is_recent)
-    }
-
-    /// Whether the session can go on after this outcome of a partition, which has failed so often before.
-    fn session_outlasts(&self, key: Key, outcome: &Followed, failures: u32) -> bool {
-        match outcome {
-            Followed::Took | Followed::Cut => true,
-            // The log has not changed, so the leader's copy of the request is still right.
-            Followed::Refused(
-                ErrorCode::NotLeader
-                | ErrorCode::UnknownTopicId
-                | ErrorCode::UnknownTopicOrPartition,
-            ) => failures < REFUSALS_IN_SESSION_MAX,
-            // Unless its topic was deleted, the new revision ends the session.
-            Followed::Dropped => self.source.partition(key).is_none(),
-            Followed::Refused(_) | Followed::Failed(_) | Followed::Quarantined => false,
-        }
-    }
-
-    fn send(draft: Draft, session: Option<Session>) -> Next {
         let (request, asked) = draft.into_parts();
         Next::Fetch(Box::new(request), Sent { asked, session })
     }
@@ -283,11 +261,12 @@ impl Fetcher {
         self.pacing.falling_behind()
     }
 
-    /// Adds all partitions that may be requested now, and to `throttled` those that wait for a throttle, with their durable
-    /// ends. Returns when to request the others, in ms, if some have to wait.
+    /// Adds those of the `followed` partitions that may be requested now, and to `throttled` those that wait for a throttle, with
+    /// their durable ends. Returns when to request the others, in ms, if some have to wait. `followed` must have all that pause.
     fn fill(
         &mut self,
         followed: &[(Key, following::Followed)],
+        each_bytes_max: u32,
         draft: &mut Draft,
         throttled: &mut Vec<(Asked, Offset)>,
         now: &Situation,
@@ -333,7 +312,9 @@ impl Fetcher {
                 standing,
             };
             match self.pacing.allowance(*key, standing, behind_count, now) {
-                Allowance::Bytes(bytes_max) => draft.push(asked, durable_end, bytes_max),
+                Allowance::Bytes(bytes) => {
+                    draft.push(asked, durable_end, bytes.min(each_bytes_max));
+                }
                 Allowance::Wait(millis) => {
                     self.lacks_catchup = true;
                     wait_for(millis);
@@ -399,8 +380,10 @@ impl Fetcher {
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);
         let failures = before.map_or(0, |pause| pause.failures.saturating_add(1));
-        if !self.session_outlasts(key, outcome, failures) {
-            self.session = None;
+        if !matches!(outcome, Followed::Took | Followed::Cut)
+            && let Some(session) = &mut self.session
+        {
+            session.renew(key);
         }
         match outcome {
             Followed::Took | Followed::Cut | Followed::Dropped | Followed::Quarantined => {

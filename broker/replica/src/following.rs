@@ -41,10 +41,7 @@ pub struct Source {
     partitions: Mutex<BTreeMap<Key, Followed>>,
     /// By [`Lane`].
     lanes: [Changes; 2],
-    /// See [`Revision`].
-    revision: AtomicUsize,
-    /// The changes with which a fetch session can go on: partitions that were in sync when they began to be followed here, and
-    /// those of deleted topics.
+    /// The partitions that have entered or left [`Lane::InSync`], or have another leader epoch there.
     amendments: DirtyKeys,
     /// Followed partitions whose durable end has moved.
     reports: Arc<DirtyKeys>,
@@ -73,10 +70,6 @@ struct Changes {
     count: AtomicUsize,
     changed: Notify,
 }
-
-/// Counts the changes of the partitions that are followed at a leader, as far as they end a fetch session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Revision(usize);
 
 /// A followed partition.
 #[derive(Debug, Clone)]
@@ -181,20 +174,11 @@ impl Following {
 
     /// Stops following a partition.
     pub fn unfollow(&self, key: Key) {
-        self.leave(key, Source::remove);
-    }
-
-    /// The same for a partition whose topic was deleted. It never returns, so the leader's fetch session may keep it.
-    pub(crate) fn unfollow_deleted(&self, key: Key) {
-        self.leave(key, Source::remove_deleted);
-    }
-
-    fn leave(&self, key: Key, remove: fn(&Source, Key)) {
         let mut inner = self.inner.lock();
         if let Some(leader) = inner.leaders.remove(&key)
             && let Some(source) = inner.sources.get(&leader)
         {
-            remove(source, key);
+            source.remove(key);
         }
     }
 
@@ -235,7 +219,6 @@ impl Source {
             leader,
             partitions: Mutex::new(BTreeMap::new()),
             lanes: Default::default(),
-            revision: AtomicUsize::new(0),
             amendments: DirtyKeys::default(),
             reports: Arc::new(DirtyKeys::default()),
             unreported: Arc::default(),
@@ -273,6 +256,18 @@ impl Source {
         in_lane.map(|(key, one)| (*key, one.clone())).collect()
     }
 
+    /// Those of these partitions that are in a lane, sorted.
+    pub(crate) fn partitions_among(
+        &self,
+        lane: Lane,
+        keys: &BTreeSet<Key>,
+    ) -> Vec<(Key, Followed)> {
+        let partitions = self.partitions.lock();
+        let found = keys.iter().filter_map(|key| partitions.get_key_value(key));
+        let in_lane = found.filter(|(_, one)| one.lane() == lane);
+        in_lane.map(|(key, one)| (*key, one.clone())).collect()
+    }
+
     /// Whether a partition is followed here, and is not in the ISR.
     pub(crate) fn is_out_of_sync(&self, key: Key) -> bool {
         let partitions = self.partitions.lock();
@@ -298,12 +293,7 @@ impl Source {
         self.lanes[lane as usize].count.load(Ordering::Acquire)
     }
 
-    /// Version of the set of partitions in the lane [`Lane::InSync`], including their standing. Amendments do not change it.
-    pub fn revision(&self) -> Revision {
-        Revision(self.revision.load(Ordering::Acquire))
-    }
-
-    /// Takes the partitions that have entered or left the lane [`Lane::InSync`] without a new revision.
+    /// Takes the partitions that have entered or left [`Lane::InSync`], or have another leader epoch there.
     pub(crate) fn take_amendments(&self) -> BTreeSet<Key> {
         self.amendments.take()
     }
@@ -326,7 +316,7 @@ impl Source {
         if let Some(followed) = partitions.get_mut(&key).filter(is_here) {
             followed.is_caught_up = is_caught_up;
             if followed.lane() != lane {
-                self.enter_lane(followed);
+                self.enter_lane(key, followed);
             } else if lane == Lane::CatchUp {
                 followed.partition.set_catching_up(!is_urgent);
             }
@@ -343,18 +333,11 @@ impl Source {
         });
         followed.is_caught_up =
             followed.standing != Standing::InSync && same.is_some_and(|same| same.is_caught_up);
-        if before.is_none() && followed.standing == Standing::InSync {
-            followed.partition.set_catching_up(false);
-            self.note_amendment(key);
-        } else if same.is_none_or(|same| same.lane() != followed.lane()) {
+        if same.is_none_or(|same| same.lane() != followed.lane()) {
             if let Some(before) = before.as_ref().filter(|one| one.lane() != followed.lane()) {
-                self.note_change(before.lane());
+                self.note_change(key, before.lane());
             }
-            self.enter_lane(&followed);
-        }
-        let is_in_sync = |one: &Followed| one.standing == Standing::InSync;
-        if before.is_some_and(|before| is_in_sync(&before) != is_in_sync(&followed)) {
-            self.revision.fetch_add(1, Ordering::AcqRel);
+            self.enter_lane(key, &followed);
         }
         partitions.insert(key, followed);
     }
@@ -362,41 +345,22 @@ impl Source {
     fn remove(&self, key: Key) {
         if let Some(before) = self.partitions.lock().remove(&key) {
             before.partition.set_catching_up(false);
-            self.note_change(before.lane());
-        }
-    }
-
-    fn remove_deleted(&self, key: Key) {
-        if let Some(before) = self.partitions.lock().remove(&key) {
-            before.partition.set_catching_up(false);
-            match before.lane() {
-                Lane::InSync => self.note_amendment(key),
-                Lane::CatchUp => self.note_change(Lane::CatchUp),
-            }
+            self.note_change(key, before.lane());
         }
     }
 
     /// The caller holds `partitions`.
-    fn enter_lane(&self, followed: &Followed) {
+    fn enter_lane(&self, key: Key, followed: &Followed) {
         let lane = followed.lane();
         followed.partition.set_catching_up(lane == Lane::CatchUp);
-        self.note_change(lane);
+        self.note_change(key, lane);
     }
 
-    fn note_change(&self, lane: Lane) {
+    fn note_change(&self, key: Key, lane: Lane) {
         if lane == Lane::InSync {
-            self.revision.fetch_add(1, Ordering::AcqRel);
+            self.amendments.mark(key);
         }
-        self.wake(lane);
-    }
-
-    fn note_amendment(&self, key: Key) {
-        self.amendments.mark(key);
-        self.wake(Lane::InSync);
-    }
-
-    /// Must come last: a fetcher that has seen the count is not woken for this change again.
-    fn wake(&self, lane: Lane) {
+        // The count comes last: a fetcher that has seen it is not woken for this change again.
         let changes = &self.lanes[lane as usize];
         changes.count.fetch_add(1, Ordering::AcqRel);
         changes.changed.notify_one();

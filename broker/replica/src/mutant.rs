@@ -34,6 +34,8 @@ highwater_protocol::mutants! {
     LostReportForgotten,
     /// Within a fetch session, a fetch cancels the reports that are due, and does not have their partitions.
     DueReportDropped,
+    /// A fetch session keeps a partition that the follower no longer fetches there, so its fetches still count for it.
+    LeaverNotForgotten,
     /// A coordinator appends a decision in another leader epoch than the one in which it loaded its map.
     DecisionInAnyEpoch,
     /// A coordinator answers a change as soon as it is appended.

@@ -253,7 +253,7 @@ impl Reconcile {
             },
         );
         publish();
-        self.remove(after, &gone);
+        self.remove(&gone);
         self.remove_strays(after);
     }
 
@@ -672,14 +672,10 @@ impl Reconcile {
     // ---- letting go ----
 
     /// Removes partitions and their data. An offline partition has only data.
-    fn remove(&self, image: &ClusterImage, gone: &[PartitionMeta]) {
+    fn remove(&self, gone: &[PartitionMeta]) {
         for meta in gone {
             let key = (meta.topic_id, meta.partition);
-            if image.was_deleted(key.0) {
-                self.deps.following.unfollow_deleted(key);
-            } else {
-                self.deps.following.unfollow(key);
-            }
+            self.deps.following.unfollow(key);
             if let Some(Hosted::Online(gone)) = self.deps.partitions.remove(key) {
                 gone.retire();
             }

@@ -42,6 +42,8 @@ extended_struct! {
         pub with_readers: Vec<PartitionsOfTopic>, since 3;
         /// For consumers: the fetch session. Without it the request names all partitions.
         pub session: Option<ConsumerSession>, since 4;
+        /// For followers: the partitions that leave their fetch session. One that the request also names joins it anew.
+        pub forgotten: Vec<PartitionsOfTopic>, since 5;
     }
 }
 

@@ -43,6 +43,8 @@ struct Task {
     due: Option<u64>,
     /// Change counter of the lane's partitions at the last check.
     changes: Option<usize>,
+    /// The partitions whose last answer was a refusal or a failure, and which may therefore pause.
+    failed: BTreeSet<Key>,
 }
 
 /// A step that waits for a write-back.
@@ -80,6 +82,7 @@ impl Link {
             waiting: None,
             due: None,
             changes: None,
+            failed: BTreeSet::new(),
         });
         Self {
             source,
@@ -89,13 +92,13 @@ impl Link {
     }
 
     /// Whether the set of partitions in a lane has changed since the last check. If so, gives up the lane's fetch, unless its
-    /// answer has been applied.
-    pub(crate) fn has_changed(&mut self, lane: Lane) -> bool {
+    /// answer has been applied. With `is_patient`, the lane that has a session waits for the answer instead.
+    pub(crate) fn has_changed(&mut self, lane: Lane, is_patient: bool) -> bool {
         let changes = Some(self.source.changes(lane));
         let task = &mut self.tasks[lane as usize];
         let has_changed = task.changes != changes;
         task.changes = changes;
-        if has_changed {
+        if has_changed && !(is_patient && lane == Lane::InSync) {
             task.fetching = None;
             task.waiting
                 .take_if(|step| matches!(step, Waiting::ToApply(_)));
@@ -152,6 +155,8 @@ impl Cluster {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
+            // Sometimes as during an upgrade.
+            can_forget: !self.dice.one_in(10),
         })
     }
 
@@ -182,8 +187,9 @@ impl Cluster {
                 });
                 let followed: Vec<_> = followed.collect();
                 let has_reported = link.has_reported();
+                let failed = link.tasks[lane as usize].failed.clone();
                 self.oracle
-                    .on_fetch(node, leader, &request, &followed, has_reported);
+                    .on_fetch(node, leader, &request, &followed, &failed, has_reported);
             }
             Lane::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
         }
@@ -314,6 +320,13 @@ impl Cluster {
         if !task.writing_back.is_empty() && applied.iter().any(|one| one.is_caught_up) {
             task.waiting = Some(Waiting::ToFinish(applied));
             return;
+        }
+        for one in &applied {
+            if matches!(one.outcome, Followed::Refused(_) | Followed::Failed(_)) {
+                task.failed.insert(one.key);
+            } else {
+                task.failed.remove(&one.key);
+            }
         }
         let has_changed = task.fetcher.on_applied(&applied, now, random);
         let again = if has_changed {

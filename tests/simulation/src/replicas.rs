@@ -246,7 +246,7 @@ impl Cluster {
             let link = process.links.entry(leader);
             let link = link.or_insert_with(|| Link::new(source));
             for lane in Lane::ALL {
-                if link.has_changed(lane) {
+                if link.has_changed(lane, self.dice.one_in(2)) {
                     changed.push((leader, lane));
                 }
             }

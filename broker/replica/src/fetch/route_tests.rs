@@ -97,6 +97,7 @@ impl Scene {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
+            can_forget: true,
         });
         let Next::Fetch(request, sent) = next else {
             panic!("the follower does not fetch");

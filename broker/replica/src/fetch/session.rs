@@ -16,7 +16,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{
     FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchSession, FetchTopic,
-    FetchTopicResult,
+    FetchTopicResult, PartitionsOfTopic,
 };
 use parking_lot::Mutex;
 
@@ -203,6 +203,19 @@ impl Fetches<'_> {
 }
 
 impl Session {
+    /// Removes partitions, so that the follower's fetches no longer count for them.
+    pub(super) fn forget(&mut self, forgotten: &[PartitionsOfTopic]) {
+        for topic in forgotten {
+            for number in &topic.partitions {
+                let key = (topic.topic_id, *number);
+                self.entries.remove(&key);
+                self.unwatched.remove(&key);
+                // The partition may know `skipped`, which the next round must therefore drop.
+                self.is_idle = false;
+            }
+        }
+    }
+
     /// Answers the next fetch of the session.
     pub(super) fn answer(
         mut self: Box<Self>,
@@ -293,7 +306,7 @@ impl Session {
     }
 
     fn take_marks(&mut self, fetches: &Fetches<'_>) {
-        // The follower pauses after a refusal, and the replica may get records before it is requested again.
+        // A replica may appear just after the request for it, and then get records.
         self.unwatched.retain(|key| {
             let partition = fetches.leaders.partitions.online_one(*key);
             let (Some(partition), Some(entry)) = (partition, self.entries.get_mut(key)) else {

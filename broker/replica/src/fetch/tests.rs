@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use highwater_config::CleanupPolicy;
 use highwater_coordination::cluster_image::PartitionImage;
+use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::FollowerProgress;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, Offset, PartitionId, Timestamp};
-use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};
+use highwater_protocol::messages::{
+    Acks, ExtendedFetchRequest, FetchPartition, FetchRequest, FetchResponse, Isolation,
+};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
@@ -35,6 +38,7 @@ struct Pair {
     /// By [`Lane`].
     fetchers: [Fetcher; 2],
     rounds: u64,
+    can_forget: bool,
 }
 
 impl Pair {
@@ -55,6 +59,7 @@ impl Pair {
             fetchers: Lane::ALL.map(|lane| Fetcher::new(Arc::clone(&source), lane)),
             source,
             rounds: 0,
+            can_forget: true,
         }
     }
 
@@ -85,6 +90,7 @@ impl Pair {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
+            can_forget: self.can_forget,
         }
     }
 
@@ -106,10 +112,15 @@ impl Pair {
     }
 
     fn plan_in(&mut self, lane: Lane) -> (FetchRequest, Sent) {
+        let (request, sent) = self.plan_extended_in(lane);
+        (request.base, sent)
+    }
+
+    fn plan_extended_in(&mut self, lane: Lane) -> (ExtendedFetchRequest, Sent) {
         self.rounds += 1;
         let situation = self.situation();
         match self.fetcher_of(lane).next(&situation) {
-            Next::Fetch(request, sent) => (request.base, sent),
+            Next::Fetch(request, sent) => (*request, sent),
             Next::Pause(millis) => panic!("nothing to fetch for {millis} ms"),
         }
     }
@@ -118,9 +129,13 @@ impl Pair {
         self.answer_at(NOW, request)
     }
 
-    fn answer_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
+    fn answer_at(
+        &self,
+        now: Moment,
+        request: impl Into<ExtendedFetchRequest>,
+    ) -> Result<FetchResponse, ErrorCode> {
         let fetches = self.leader.fetches();
-        let fetch = fetches.answer(request, now);
+        let fetch = fetches.answer_from(request.into(), Locality::Unknown, now);
         let mut fetch = fetch.map_err(|refusal| refusal.code)?;
         fetch.bring_in();
         Ok(FetchResponse {

@@ -1,6 +1,6 @@
 //! One fetch for many partitions, and matching its answer to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_coordination::partition_follower::Ask;
@@ -37,6 +37,8 @@ pub(super) struct Draft {
     asked: Vec<Asked>,
     /// The requested partitions that consumers read from this broker.
     with_readers: Vec<Key>,
+    /// The partitions that leave the session.
+    forgotten: BTreeSet<Key>,
 }
 
 impl Draft {
@@ -57,6 +59,7 @@ impl Draft {
             },
             asked: Vec::new(),
             with_readers: Vec::new(),
+            forgotten: BTreeSet::new(),
         }
     }
 
@@ -100,8 +103,9 @@ impl Draft {
         self.asked.push(asked);
     }
 
-    /// Makes this a fetch of the given session.
-    pub(super) fn name(&mut self, session: FetchSession) {
+    /// Makes this a fetch of the given session, which the `forgotten` partitions leave.
+    pub(super) fn name(&mut self, session: FetchSession, forgotten: BTreeSet<Key>) {
+        self.forgotten = forgotten;
         if let Some(replica) = &mut self.request.replica {
             replica.session = Some(session);
         }
@@ -113,16 +117,10 @@ impl Draft {
         asked.map(|asked| (asked.partition.key(), asked)).collect()
     }
 
-    /// Whether all requested partitions are in sync.
-    pub(super) fn is_all_in_sync(&self) -> bool {
-        self.asked
-            .iter()
-            .all(|asked| asked.standing == Standing::InSync)
-    }
-
     pub(super) fn into_parts(self) -> (ExtendedFetchRequest, Vec<Asked>) {
         let mut request = ExtendedFetchRequest::from(self.request);
         request.with_readers = by_topic::partitions(self.with_readers);
+        request.forgotten = by_topic::partitions(self.forgotten);
         (request, self.asked)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
+use highwater_protocol::metadata_version;
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
 use highwater_replica::following::{Lane, Source, Standing};
 use highwater_replica::partition::Partition;
@@ -81,7 +82,7 @@ struct Task<'a> {
     lane: Lane,
     /// Writes the records of the last answer to the disk, while the next one is fetched.
     writing_back: Option<JoinHandle<()>>,
-    /// The metadata from which `rates` was computed.
+    /// The metadata of this round, from which `rates` was computed.
     image: Arc<ClusterImage>,
     rates: MoveRates,
     /// This broker's share of what the leader may send for moves.
@@ -102,6 +103,7 @@ impl Task<'_> {
         let now = Situation {
             move_bytes,
             move_wait_ms,
+            can_forget: self.image.metadata_version() >= metadata_version::FORGETTING_FOLLOWERS,
             ..self.shared.situation(broker_epoch)
         };
         let next = self.fetcher.next(&now);
@@ -119,11 +121,16 @@ impl Task<'_> {
         };
         let began = Instant::now();
         let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
+        let long_poll = Duration::from_millis(request.wait_ms_max.into());
         let call = (self.shared.calls[self.lane as usize])(self.source.leader(), request, within);
         let outdated = async {
             self.source.changed(self.lane, seen).await;
             let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
             let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
+            // A late answer to a short poll shows a busy leader, which a fetch of all partitions would make busier.
+            if self.lane == Lane::InSync && long_poll <= kept {
+                std::future::pending::<()>().await;
+            }
             tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
         };
         let answer = tokio::select! {
@@ -291,6 +298,7 @@ impl Shared {
             catchup_wait_ms,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
+            can_forget: false,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The frames of a consumer with a fetch session.
+//! The frames of consumers and followers with fetch sessions.
 
 use highwater_protocol::codec::ApiVersion;
-use highwater_protocol::ids::PartitionId;
+use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId};
 use highwater_protocol::messages::*;
 
 use super::messages::{check_in, topic_id};
@@ -30,4 +30,29 @@ fn a_fetch_in_a_session_and_its_response_match_their_vectors() {
     });
     response.session_id = Some(4660);
     check_in(ApiVersion(4), 44, &request, &response);
+}
+
+#[test]
+fn a_fetch_that_removes_a_partition_from_a_followers_session_matches_its_vector() {
+    let mut request = ExtendedFetchRequest::from(FetchRequest {
+        replica: Some(FetchReplica {
+            node_id: NodeId::new(2),
+            broker_epoch: BrokerEpoch::new(9),
+            session: Some(FetchSession { id: 4660, round: 7 }),
+        }),
+        wait_ms_max: 500,
+        bytes_min: 1,
+        bytes_max: 1 << 20,
+        isolation: Isolation::ReadUncommitted,
+        topics: Vec::new(),
+    });
+    request.forgotten = vec![PartitionsOfTopic {
+        topic_id: topic_id(),
+        partitions: vec![PartitionId::new(5)],
+    }];
+    let response = ExtendedFetchResponse::from(FetchResponse {
+        throttle_ms: 0,
+        topics: Vec::new(),
+    });
+    check_in(ApiVersion(5), 45, &request, &response);
 }

@@ -2,14 +2,17 @@
 //!
 //! - R25: a fetch session omits nothing that a full fetch would contain. A request has every partition whose log end or
 //!   durable end has changed since the follower last reported it. A response has every partition with records that the
-//!   follower lacks, unless it is full. Only the in-sync lane has a session, because a leader keeps one for each follower.
+//!   follower lacks, unless it is full. Nor does a session keep a partition that has left its lane.
+//!   Only the in-sync lane has a session, because a leader keeps one for each follower.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordination::partition_follower::Ask;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
-use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse};
+use highwater_protocol::messages::{
+    ExtendedFetchRequest, FetchPartition, FetchRequest, FetchResponse,
+};
 use highwater_replica::fetch::Answer;
 use highwater_replica::key::Key;
 
@@ -32,14 +35,15 @@ impl Oracle {
         }
     }
 
-    /// A follower sends a fetch in its in-sync lane. `followed`: the state of all partitions in that lane.
-    /// `has_reported`: no report about durable ends is pending.
+    /// A follower sends a fetch in its in-sync lane. `followed`: the state of all partitions in that lane. `failed`: those that
+    /// may be missing from the session. `has_reported`: no report about durable ends is pending.
     pub(crate) fn on_fetch(
         &mut self,
         node: usize,
         leader: usize,
-        request: &FetchRequest,
+        request: &ExtendedFetchRequest,
         followed: &[(Key, Ask, Offset)],
+        failed: &BTreeSet<Key>,
         has_reported: bool,
     ) {
         let Some((id, round)) = session_of(request) else {
@@ -53,10 +57,23 @@ impl Oracle {
                 reported: BTreeMap::new(),
             };
         }
+        for topic in &request.forgotten {
+            for number in &topic.partitions {
+                session.reported.remove(&(topic.topic_id, *number));
+            }
+        }
         session.reported.extend(partitions(request));
+        let is_followed = |key: &Key| followed.iter().any(|(one, ..)| one == key);
+        if let Some(key) = session.reported.keys().find(|key| !is_followed(key)) {
+            let what = format!(
+                "broker {node} leaves {} in its session with {leader}, and does not follow it there",
+                Name(*key)
+            );
+            return self.broken("R25", what);
+        }
         let omitted = followed.iter().find(|(key, ask, durable_end)| {
             let Some(reported) = session.reported.get(key) else {
-                return true;
+                return !failed.contains(key);
             };
             reported.leader_epoch != Some(ask.epoch)
                 || reported.offset != ask.position.log_end
