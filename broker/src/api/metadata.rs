@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
@@ -25,12 +26,15 @@ impl Handle for MetadataRequest {
 
 fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> MetadataResponse {
     let image = shared.metadata.image();
+    // A look at each replica would be half of the cost of a large response.
+    let may_be_offline = !peer.is_aside() || shared.partitions.offline_count() > 0;
+    let describe = |topic: &Arc<TopicImage>| described(shared, topic, may_be_offline);
     let mut seen = HashSet::new();
     let mut topics: Vec<TopicMetadata> = match &request.topics {
         None => image
             .topics()
             .filter(|topic| !is_internal(topic.name.as_str()))
-            .map(|topic| described(shared, topic))
+            .map(describe)
             .collect(),
         // A topic that is named several times is described once, so the response is never larger
         // than the metadata.
@@ -38,7 +42,7 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
             .iter()
             .filter(|name| seen.insert(*name))
             .map(|name| match image.topic(name) {
-                Some(topic) => described(shared, topic),
+                Some(topic) => describe(topic),
                 None => unknown(name),
             })
             .collect(),
@@ -103,7 +107,7 @@ pub(crate) fn reachable_host(
     }
 }
 
-fn described(shared: &Shared, topic: &TopicImage) -> TopicMetadata {
+fn described(shared: &Shared, topic: &TopicImage, may_be_offline: bool) -> TopicMetadata {
     let replication_factor = Some(topic.replication_factor());
     let partitions = topic
         .partitions
@@ -114,7 +118,8 @@ fn described(shared: &Shared, topic: &TopicImage) -> TopicMetadata {
             // Only the local state of a replica is reported; other brokers report their own.
             let is_here = partition.replicas.contains(&shared.node_id);
             let is_leader = partition.leader == Some(shared.node_id);
-            let offline = is_here
+            let offline = may_be_offline
+                && is_here
                 && (is_leader || partition.replicas.len() == 1)
                 && match shared.partitions.get((topic.id, id)) {
                     Some(Hosted::Online(found)) => found.offline_reason().is_some(),
@@ -155,5 +160,33 @@ fn unknown(name: &str) -> TopicMetadata {
         name: name.to_owned(),
         topic_id: None,
         partitions: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::surveys::FEW_NAMES_BYTES;
+    use crate::api::test_peer::call;
+    use crate::api::test_requests::create_topic;
+
+    #[tokio::test]
+    async fn small_and_large_requests_both_show_a_replica_that_has_just_gone_offline() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        call(shared, &create_topic("a", 2, &[])).await;
+        let topic = shared.metadata.image().topic("a").unwrap().id;
+        let second = shared.partitions.online_one((topic, PartitionId::new(1)));
+        let second = second.unwrap();
+        second.quarantine("for the test".into());
+        for names in [1, FEW_NAMES_BYTES] {
+            let topics = Some(vec!["a".to_owned(); names]);
+            let response = call(shared, &MetadataRequest { topics }).await;
+            let errors = response.topics[0].partitions.iter().map(|one| one.error);
+            let expected = [ErrorCode::None, ErrorCode::PartitionOffline];
+            assert_eq!(Vec::from_iter(errors), expected, "{names}");
+        }
+        broker.shutdown().await.unwrap();
     }
 }

@@ -4,6 +4,7 @@
 //! so that all callers share one copy.
 
 mod aside;
+mod places;
 
 use std::any::Any;
 use std::io;

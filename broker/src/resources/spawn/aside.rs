@@ -8,18 +8,19 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::future::BoxFuture;
 use highwater_config::machine_scale;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 use super::blocking;
+use super::places::Places;
 use crate::resources::machine::Machine;
 
 /// Surveys that a broker works on at once, to be multiplied by [`machine_scale`].
 const SURVEYS: usize = 2;
 
-/// Limits how much of such work runs at once, because it builds large responses. The rest waits in order.
+/// Limits how much of such work runs at once, because it builds large responses. The rest waits for a place.
 #[derive(Debug)]
 pub(crate) struct Aside {
-    places: Arc<Semaphore>,
+    places: Places,
 }
 
 /// Keeps a wake-up that comes while the work is being polled.
@@ -35,7 +36,7 @@ impl Wake for Woken {
 impl Aside {
     pub(crate) fn new(places: usize) -> Self {
         Self {
-            places: Arc::new(Semaphore::new(places)),
+            places: Places::new(places),
         }
     }
 
@@ -51,7 +52,7 @@ impl Aside {
 
     #[cfg(test)]
     pub(crate) fn free_places(&self) -> usize {
-        self.places.available_permits()
+        self.places.free()
     }
 
     /// Runs a function. `None` if it panics, or the runtime ends.
@@ -59,7 +60,7 @@ impl Aside {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let place = Arc::clone(&self.places).acquire_owned().await.ok()?;
+        let place = self.places.take().await?;
         let done = blocking(move || {
             let _place = place;
             work()
