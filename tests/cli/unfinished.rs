@@ -226,6 +226,18 @@ fn the_node_remove_command_succeeds_right_after_a_drained_broker_shuts_down() {
 }
 
 #[test]
+fn a_node_that_has_never_joined_is_an_error_for_drain_and_remove_except_with_if_exists() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &[]);
+    let at = At(broker.address.clone());
+    for line in ["node drain 2 --wait", "node remove 2 -y"] {
+        at.refuses(line, 5, "node 2 does not exist");
+        at.prints(&format!("{line} --if-exists"), "node 2 does not exist");
+    }
+    at.refuses("node remove 1 -y --if-exists", 1, "node 1 is running");
+}
+
+#[test]
 fn node_remove_with_force_succeeds_right_after_the_broker_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let first = Broker::start_in(&dir.path().join("1"), &[]);

@@ -30,3 +30,13 @@ class TooSmall(Namespace):
             self.values["apply"] = {"topics": [{"name": name, "replicas": 2} for name in ["counted", "copied"]]}
             self.helm("upgrade", "--set=replicas=2")
             self.assertEqual(self.node_ids(), [1, 2])
+
+
+class TooLarge(Namespace):
+    def test_a_pod_that_fits_on_no_node_can_be_taken_away_again(self) -> None:
+        self.helm("install", "--wait")
+        with counted(self):
+            self.helm("upgrade", "--set=replicas=4")
+            self.helm("upgrade", "--wait", "--set=replicas=3")
+            self.assertEqual(self.node_ids(), [1, 2, 3])
+            self.wait_for_brokers(3)

@@ -38,9 +38,10 @@ nodes. So it must find this revision's file in the ConfigMap of that moment.
 {{- $drain := list }}
 {{- $remove := list }}
 {{- range $pod, $id := $cluster.leaving }}
-{{- $drain = append $drain (dict "name" $pod "args" (list "node" "drain" $id "--wait" "--timeout=2m")) }}
+{{- /* A pod that could never be scheduled has not joined. */}}
+{{- $drain = append $drain (dict "name" $pod "args" (list "node" "drain" $id "--if-exists" "--wait" "--timeout=2m")) }}
 {{- /* Without --force, this refuses a node that runs or has a replica. */}}
-{{- $remove = append $remove (dict "name" $pod "args" (list "node" "remove" $id "--yes" "--timeout=2m")) }}
+{{- $remove = append $remove (dict "name" $pod "args" (list "node" "remove" $id "--if-exists" "--yes" "--timeout=2m")) }}
 {{- end }}
 {{- include "highwater.job" (dict "root" . "name" "highwater-drain" "hook" "pre-upgrade" "weight" -2 "commands" $drain) }}
 {{- /* Clients need time to find their new coordinators while the old ones still answer. Older kubelets cannot sleep. */}}

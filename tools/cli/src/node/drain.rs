@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use highwater_client::{BrokerDescription, ClusterDescription};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use serde_json::json;
 use tokio::time::sleep;
@@ -39,6 +40,9 @@ pub(super) struct DrainArgs {
     /// Wait until the broker may stop
     #[arg(long)]
     wait: bool,
+    /// Do not fail if the cluster has no such node
+    #[arg(long)]
+    if_exists: bool,
 }
 
 #[derive(Debug, Args)]
@@ -113,7 +117,13 @@ fn note_single_voter(cluster: &ClusterDescription, node: NodeId, session: &Sessi
 /// Begins, and waits if asked to.
 pub(super) async fn run(args: &DrainArgs, session: &Session) -> Outcome {
     let node = args.node;
-    let replicas = session.admin().drain_node(node, true).await?;
+    let replicas = match session.admin().drain_node(node, true).await {
+        Err(error) if args.if_exists && error.broker_code() == Some(ErrorCode::UnknownNode) => {
+            let result = json!({ "node_id": node.get(), "draining": false, "replicas_left": 0, "done": true });
+            return session.reply(&result, &format!("node {node} does not exist\n"));
+        }
+        begun => begun?,
+    };
     let left = if args.wait {
         wait(node, Left::Replicas(replicas), session).await?
     } else if replicas > 0 {

@@ -9,7 +9,7 @@ use highwater_protocol::ids::NodeId;
 use serde_json::json;
 
 use crate::connect::{self, Session};
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 
 /// Interval at which a broker that may have stopped is checked.
@@ -35,6 +35,9 @@ pub(super) struct RemoveArgs {
     /// Also remove a broker with replicas, which are lost
     #[arg(long)]
     force: bool,
+    /// Do not fail if the cluster has never had this node
+    #[arg(long)]
+    if_exists: bool,
     /// Do not ask for confirmation
     #[arg(short = 'y', long)]
     yes: bool,
@@ -57,7 +60,14 @@ pub(super) async fn run(args: &RemoveArgs, session: &Session) -> Outcome {
     let was_absent = before.is_ok_and(|cluster| {
         cluster.controller_id.is_some() && super::place_of(&cluster, args.node).is_err()
     });
-    let lost = remove(args.node, args.force, session).await?;
+    let lost = match remove(args.node, args.force, session).await {
+        Err(failure) if args.if_exists && failure.exit == Exit::NotFound => {
+            let result =
+                json!({ "node_id": args.node.get(), "replicas_lost": 0, "already_removed": false });
+            return session.reply(&result, &format!("node {} does not exist\n", args.node));
+        }
+        removed => removed?,
+    };
     let already = was_absent && lost == 0;
     let result =
         json!({ "node_id": args.node.get(), "replicas_lost": lost, "already_removed": already });
