@@ -83,6 +83,14 @@ fn a_plaintext_kraft_config_loads_with_its_voters_as_seeds_and_security_off() {
 }
 
 #[test]
+fn a_voter_whose_listener_has_another_port_gets_a_warning() {
+    let warning = "look for this one at k2:19093, but its controller's listener has the port 9093";
+    let mistyped = load(&[(VOTERS, "1@k1:9093,2@k2:19093,3@k3:9093")]);
+    assert!(mistyped.warnings.concat().contains(warning));
+    assert!(!load(&[]).warnings.concat().contains("look for this one"));
+}
+
+#[test]
 fn a_kafka_voter_list_that_names_only_this_broker_yields_no_seed_brokers() {
     for (voter, advertised) in [
         ("2@k2:9093", Some("k2:9093")),

@@ -86,6 +86,13 @@ pub(super) fn translate(translation: &mut Translation<'_>, all: &mut Assignments
     translation.take("cluster.seeds", seeds, line);
     match own_address {
         Some(address) if !is_alone || is_reachable(&address) => {
+            // A mapping of ports can make this right, so it is no fault.
+            if !is_alone && !address.ends_with(&format!(":{port}")) {
+                let origin = translation.origin(line);
+                translation.contents.warnings.push(format!(
+                    "{origin}: the other brokers look for this one at {address}, but its controller's listener has the port {port}"
+                ));
+            }
             translation.take("advertised.listen", address, line);
         }
         None if !is_alone => translation.refuse(key, line, NO_OWN_HOST),
