@@ -367,8 +367,7 @@ fn refusal(bytes: &[u8], error: &SmallFileError) -> String {
         ),
         Err(_) => format!(
             "the file is damaged ({error}); restore the whole directory from a copy, or start this broker with \
-             an empty data directory and a new node id, and run `highwater node replace OLD --with NEW` in its cluster \
-             (`node remove --force` does not free the id)"
+             an empty data directory at its old address, and it fetches its replicas from the other brokers"
         ),
     };
     format!("{reason}. Nothing was changed")

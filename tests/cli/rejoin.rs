@@ -148,6 +148,18 @@ fn a_broker_with_corrupt_metadata_waits_for_the_other_voters_and_changes_nothing
 }
 
 #[test]
+fn a_broker_with_only_copies_and_a_journal_that_it_cannot_replay_names_a_remedy_that_keeps_its_logs()
+ {
+    let mut cluster = filled_cluster();
+    let dir = cluster.data_dir(HURT).to_owned();
+    cluster.kill(HURT);
+    flip_bit(&dir.join("data-dir"), 500);
+    until_it_waits(&cluster, HURT, "run `highwater quorum rejoin`");
+    rejoin(&format!("quorum rejoin --data-dir {}", dir.display()));
+    restart_and_read(&mut cluster);
+}
+
+#[test]
 fn a_single_broker_with_corrupt_metadata_stops_and_names_the_file() {
     let mut cluster = ClusterProcess::start(1, QUICK);
     cluster.terminate(0);

@@ -35,8 +35,8 @@ pub(crate) fn remedy(config: &BrokerConfig) -> String {
     };
     format!(
         "While the other voters run, let this node rejoin with its replicas: run `{command}`{certificate}, and start it \
-         again. Otherwise restore the whole directory from a copy; or start it with an empty data directory and \
-         without its old node.id, and run `highwater node replace OLD --with NEW` (`node remove --force` does not free the id)"
+         again. Otherwise restore the whole directory from a copy; or start it with an empty data directory at its \
+         old address, and it fetches its replicas from the other brokers"
     )
 }
 

@@ -23,6 +23,11 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Interval of the log lines that name what the broker waits for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The controller's reason would speak of another directory, and advise giving up records that this one has.
+const WITHOUT_JOURNAL: &str = "other brokers to lead all its partitions, because its journal cannot be replayed without the damaged \
+    file `data-dir`. If a partition has no other replica, stop this broker and run `highwater quorum rejoin`, which keeps the logs \
+    and gives up only the journal";
+
 /// What is wrong with a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flaw {
@@ -76,17 +81,18 @@ impl Repair<'_> {
         let read = DirectoryIdentity::read(data_dir).map_err(OpenError::from);
         let (replicas, takes_over) = match read.map_err(RejoinError::from)? {
             DirectoryIdentity::Intact(_) if flaw == Flaw::Metadata => (Replicas::Kept, None),
-            DirectoryIdentity::Intact(id) => (Replicas::Restored, Some(id)),
+            DirectoryIdentity::Intact(id) => (Replicas::Restored, Some((id, None))),
             // A journal that cannot be replayed may have the only copy of records, as a lost disk may.
             DirectoryIdentity::Lost(id) if data_dir.join(layout::JOURNAL).exists() => {
-                (Replicas::Restored, Some(id))
+                (Replicas::Restored, Some((id, Some(WITHOUT_JOURNAL))))
             }
             DirectoryIdentity::Lost(_) | DirectoryIdentity::Unknown => (Replicas::Restored, None),
         };
         let waiting = async {
             let mut waits = Waits::new(self.readiness);
-            if let Some(directory) = takes_over {
-                self.take_over(own, &others, directory, &mut waits).await?;
+            if let Some((directory, why)) = takes_over {
+                self.take_over(own, &others, directory, why, &mut waits)
+                    .await?;
             }
             // Only now, because the replaced directory may have voted until then.
             self.consent(own, &others, &mut waits).await
@@ -124,12 +130,14 @@ impl Repair<'_> {
         }
     }
 
-    /// Waits until the controller takes `directory` for that of the node, as it would take an empty one.
+    /// Waits until the controller takes `directory` for that of the node, as it would take an empty one. `why` replaces the
+    /// controller's reason for the wait.
     async fn take_over(
         self,
         own: Identity,
         others: &[String],
         directory: DirectoryId,
+        why: Option<&str>,
         waits: &mut Waits<'_>,
     ) -> Result<(), Unrepairable> {
         let successor = Newcomer {
@@ -143,7 +151,7 @@ impl Repair<'_> {
             match successor.join(controller, quorum, true).await? {
                 Join::Done(joined) if joined.stage == Stage::Member => return Ok(()),
                 Join::Done(_) => return Err(Unrepairable::Unknown),
-                Join::Wait { reason } => waits.pause_for(&reason).await,
+                Join::Wait { reason } => waits.pause_for(why.unwrap_or(&reason)).await,
             }
         }
     }

@@ -89,8 +89,8 @@ struct InitArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The seeds of a new node are the hosts of all nodes that are not revoked, so first revoke those that have left
-the cluster. A highwater.toml or client.toml that exists is kept. A new or empty disk needs an id that was
-never used.
+the cluster. A highwater.toml or client.toml that exists is kept. A new node needs an id that was never used.
+One that has lost its disk keeps its id and its certificate.
 
 Examples:
   highwater security issue --node 4=db4.example

@@ -49,7 +49,7 @@ impl Systemd {
         let began = Instant::now();
         loop {
             self.send(&format!(
-                "EXTEND_TIMEOUT_USEC={}\nSTATUS=Recovering the logs or waiting for the cluster ({} s)",
+                "EXTEND_TIMEOUT_USEC={}\nSTATUS=Recovering the logs or waiting for the cluster ({} s); the log says which",
                 GRACE.as_micros(),
                 began.elapsed().as_secs(),
             ));

@@ -31,7 +31,8 @@ pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fi
     let case = Case { subjects, survey };
     let (purpose, commands) = match code {
         "broker-down" => (
-            "If its disk or machine is lost, start a broker with a new id and run `highwater node replace OLD --with NEW`. \
+            "If its disk is lost, start it with an empty one at its old address; its log says if it has to wait. At another \
+             address, start a broker with a new id and run `highwater node replace OLD --with NEW`. \
              Remove it only if it will never come back; its id is not freed, and partitions without another replica are lost",
             case.remove_brokers(),
         ),

@@ -292,7 +292,8 @@ pub enum ControllerError {
     #[error(
         "node {node_id} had another data directory, which may have the only copy of records of {partitions}: no other \
          broker leads there. Mount that directory again, or start the brokers with the other replicas. If the records \
-         are lost for good, elect another replica with `highwater partition elect --unclean`, or delete the topic"
+         are lost for good, run `highwater partition elect TOPIC/N --unclean --accept-data-loss`. A partition without another \
+         replica first needs one: `highwater partition move TOPIC/N=NODE`"
     )]
     FormerDirectoryNeeded {
         /// The node.
@@ -349,8 +350,8 @@ pub enum ControllerError {
     /// A node tries to register with another data directory than it joined with.
     #[error(
         "node {node_id} joined with data directory {expected}, but now has {given}: restore the old \
-         directory, or start the broker with an empty directory and without its old node.id, and run \
-         `node replace {node_id} --with NEW` (`node remove {node_id} --force` does not free the id)"
+         directory, or start the broker with an empty directory at the node's old address. At another address it needs another \
+         node.id, and then `node replace {node_id} --with NEW` (`node remove {node_id} --force` does not free the id)"
     )]
     WrongDirectory {
         /// The node.

@@ -62,7 +62,8 @@ pub(super) async fn run(args: &ReplaceArgs, session: &Session) -> Outcome {
             output::count(others.len() as u64 + 1, "partition"),
         );
         let hint = format!(
-            "bring the missing replicas back, or accept the loss of records with `highwater node remove {old} --force`"
+            "bring the missing replicas back, or accept the loss of records with `highwater partition elect {first} --unclean \
+             --accept-data-loss`; a partition without another replica first needs `highwater partition move {first}={new}`"
         );
         return Err(Failure::new(Exit::Error, "last_replica", message).hint(hint));
     }

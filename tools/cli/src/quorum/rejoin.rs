@@ -75,7 +75,7 @@ pub(super) async fn run(args: &RejoinArgs, format: &OutputArgs) -> Outcome {
 
 fn failure(error: &RejoinError) -> Failure {
     let failure = |exit, code| Failure::new(exit, code, error.to_string());
-    let replace = "start the broker with an empty data directory and a new node id, and run `highwater node replace OLD --with NEW`";
+    let replace = "start the broker with an empty data directory at its old address, and it fetches its replicas from the other brokers";
     match error {
         RejoinError::Directory(OpenError::Locked { .. }) => {
             failure(Exit::Error, "locked").hint("stop the broker that uses this directory")
