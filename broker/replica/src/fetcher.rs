@@ -204,7 +204,11 @@ impl Fetcher {
             .partition_bytes_max(bytes_max, self.appenders);
         let mut draft = Draft::new(now);
         self.fill(&followed, each, &mut draft, &mut Vec::new(), now);
-        let session = session.go_on(&mut draft, &due, &followed, now.can_forget)?;
+        let Some(session) = session.go_on(&mut draft, &due, &followed, now.can_forget) else {
+            // Further changes would end the next session too, so short waits would only cause more fetches of all partitions.
+            self.amended = None;
+            return None;
+        };
         Some(self.send(draft, Some(session), now.now))
     }
 
@@ -380,10 +384,10 @@ impl Fetcher {
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);
         let failures = before.map_or(0, |pause| pause.failures.saturating_add(1));
-        if !matches!(outcome, Followed::Took | Followed::Cut)
-            && let Some(session) = &mut self.session
-        {
-            session.renew(key);
+        match (&mut self.session, outcome) {
+            (None, _) | (_, Followed::Took) => {}
+            (Some(session), Followed::Cut) => session.ask_again(key),
+            (Some(session), _) => session.renew(key),
         }
         match outcome {
             Followed::Took | Followed::Cut | Followed::Dropped | Followed::Quarantined => {

@@ -54,6 +54,11 @@ impl Session {
     /// Lets a partition start afresh. If the next request names it, the leader answers for it as in a full fetch.
     pub(super) fn renew(&mut self, key: Key) {
         self.forget(key);
+        self.ask_again(key);
+    }
+
+    /// Makes the next request name a partition whose log has changed.
+    pub(super) fn ask_again(&mut self, key: Key) {
         self.due.insert(key);
     }
 

@@ -50,6 +50,12 @@ impl Places {
                 state.free -= 1;
                 return Some(Place(Some(Arc::clone(&self.0))));
             }
+            // While all places hang, nothing else removes the waiters that have left.
+            if state.waiting.len() == state.waiting.capacity() {
+                state.waiting.retain(|give| !give.is_closed());
+                let staying = state.waiting.len();
+                state.waiting.reserve(staying);
+            }
             let (give, given) = oneshot::channel();
             state.waiting.push_back(give);
             given
@@ -120,12 +126,20 @@ mod tests {
         let places = Places::new(1);
         let place = places.take().now_or_never().unwrap();
         let leaves_too_late = wait(&places);
-        for _ in 0..100_000 {
-            drop(wait(&places));
-        }
+        let leave_early: Vec<_> = (0..100_000).map(|_| wait(&places)).collect();
+        drop(leave_early);
         drop(place);
         assert_eq!(places.free(), 0);
         drop(leaves_too_late);
         assert_eq!(places.free(), 1);
+    }
+
+    #[test]
+    fn waiters_that_have_left_do_not_pile_up_while_no_place_becomes_free() {
+        let places = Places::new(0);
+        for _ in 0..1000 {
+            drop(wait(&places));
+        }
+        assert!(places.0.lock().waiting.len() < 10);
     }
 }
