@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, Offset, TopicName};
@@ -31,9 +30,6 @@ use crate::client::ClientCore;
 use crate::error::{ConnectError, ReadError, RequestError};
 use crate::retry::may_have_moved;
 use crate::signal::Signal;
-
-/// While batches are taken out, the fetches that are due are sent at least this often, such as retries.
-const PUMP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// State that the reader and its request callbacks share.
 #[derive(Debug)]
@@ -107,10 +103,7 @@ impl ReaderCore {
 
     /// Stops reading partitions.
     pub(super) fn remove(&self, partitions: &[Key]) {
-        let mut state = self.state.lock();
-        for key in partitions {
-            state.remove(*key);
-        }
+        self.state.lock().remove(partitions);
     }
 
     /// The next batch, or the reason to wait.
@@ -124,7 +117,7 @@ impl ReaderCore {
         let had_room = self.has_room(&state);
         let next = state.next(now, self.options.retry_timeout);
         let made_room = !had_room && self.has_room(&state);
-        let is_due = now >= state.pumped_at + PUMP_INTERVAL;
+        let is_due = state.is_pump_due(now);
         drop(state);
         // Not for every batch, because a pump visits all partitions that are not parked. But after an error: the next
         // call must find progress.
@@ -209,6 +202,7 @@ impl ReaderCore {
                     });
                 }
             }
+            state.pump_took = now.elapsed();
         }
         for topic in ask {
             self.ask(topic);

@@ -1,7 +1,8 @@
 //! What a reader or a consumer knows about its partitions: a state machine without I/O of its own.
 //! Partitions can be added and removed at any time.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,13 @@ const COPIED_BYTES_MAX: usize = 64 << 10;
 
 /// While other partitions have batches to hand out, the failures are looked at this often.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// While batches are taken out, the fetches that are due are sent at least this often, such as retries.
+const PUMP_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The interval is at least so many times as long as the last pump. Otherwise a reader of so many partitions that a pump takes
+/// the whole interval would pump for every batch.
+const PUMP_PAUSE: u32 = 10;
 
 /// A partition of a topic. A topic that is deleted and created again has another id.
 pub(crate) type Key = (TopicId, PartitionId);
@@ -193,6 +201,7 @@ pub(super) struct State {
     pub(super) added: Option<Added>,
     pub(super) turns: HashMap<Lane, Turns>,
     pub(super) pumped_at: Instant,
+    pub(super) pump_took: Duration,
     eras: u64,
     pub(super) connecting: HashSet<NodeId>,
     /// Topics whose metadata is being requested.
@@ -216,11 +225,16 @@ impl State {
             added: None,
             turns: HashMap::new(),
             pumped_at: Instant::now(),
+            pump_took: Duration::ZERO,
             eras: 0,
             connecting: HashSet::new(),
             asking: HashSet::new(),
             closed: false,
         }
+    }
+
+    pub(super) fn is_pump_due(&self, now: Instant) -> bool {
+        now >= self.pumped_at + PUMP_INTERVAL.max(self.pump_took * PUMP_PAUSE)
     }
 
     fn next_era(&mut self) -> u64 {
@@ -230,7 +244,7 @@ impl State {
 
     /// Starts to read a partition. If it is read already, it starts over.
     pub(super) fn add(&mut self, assigned: Assigned) {
-        self.remove(assigned.key);
+        self.remove(&[assigned.key]);
         let era = self.next_era();
         let partition = Partition {
             topic: assigned.topic,
@@ -253,10 +267,16 @@ impl State {
         self.partitions.insert(assigned.key, partition);
     }
 
-    /// Stops reading a partition, and drops what was fetched of it.
-    pub(super) fn remove(&mut self, key: Key) {
-        if self.partitions.remove(&key).is_some() || self.parked.remove(&key).is_some() {
-            self.drop_chunks(key);
+    /// Stops reading partitions, and drops what was fetched of them.
+    pub(super) fn remove(&mut self, keys: &[Key]) {
+        let mut removed = BTreeSet::new();
+        for key in keys {
+            if self.partitions.remove(key).is_some() || self.parked.remove(key).is_some() {
+                removed.insert(*key);
+            }
+        }
+        if !removed.is_empty() {
+            self.drop_chunks(&removed);
         }
     }
 
@@ -372,11 +392,13 @@ impl State {
     ) -> Result<Option<Instant>, ReadError> {
         self.reported_at = now;
         let mut wake: Option<Instant> = None;
+        let with_batches: LazyCell<BTreeSet<Key>, _> =
+            LazyCell::new(|| self.chunks.iter().map(|chunk| chunk.key).collect());
         for (key, partition) in &mut self.partitions {
             let Some(trouble) = partition.trouble.as_mut().filter(|_| !partition.paused) else {
                 continue;
             };
-            if self.chunks.iter().any(|chunk| chunk.key == *key) {
+            if with_batches.contains(key) {
                 continue;
             }
             if !trouble.error.is_retriable() {
@@ -461,11 +483,13 @@ impl State {
         None
     }
 
-    fn drop_chunks(&mut self, key: Key) {
-        let dropped = self.chunks.iter().filter(|chunk| chunk.key == key);
+    fn drop_chunks(&mut self, keys: &BTreeSet<Key>) {
+        let dropped = self.chunks.iter().filter(|chunk| keys.contains(&chunk.key));
         self.buffered_bytes -= dropped.map(|chunk| chunk.records.len()).sum::<usize>();
-        self.chunks.retain(|chunk| chunk.key != key);
-        self.take_back(key);
+        self.chunks.retain(|chunk| !keys.contains(&chunk.key));
+        for key in keys {
+            self.take_back(*key);
+        }
     }
 
     /// Keeps chunks of a paused partition, or drops all of its chunks if there is no room.
@@ -500,7 +524,7 @@ impl State {
             return false;
         };
         partition.restart(at, era);
-        self.drop_chunks(key);
+        self.drop_chunks(&BTreeSet::from([key]));
         true
     }
 
@@ -676,8 +700,18 @@ mod tests {
         assert!(state.park(key(0), new));
         state.unpark(key(0), old);
         assert_eq!(state.iter_mut().count(), 0);
-        state.remove(key(0));
+        state.remove(&[key(0)]);
         assert!(state.positions().is_empty());
+    }
+
+    #[test]
+    fn a_reader_that_takes_out_batches_spends_at_most_a_tenth_of_its_time_on_pumps() {
+        let mut state = State::new();
+        for (took_ms, due_ms) in [(0, 10), (1, 10), (15, 150)] {
+            state.pump_took = Duration::from_millis(took_ms);
+            let is_due = |ms| state.is_pump_due(state.pumped_at + Duration::from_millis(ms));
+            assert!(!is_due(due_ms - 1) && is_due(due_ms), "{took_ms}");
+        }
     }
 
     #[test]
@@ -685,7 +719,7 @@ mod tests {
         let mut state = State::new();
         state.add(assigned(0, Offset::ZERO));
         let era = state.get_mut(key(0)).unwrap().era;
-        state.remove(key(0));
+        state.remove(&[key(0)]);
         assert!(!state.restart(key(0), Offset::ZERO));
         assert!(state.get_mut(key(0)).is_none());
         state.add(assigned(0, Offset::new(9)));
