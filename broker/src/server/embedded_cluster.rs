@@ -107,10 +107,12 @@ impl EmbeddedCluster {
     /// Waits for all voters: a new cluster is a quorum of one, which the loss of its first node
     /// would end.
     async fn until_settled(&self) -> Result<(), EmbeddedError> {
-        let Some(first) = self.brokers.first() else {
+        // Where the brokers differ, the highest value is in force.
+        let settings = self.brokers.iter().map(|one| one.config().cluster.voters);
+        let Some(voters) = settings.max() else {
             return Ok(());
         };
-        let wanted = voters_of(self.brokers.len(), first.config().cluster.voters);
+        let wanted = voters_of(self.brokers.len(), voters);
         let began = Instant::now();
         loop {
             let mut running = self.brokers.iter().map(EmbeddedBroker::running);
