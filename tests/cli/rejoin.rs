@@ -152,7 +152,9 @@ fn a_broker_with_only_copies_and_a_journal_that_it_cannot_replay_names_a_remedy_
  {
     let mut cluster = filled_cluster();
     let dir = cluster.data_dir(HURT).to_owned();
-    cluster.kill(HURT);
+    cluster.terminate(HURT);
+    // A broker begins its journal only on demand, and on some file systems.
+    std::fs::write(dir.join("journal"), [1; 4096]).unwrap();
     flip_bit(&dir.join("data-dir"), 500);
     until_it_waits(&cluster, HURT, "run `highwater quorum rejoin`");
     rejoin(&format!("quorum rejoin --data-dir {}", dir.display()));
