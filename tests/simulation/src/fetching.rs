@@ -180,8 +180,9 @@ impl Cluster {
         match lane {
             Lane::InSync => {
                 let link = self.link(node, leader);
-                let followed = link.source.partitions_in(lane).into_iter();
-                let followed = followed.filter_map(|(key, one)| {
+                let followed = link.source.partitions_in(lane);
+                let in_lane = followed.iter().map(|(key, _)| *key).collect();
+                let followed = followed.into_iter().filter_map(|(key, one)| {
                     let (ask, durable_end) = one.partition.ask()?;
                     Some((key, ask, durable_end))
                 });
@@ -190,6 +191,7 @@ impl Cluster {
                 let failed = link.tasks[lane as usize].failed.clone();
                 self.oracle
                     .on_fetch(node, leader, &request, &followed, &failed, has_reported);
+                self.oracle.on_lane(node, leader, &in_lane);
             }
             Lane::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
         }

@@ -63,14 +63,6 @@ impl Oracle {
             }
         }
         session.reported.extend(partitions(request));
-        let is_followed = |key: &Key| followed.iter().any(|(one, ..)| one == key);
-        if let Some(key) = session.reported.keys().find(|key| !is_followed(key)) {
-            let what = format!(
-                "broker {node} leaves {} in its session with {leader}, and does not follow it there",
-                Name(*key)
-            );
-            return self.broken("R25", what);
-        }
         let omitted = followed.iter().find(|(key, ask, durable_end)| {
             let Some(reported) = session.reported.get(key) else {
                 return !failed.contains(key);
@@ -86,6 +78,19 @@ impl Oracle {
                 "broker {node} does not tell {leader} that {} is at {ask:?}, durable to {durable_end}: {:?}",
                 Name(*key),
                 session.reported.get(key)
+            );
+            self.broken("R25", what);
+        }
+    }
+
+    /// After [`Self::on_fetch`]. `lane` has all partitions of the in-sync lane, also those whose replicas are offline.
+    pub(crate) fn on_lane(&mut self, node: usize, leader: usize, lane: &BTreeSet<Key>) {
+        let session = self.sessions.get(&(node, leader));
+        let mut keys = session.iter().flat_map(|session| session.reported.keys());
+        if let Some(key) = keys.find(|key| !lane.contains(key)).copied() {
+            let what = format!(
+                "broker {node} leaves {} in its session with {leader}, and does not follow it there",
+                Name(key)
             );
             self.broken("R25", what);
         }
