@@ -4,6 +4,7 @@ use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages as m;
+use tokio::time::{Instant, sleep};
 
 use super::lost_answers::Repetition;
 use super::{Admin, ConfigDescription, CreatedTopic, NewTopic, TopicDescription, check, only};
@@ -57,7 +58,7 @@ impl Admin {
                 Err(error) if topic.if_not_exists && error.broker_code() == Some(exists) => false,
                 Err(error) => return Err(error),
             };
-            let there = self.describe_topic(name).await?;
+            let there = self.describe_existing_topic(name).await?;
             let partitions = u32::try_from(there.partitions.len()).unwrap_or(u32::MAX);
             let replicas = there.replication_factor();
             let created = is_new
@@ -75,6 +76,24 @@ impl Admin {
                 created,
             })
         })
+    }
+
+    /// Describes a topic that the controller has. The broker that is asked may learn of it later.
+    async fn describe_existing_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
+        let deadline = Instant::now() + self.core().request_timeout;
+        let mut failures = 0;
+        loop {
+            let described = self.describe_topic(name).await;
+            let code = described.as_ref().err().and_then(AdminError::broker_code);
+            failures += 1;
+            let pause = self.core().backoff.wait(failures);
+            if code != Some(ErrorCode::UnknownTopicOrPartition)
+                || Instant::now() + pause >= deadline
+            {
+                return described;
+            }
+            sleep(pause).await;
+        }
     }
 
     /// Deletes a topic with all of its records.

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use highwater_client::{
-    Client, ErrorCode, OutOfRange, PartitionId, PendingAck, Producer, ProducerRecord, ReadError,
-    ReaderBuilder, Start, Until,
+    Client, ErrorCode, NewTopic, OutOfRange, PartitionId, PendingAck, Producer, ProducerRecord,
+    ReadError, ReaderBuilder, Start, Until,
 };
 
 use highwater_protocol::api_key::ApiKey;
@@ -302,6 +302,23 @@ async fn admin_requests_are_retried_after_not_controller() {
     brokers[0].refuse_changes(ErrorCode::PreconditionFailed, 1);
     let error = soon(client.admin().delete_topic("t")).await.unwrap_err();
     assert_eq!(error.broker_code(), Some(ErrorCode::PreconditionFailed));
+}
+
+#[tokio::test]
+async fn creating_a_topic_that_exists_waits_until_a_broker_can_describe_it() {
+    let (brokers, client) = cluster(1).await;
+    brokers[0].lag_behind("t", true);
+    let (admin, topic) = (client.admin(), NewTopic::new("t").if_not_exists());
+    let catching_up = async {
+        brokers[0].more_requests_than(ApiKey::CreateTopics, 0).await;
+        let asked = brokers[0].requests(ApiKey::Metadata);
+        brokers[0]
+            .more_requests_than(ApiKey::Metadata, asked + 1)
+            .await;
+        brokers[0].lag_behind("t", false);
+    };
+    let (found, ()) = tokio::join!(succeeds(admin.create_topic(topic)), catching_up);
+    assert_eq!((found.created, found.partitions), (false, 1));
 }
 
 #[tokio::test]

@@ -61,6 +61,7 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
         ApiKey::Metadata => reply.send(&metadata(shared, &body(frame, reply))),
         ApiKey::Produce => return produce(shared, body(frame, reply), reply),
         ApiKey::Fetch => fetch(shared, body(frame, reply), reply),
+        ApiKey::CreateTopics => reply.send(&create_topics(shared, body(frame, reply))),
         ApiKey::DeleteTopics => reply.send(&delete_topics(shared, body(frame, reply))),
         ApiKey::InitProducerId => init_producer_id(shared, reply),
         ApiKey::ListOffsets => reply.send(&list_offsets(shared, &body(frame, reply))),
@@ -99,6 +100,23 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: &Reply) {
         range.unwrap().version_max = highest;
     }
     reply.send(&answer);
+}
+
+/// Creates nothing, because tests add their topics themselves.
+fn create_topics(shared: &Shared, request: m::CreateTopicsRequest) -> m::CreateTopicsResponse {
+    let results = request.topics.into_iter().map(|topic| m::NewTopicResult {
+        error: match shared.world.topics.lock().contains_key(&topic.name) {
+            true => ErrorCode::TopicAlreadyExists,
+            false => ErrorCode::Unsupported,
+        },
+        name: topic.name,
+        message: None,
+        topic_id: None,
+        partitions: 0,
+        replicas: 0,
+    });
+    let topics = results.collect();
+    m::CreateTopicsResponse { topics }
 }
 
 fn delete_topics(shared: &Shared, request: m::DeleteTopicsRequest) -> m::DeleteTopicsResponse {
