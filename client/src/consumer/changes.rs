@@ -119,8 +119,9 @@ impl Consumer {
         let mut positions = self.offsets();
         let of_topic = self.group.in_use().into_iter();
         let of_topic = of_topic.filter(|(name, _)| name.topic == topic.as_str());
-        let keys: Vec<Key> = of_topic.map(|(_, (key, _))| key).collect();
-        positions.retain(|key, _| keys.contains(key));
+        let mut keys: Vec<Key> = of_topic.map(|(_, (key, _))| key).collect();
+        keys.sort_unstable();
+        positions.retain(|key, _| keys.binary_search(key).is_ok());
         self.forget(&keys);
         let mut member = self.group.member.lock();
         keys.iter().for_each(|key| member.stop_reading(*key));

@@ -1,6 +1,6 @@
 //! State that a consumer shares with its tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) struct Group {
     // Locked before the state of the reader, never after it.
     pub(super) member: Mutex<Member>,
     pub(super) commits: Commits,
-    /// Partitions that cannot be read yet, with the reasons.
+    /// Partitions that cannot be read yet, with the reasons. Locked after `member`, never before it.
     problems: Mutex<BTreeMap<Key, ConsumeError>>,
     /// Why the consumer cannot be in the group.
     failure: Mutex<Option<ConsumeError>>,
@@ -156,7 +156,10 @@ impl Group {
 
     /// A partition that the application uses.
     pub(super) fn find(&self, partition: &TopicPartition) -> Result<(Key, u64), ConsumeError> {
-        let found = self.in_use().get(partition).copied();
+        let found = self
+            .member
+            .lock()
+            .find(&partition.topic, partition.partition);
         found.ok_or_else(|| ConsumeError::NotAssigned {
             group: self.id(),
             partition: partition.clone(),
@@ -251,9 +254,9 @@ impl Group {
 
     /// The problem of a partition that is still owned. One that may pass is reported once.
     fn problem(&self) -> Option<ConsumeError> {
-        let in_use: BTreeSet<Key> = self.member.lock().in_use().map(|(key, _)| key).collect();
+        let member = self.member.lock();
         let mut problems = self.problems.lock();
-        problems.retain(|key, _| in_use.contains(key));
+        problems.retain(|key, _| member.tenure_in_use(*key).is_some());
         let (key, error) = problems.first_key_value()?;
         let (key, error) = (*key, error.clone());
         if error.is_retriable() {

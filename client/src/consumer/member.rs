@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{GroupEpoch, Offset, TopicId, TopicName};
+use highwater_protocol::ids::{GroupEpoch, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupIntent, GroupSubscription,
     PartitionsOfTopic,
@@ -83,6 +83,10 @@ struct Owned {
 }
 
 impl Owned {
+    const fn is_in_use(&self) -> bool {
+        matches!(self.stage, Stage::InUse | Stage::Revoked)
+    }
+
     const fn has_to_go(&self) -> bool {
         matches!(self.stage, Stage::Revoked | Stage::Ending)
     }
@@ -120,6 +124,8 @@ pub(super) struct Member {
     commits: u32,
     tenures: u64,
     owned: BTreeMap<Key, Owned>,
+    /// Whether a partition may be new or revoked. The application asks at every call, and must not pay for a search each time.
+    may_have_changes: bool,
     /// What the last heartbeat has said about owned partitions.
     sent: Vec<Key>,
     /// Whether some of these were revoked.
@@ -139,6 +145,8 @@ pub(super) struct Member {
     /// Partitions of which the application has to hear that they are lost.
     lost: BTreeSet<Key>,
     topics: BTreeMap<TopicId, TopicName>,
+    /// The reverse of `topics`. A topic that was created again has several ids.
+    ids: BTreeMap<String, BTreeSet<TopicId>>,
     /// Since when another member with the same instance id keeps this one out.
     kept_out_since: Option<Instant>,
     /// Since when the member tries to leave.
@@ -245,6 +253,7 @@ impl Member {
     }
 
     fn assign(&mut self, assigned: &BTreeSet<Key>, asked_since: Instant) {
+        self.may_have_changes = true;
         self.owned.retain(|key, owned| {
             owned.stage = match (owned.stage, assigned.contains(key)) {
                 // The application has never used it.
@@ -267,6 +276,10 @@ impl Member {
         }
         let used: BTreeSet<TopicId> = self.owned.keys().chain(&self.lost).map(|k| k.0).collect();
         self.topics.retain(|id, _| used.contains(id));
+        self.ids.retain(|_, ids| {
+            ids.retain(|id| used.contains(id));
+            !ids.is_empty()
+        });
     }
 
     /// Takes in a failure of the last heartbeat.
@@ -314,7 +327,7 @@ impl Member {
     /// The member owns nothing any more, and has to join again. What the application is giving up already is not lost.
     fn lose_all(&mut self) {
         for (key, owned) in std::mem::take(&mut self.owned) {
-            if matches!(owned.stage, Stage::InUse | Stage::Revoked) {
+            if owned.is_in_use() {
                 self.lost.insert(key);
             }
         }
@@ -350,6 +363,9 @@ impl Member {
             let lost = std::mem::take(&mut self.lost);
             return Some(Change::Lost(lost.into_iter().collect()));
         }
+        if !self.may_have_changes {
+            return None;
+        }
         let revoked = self.move_on(Stage::Revoked, Stage::Ending);
         if !revoked.is_empty() {
             let until = self.revoked_until;
@@ -357,6 +373,7 @@ impl Member {
             return Some(Change::Revoked(revoked, until));
         }
         let assigned = self.move_on(Stage::New, Stage::InUse);
+        self.may_have_changes = false;
         (!assigned.is_empty()).then_some(Change::Assigned(assigned))
     }
 
@@ -386,6 +403,7 @@ impl Member {
     /// Takes no more partitions. The application has to give up those that it uses.
     pub(super) fn close(&mut self) {
         self.is_closing = true;
+        self.may_have_changes = true;
         self.owned.retain(|_, owned| owned.stage != Stage::New);
         for owned in self.owned.values_mut() {
             if owned.stage == Stage::InUse {
@@ -434,8 +452,11 @@ impl Member {
     }
 
     pub(super) fn name(&mut self, id: TopicId, name: TopicName) {
-        if self.owned.keys().any(|key| key.0 == id) {
+        let first = self.owned.range((id, PartitionId::new(0))..).next();
+        if first.is_some_and(|(key, _)| key.0 == id) {
+            self.ids.entry(name.to_string()).or_default().insert(id);
             self.topics.insert(id, name);
+            self.may_have_changes = true;
         }
     }
 
@@ -445,17 +466,25 @@ impl Member {
 
     /// The partitions that the application uses, with their ownerships.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (Key, u64)> + '_ {
-        let owned = self.owned.iter();
-        let in_use = owned.filter(|(_, o)| matches!(o.stage, Stage::InUse | Stage::Revoked));
+        let in_use = self.owned.iter().filter(|(_, owned)| owned.is_in_use());
         in_use.map(|(key, owned)| (*key, owned.tenure))
+    }
+
+    /// The ownership of a partition, if the application uses it.
+    pub(super) fn tenure_in_use(&self, key: Key) -> Option<u64> {
+        let owned = self.owned.get(&key)?;
+        owned.is_in_use().then_some(owned.tenure)
+    }
+
+    /// A partition that the application uses, with its ownership.
+    pub(super) fn find(&self, topic: &str, partition: PartitionId) -> Option<(Key, u64)> {
+        let mut keys = self.ids.get(topic)?.iter().rev().map(|id| (*id, partition));
+        keys.find_map(|key| Some((key, self.tenure_in_use(key)?)))
     }
 
     /// Whether records of a partition may be handed out. `tenure` is the ownership in which they were fetched.
     pub(super) fn may_use(&self, key: Key, tenure: u64, now: Instant) -> bool {
-        self.expires_at().is_none_or(|at| now < at)
-            && self.owned.get(&key).is_some_and(|owned| {
-                owned.tenure == tenure && matches!(owned.stage, Stage::InUse | Stage::Revoked)
-            })
+        self.expires_at().is_none_or(|at| now < at) && self.tenure_in_use(key) == Some(tenure)
     }
 
     /// Like [`Self::may_use`], but a refusal is final. If a late response could revive the ownership, the refused records would

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{GroupHeartbeatRequest, GroupHeartbeatResponse
 use highwater_protocol::random::Random;
 use tokio::time::Instant;
 
-use super::member::{Change, Member, Next, Profile};
+use super::member::{Change, Member, Next, Profile, by_topic};
 use crate::error::RequestError;
 use crate::reader::Key;
 
@@ -367,4 +367,30 @@ fn a_replaced_static_member_stops_and_fails_unless_it_was_leaving() {
         assert!(member.is_over());
         assert_eq!(next == Next::Fail, !is_leaving);
     }
+}
+
+/// With a search through all partitions in any of these calls, this test would run for many minutes.
+#[test]
+fn the_cost_of_a_call_does_not_grow_with_the_partitions_that_a_member_owns() {
+    const OWNED: u32 = 130_000;
+    let mut world = World::new(0);
+    let mut member = world.client().member;
+    let mut response = world.exchange(&mut member);
+    let keys: Vec<Key> = (0..OWNED)
+        .map(|n| (topic_id(), PartitionId::new(n)))
+        .collect();
+    response.assignment = Some(by_topic(&keys));
+    member.on_response(response, world.now);
+    member.name(topic_id(), topic_name());
+    assert_eq!(
+        member.next_change(world.now),
+        Some(Change::Assigned(keys.clone()))
+    );
+    for key in keys {
+        assert_eq!(member.next_change(world.now), None);
+        let (found, tenure) = member.find("orders", key.1).unwrap();
+        assert!(found == key && member.may_use(key, tenure, world.now));
+    }
+    assert_eq!(member.find("orders", PartitionId::new(OWNED)), None);
+    assert_eq!(member.find("refunds", PartitionId::new(0)), None);
 }

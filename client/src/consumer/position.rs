@@ -104,9 +104,10 @@ impl Consumer {
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
         is_paused: bool,
     ) {
-        let owned = self.group.in_use();
-        let named = partitions.into_iter().filter_map(|name| owned.get(name));
-        let keys: Vec<Key> = named.map(|(key, _)| *key).collect();
+        let owned = partitions
+            .into_iter()
+            .flat_map(|name| self.group.find(name));
+        let keys: Vec<Key> = owned.map(|(key, _)| key).collect();
         let mut member = self.group.member.lock();
         for key in &keys {
             member.set_paused(*key, is_paused);

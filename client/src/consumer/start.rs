@@ -99,8 +99,7 @@ fn is_deleted(error: &ConsumeError) -> bool {
 impl Group {
     /// Starts to read partitions, in a task of its own. `chosen` has positions that the application has set.
     pub(super) fn start(self: &Arc<Self>, partitions: &[Key], chosen: BTreeMap<Key, Offset>) {
-        let tenures: BTreeMap<Key, u64> = self.member.lock().in_use().collect();
-        let with_tenure = |key: &Key| Some((*key, *tenures.get(key)?));
+        let with_tenure = |key: &Key| Some((*key, self.member.lock().tenure_in_use(*key)?));
         let partitions: Vec<_> = partitions.iter().filter_map(with_tenure).collect();
         let group = Arc::clone(self);
         self.client
@@ -138,7 +137,7 @@ impl Group {
                     ) => {
                         must_commit |=
                             is_moving && self.on_first_position(key, tenure, assigned.start);
-                        starts.push((assigned, tenure));
+                        starts.push(Assigned { tenure, ..assigned });
                     }
                     (Ok(_), None) => {}
                     (Err(error), _) => drop(problems.insert(key, error)),
@@ -148,9 +147,7 @@ impl Group {
                 // After a failure the marks stay, for the next commit.
                 let _ = self.commit().await;
             }
-            for (assigned, tenure) in starts {
-                self.read(assigned, tenure);
-            }
+            self.read(starts);
             let is_retried = |error: &ConsumeError| error.is_retriable() || is_deleted(error);
             waiting.retain(|(key, _)| problems.get(key).is_some_and(is_retried));
             let is_patient = Instant::now() < patient_until;
@@ -184,23 +181,25 @@ impl Group {
                 until: None,
                 tenure,
             };
-            self.read(assigned, tenure);
+            self.read(vec![assigned]);
         }
     }
 
-    fn read(&self, mut assigned: Assigned, tenure: u64) {
-        let key = assigned.key;
-        assigned.tenure = tenure;
-        // Locked until the partition is added, so that one that is being given up is not read afterwards.
+    /// Adds all partitions at once, because the reader looks at all of its partitions after each addition.
+    fn read(&self, mut partitions: Vec<Assigned>) {
+        // Locked until the partitions are added, so that one that is being given up is not read afterwards.
         let mut member = self.member.lock();
-        if let Some(is_paused) = member.begin_to_read(key, tenure, assigned.start) {
-            self.reader.add([assigned]);
-            if is_paused {
-                self.reader.set_paused([key], true);
+        let mut paused = Vec::new();
+        partitions.retain(|one| {
+            self.set_problem(one.key, None);
+            let is_paused = member.begin_to_read(one.key, one.tenure, one.start);
+            if is_paused == Some(true) {
+                paused.push(one.key);
             }
-        }
-        drop(member);
-        self.set_problem(key, None);
+            is_paused.is_some()
+        });
+        self.reader.add(partitions);
+        self.reader.set_paused(paused, true);
     }
 
     /// The first positions of partitions, or the reasons why there is none.

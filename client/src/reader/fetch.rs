@@ -526,7 +526,7 @@ impl ReaderCore {
     /// Starts a partition over at an offset. `false` if it is not read.
     pub(crate) fn seek(self: &Arc<Self>, key: Key, at: Offset) -> bool {
         let found = self.state.lock().restart(key, at);
-        self.pump();
+        self.pump_if_due();
         found
     }
 
@@ -540,7 +540,15 @@ impl ReaderCore {
             state.set_paused(key, paused);
         }
         drop(state);
-        self.pump();
+        self.pump_if_due();
+    }
+
+    /// For calls that an application may make once for each partition. Its next call for records sends what is left.
+    fn pump_if_due(self: &Arc<Self>) {
+        let is_due = self.state.lock().is_pump_due(Instant::now());
+        if is_due {
+            self.pump();
+        }
     }
 
     pub(crate) fn positions(&self) -> BTreeMap<Key, Offset> {
