@@ -198,8 +198,7 @@ impl Group {
             }
             is_paused.is_some()
         });
-        self.reader.add(partitions);
-        self.reader.set_paused(paused, true);
+        self.reader.add_with_pauses(partitions, &paused);
     }
 
     /// The first positions of partitions, or the reasons why there is none.

@@ -95,8 +95,20 @@ impl ReaderCore {
 
     /// Starts to read partitions.
     pub(crate) fn add(self: &Arc<Self>, partitions: impl IntoIterator<Item = Assigned>) {
+        self.add_with_pauses(partitions, &[]);
+    }
+
+    /// Starts to read partitions. Nothing is fetched of those that are `paused`.
+    pub(crate) fn add_with_pauses(
+        self: &Arc<Self>,
+        partitions: impl IntoIterator<Item = Assigned>,
+        paused: &[Key],
+    ) {
         let mut state = self.state.lock();
         partitions.into_iter().for_each(|one| state.add(one));
+        for key in paused {
+            state.set_paused(*key, true);
+        }
         drop(state);
         self.pump();
     }
@@ -526,7 +538,7 @@ impl ReaderCore {
     /// Starts a partition over at an offset. `false` if it is not read.
     pub(crate) fn seek(self: &Arc<Self>, key: Key, at: Offset) -> bool {
         let found = self.state.lock().restart(key, at);
-        self.pump_if_due();
+        self.pump_soon();
         found
     }
 
@@ -536,19 +548,25 @@ impl ReaderCore {
         paused: bool,
     ) {
         let mut state = self.state.lock();
+        let mut has_changed = false;
         for key in partitions {
-            state.set_paused(key, paused);
+            has_changed |= state.set_paused(key, paused);
         }
         drop(state);
-        self.pump_if_due();
+        // A stream that pauses at each poll would otherwise wake itself for ever.
+        if has_changed {
+            self.pump_soon();
+        }
     }
 
-    /// For calls that an application may make once for each partition. Its next call for records sends what is left.
-    fn pump_if_due(self: &Arc<Self>) {
+    /// For calls that an application may make once for each partition. The next look for records sends what is left, so a task
+    /// that waits for them is woken.
+    fn pump_soon(self: &Arc<Self>) {
         let is_due = self.state.lock().is_pump_due(Instant::now());
         if is_due {
             self.pump();
         }
+        self.arrived.give();
     }
 
     pub(crate) fn positions(&self) -> BTreeMap<Key, Offset> {

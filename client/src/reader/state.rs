@@ -548,12 +548,13 @@ impl State {
         topic
     }
 
-    pub(super) fn set_paused(&mut self, key: Key, paused: bool) {
+    /// Returns whether that changes anything.
+    pub(super) fn set_paused(&mut self, key: Key, paused: bool) -> bool {
         let Some(partition) = self.get_mut(key) else {
-            return;
+            return false;
         };
         if std::mem::replace(&mut partition.paused, paused) == paused {
-            return;
+            return false;
         }
         partition.trouble = None;
         partition.failing_since = None;
@@ -568,6 +569,7 @@ impl State {
             self.buffered_bytes += bytes_of(&own);
             self.chunks.extend(own);
         }
+        true
     }
 
     /// The topic of any partition that is not parked.

@@ -203,6 +203,25 @@ async fn paused_partitions_are_left_out_until_resumed() {
 }
 
 #[tokio::test]
+async fn a_stream_that_waits_is_woken_when_a_partition_is_resumed() {
+    let (_broker, client) = filled(10, 10).await;
+    let mut reader = build_reader(client.reader("t").fetch_wait(Duration::MAX)).await;
+    succeeds(reader.next_batch()).await.unwrap();
+    reader.pause([name(0)]);
+    reader.seek(name(0), Offset::ZERO).unwrap();
+    let resuming = std::future::poll_fn(move |cx| {
+        let polled = reader.poll_next_unpin(cx);
+        if polled.is_pending() {
+            reader.resume([name(0)]);
+        }
+        polled
+    });
+    // In a task of its own, which the timer of the deadline does not wake.
+    let record = succeeds(tokio::spawn(resuming)).await.unwrap().unwrap();
+    assert_eq!(record.offset, Offset::ZERO);
+}
+
+#[tokio::test]
 async fn a_paused_partition_does_not_starve_others_of_prefetch_buffer_space() {
     let (_broker, client) = start(2).await;
     let producer = client.producer().batch_records(10).build();
