@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::api::Api;
@@ -262,7 +263,7 @@ fn hand_over(
         lent = Some(peer.lend_turns());
     }
     let (shared, own) = (Arc::clone(shared), Arc::clone(shared));
-    let begin = move || handle(&own, &mut asker);
+    let begin = move || begun(handle(&own, &mut asker));
     let work = async move {
         let aside = lane.aside(&shared);
         let answer = aside.run(begin).await;
@@ -282,13 +283,24 @@ fn hand_over(
     Box::pin(work)
 }
 
+/// Polls a later answer once. It takes its place in a queue only then, where the next requests of its connection must not
+/// overtake it.
+fn begun(answer: Answer) -> Answer {
+    let Answer::Later(mut rest, held) = answer else {
+        return answer;
+    };
+    match rest.as_mut().now_or_never() {
+        Some(response) => Answer::Now(response),
+        None => Answer::Later(rest, held),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
     use std::thread;
     use std::time::{Duration, Instant};
 
-    use futures_util::FutureExt;
     use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
     use highwater_protocol::messages::{DescribeConfigsRequest, ListGroupsRequest};
     use highwater_replica::dirty_keys::DirtyKeys;
