@@ -23,6 +23,7 @@
 //! - `read_damage`: verifies what is read from the disk; `repair`: writes damaged indexes and seals again
 //! - `header_checks`: checks the offsets of what is read from memory
 //! - `doubts`: marks logs that open although the disk was wrong; `last_close`: what they are compared with
+//! - `clean_marker`: takes a log out of the proof of an orderly close
 //! - `fuzzing`: properties that hold for arbitrary bytes in these files
 //! - `disk`: the interface to the file system; `sim_disk`: a simulated disk that loses power; `mutant`: rules that can
 //!   be broken deliberately
@@ -40,6 +41,7 @@ mod background;
 pub mod ballast;
 mod changes;
 pub mod checkpoint;
+mod clean_marker;
 mod cold_read;
 mod compaction;
 mod creation;
@@ -112,6 +114,7 @@ mod write_back;
 pub use append::Appended;
 pub use background::DurableCallback;
 pub use changes::Changes;
+pub use clean_marker::forget_closed_log;
 pub use compaction::{Compaction, CompactionInput, CompactionReport, CompactionStep, Dirt};
 pub use engine::{DirectoryLock, Engine, OpenResult, OpenedLog, RecoveryProgress};
 pub use epoch_checkpoint::{EpochCache, EpochEnd};

@@ -55,6 +55,8 @@ highwater_protocol::mutants! {
     DoubtForgotten,
     /// A clean-shutdown marker is accepted because it exists, whichever session wrote it.
     MarkerByExistence,
+    /// A log that has lost records is taken out of the clean-shutdown marker, so the other logs count as complete.
+    LostLogForgotten,
     /// A segment gets its name before its space. If there is no space and a power loss brings the name back, the log
     /// ends there, before records that were acknowledged since.
     SegmentNamedEarly,

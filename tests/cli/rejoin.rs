@@ -132,6 +132,38 @@ fn a_broker_with_a_corrupt_vote_leads_again_where_only_it_has_the_last_records()
     assert_eq!(ok(&cluster, "consume pair -o start -e", ""), "kept\n");
 }
 
+/// Records that are not synced count as complete only with the proof of the orderly stop.
+#[test]
+fn the_repair_of_corrupt_metadata_keeps_the_proof_of_an_orderly_stop() {
+    let mut cluster = filled_cluster();
+    let create = "topic create pair -r 2 -c min.insync.replicas=1 -c durability=replicated";
+    ok(&cluster, create, "");
+    ok(&cluster, "partition move pair/0=1,2 --wait", "");
+    let dir = cluster.data_dir(HURT).to_owned();
+    let damages: [(&str, &dyn Fn()); 4] = [
+        ("vote", &|| flip_bit(&dir.join("raft/vote"), 500)),
+        ("no vote", &|| {
+            std::fs::remove_file(dir.join("raft/vote")).unwrap();
+        }),
+        ("log", &|| {
+            spoil_first_batch(&files(&dir_of_topic(&dir, "__metadata"), ".log")[0]);
+        }),
+        ("identity", &|| flip_bit(&dir.join("identity"), 0)),
+    ];
+    let mut written = String::new();
+    for (name, damage) in damages {
+        cluster.terminate(1);
+        let record = format!("{name}\n");
+        ok(&cluster, "produce pair", &record);
+        written += &record;
+        cluster.terminate(HURT);
+        damage();
+        cluster.restart_all();
+        until_healthy(&cluster);
+        assert_eq!(ok(&cluster, "consume pair -o start -e", ""), written);
+    }
+}
+
 #[test]
 fn a_broker_with_corrupt_metadata_waits_for_the_other_voters_and_changes_nothing() {
     let mut cluster = filled_cluster();

@@ -71,6 +71,9 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         DoubtForgotten => {
             &["an_unclean_shutdown_is_still_reported_after_a_second_crash_during_log_recovery"]
         }
+        LostLogForgotten => {
+            &["a_log_that_had_lost_records_before_it_was_taken_away_still_casts_doubt"]
+        }
         MarkerByExistence => &[
             "a_clean_shutdown_marker_is_valid_only_for_the_next_start",
             "a_stale_clean_shutdown_marker_does_not_hide_a_later_unclean_shutdown",

@@ -21,7 +21,7 @@ use highwater_protocol::messages::{
 };
 use highwater_quorum::{RAFT_TOPIC, floor_path, raft_dir, raft_partition, write_floor};
 use highwater_storage::lost_identity::DirectoryIdentity;
-use highwater_storage::{DirectoryLock, OpenError, layout, links};
+use highwater_storage::{DirectoryLock, OpenError, forget_closed_log, layout, links};
 use thiserror::Error;
 use tokio::runtime::Handle;
 
@@ -375,7 +375,11 @@ pub(super) fn replace_files(
     }
     identity.write(data_dir)?;
     let dir = raft_dir(data_dir, identity.quorum);
-    set_aside(&data_dir.join(raft_partition(identity.quorum).dir_name()))?;
+    let log = raft_partition(identity.quorum);
+    if replicas == Replicas::Kept {
+        forget_closed_log(data_dir, &log, lock)?;
+    }
+    set_aside(&data_dir.join(log.dir_name()))?;
     set_aside(&dir)?;
     create_private(data_dir, &dir)?;
     write_floor(&dir, floor).map_err(io::Error::other)?;
