@@ -17,7 +17,7 @@ use crate::{layout, small_file};
 /// A log that is already missing or too short stays in the marker: whatever took its records may have taken others.
 ///
 /// # Errors
-/// A file operation failed, or `data-dir` cannot be read.
+/// A file operation failed for another reason than a full disk, or `data-dir` cannot be read.
 pub fn forget_closed_log(
     dir: &Path,
     meta: &PartitionMeta,
@@ -36,10 +36,17 @@ pub fn forget_closed_log(
     };
     let logs = HashMap::from([entry]);
     let is_as_closed = ClosedLogs { logs }.first_missing(&FsDisk, dir).is_none();
-    if mutate!(is_as_closed, LostLogForgotten => true) {
-        mark_clean(&FsDisk, dir, &stored.identity, &closed)?;
+    if !mutate!(is_as_closed, LostLogForgotten => true) {
+        return Ok(());
     }
-    Ok(())
+    match mark_clean(&FsDisk, dir, &stored.identity, &closed) {
+        // The old marker stays, which errs on the safe side.
+        Err(error) if error.is_disk_full() => {
+            tracing::warn!(%error, "the last stop will count as unclean, because its marker cannot be written again");
+            Ok(())
+        }
+        written => Ok(written?),
+    }
 }
 
 #[cfg(test)]
