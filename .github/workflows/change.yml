@@ -14,17 +14,13 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # `all` has these steps too. Here they report early.
+  # The gate has these too. Here they report early.
   lints:
     uses: ./.github/workflows/job.yml
     with:
-      command: KEEP_GOING=1 .ci/run format scripts clippy
+      command: .ci/run format scripts clippy
 
-  all:
+  gate:
     uses: ./.github/workflows/job.yml
     with:
       command: .ci/run
-      artifact: logs-and-screenshots
-      keep: |
-        target/librdkafka-logs
-        target/screenshots

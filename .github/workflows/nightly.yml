@@ -1,43 +1,34 @@
-# The checks that take too long for each change, or whose result changes without a commit.
+# The suites that take too long for each change, or whose result changes without a commit. A release needs them too.
 name: nightly
 
 on:
   schedule:
     - cron: 17 2 * * *
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
 
 jobs:
-  # Each run takes 9,600 seeds that no earlier run has tried. The seeds below 3,600 belong to the changes.
-  simulation:
+  suite:
     strategy:
       fail-fast: false
       matrix:
-        part: [0, 1, 2, 3]
+        suite: [
+          simulation, elections, mutants, faults, limits, secured, sweep, cuts, volumes, verbs, absences, scale,
+          kafka, librdkafka, pipelines, kafka-comparison, schemas, browser, monitoring, buckets, rust-projects, portable,
+          containers, dockerfile, packages, arm, rolling-upgrade, semver-checks, cargo-install, fuzz, advisories,
+        ]
     uses: ./.github/workflows/job.yml
     with:
+      # Each run takes seeds that no earlier run of its workflow has tried.
       command: |
-        first=$((3600 + (GITHUB_RUN_NUMBER * 4 + ${{ matrix.part }}) * 2400))
-        SIMULATION_SEEDS=$first..$((first + 2400)) .ci/run simulation
-
-  all-steps:
-    uses: ./.github/workflows/job.yml
-    with:
-      # Without the recorded trees, no step counts as done.
-      command: sed -i '/^#/!s/[^ ]*$/-/' .ci/results.txt && .ci/run --all
+        seeds() { echo "$((GITHUB_RUN_NUMBER * $1))..$(((GITHUB_RUN_NUMBER + 1) * $1))"; }
+        SIMULATION_SEEDS=$(seeds 9600) ELECTION_SEEDS=$(seeds 2000) PROPTEST_RNG_SEED=$GITHUB_RUN_NUMBER .ci/run ${{ matrix.suite }}
       minutes: 330
-
-  fuzz:
-    uses: ./.github/workflows/job.yml
-    with:
-      command: .ci/fuzz
-      minutes: 180
-      artifact: failing-inputs
-      keep: tests/fuzz/artifacts
-
-  advisories:
-    uses: ./.github/workflows/job.yml
-    with:
-      command: .ci/advisories
+      artifact: ${{ matrix.suite }}
+      keep: |
+        target/librdkafka-logs
+        target/screenshots
+        tests/fuzz/artifacts

@@ -9,15 +9,18 @@ permissions:
   contents: read
 
 jobs:
-  promises:
+  suites:
+    uses: ./.github/workflows/nightly.yml
+
+  gate:
     uses: ./.github/workflows/job.yml
     with:
       command: |
         grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml || { echo "Cargo.toml is not $GITHUB_REF_NAME" >&2; exit 1; }
-        .ci/run mutants semver-checks rolling-upgrade cargo-install
+        .ci/run
 
   files:
-    needs: promises
+    needs: [gate, suites]
     uses: ./.github/workflows/job.yml
     with:
       # The folder gets the name that is uploaded only after its tests have passed.

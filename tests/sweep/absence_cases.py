@@ -210,7 +210,7 @@ PLACEMENTS = [
 COPIES = [
     command("backup restore own --as restored --no-groups", *filled("original"), "backup create own --topic original"),
     command("tier recover --topic stored --as recovered", *tiered("stored"), "tier flush stored", "topic delete stored -y"),
-    command("mirror run triple -r 3 --once --from $KAFKA", *in_source("triple")),
+    command("mirror run triple -r 3 --once --no-schemas --from $KAFKA", *in_source("triple")),
 ]
 REQUESTS = [
     steps(create_by_first_use),

@@ -151,8 +151,10 @@ class Twin(Cluster):
         for kind, entries in tomllib.loads(self.must("apply --export")).items():
             for entry in entries:
                 if kind == "topic":
-                    yield f"topic {entry['name']}: replication factor", entry["replicas"]
+                    yield f"topic {entry['name']}: replication factor", entry.get("replicas")
                     yield f"topic {entry['name']}: stored settings", entry.get("settings")
+                elif kind == "deleted-user":
+                    yield f"{kind} {entry['name']}: exists", True
                 else:
                     yield f"{kind} {json.dumps(entry)}: exists", True
         for line, (name, fields) in LISTINGS.items():

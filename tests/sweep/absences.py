@@ -167,7 +167,7 @@ def conclude(scenes: list[str], reports: list[Report]) -> int:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog=".ci/verbs away", description=__doc__)
+    parser = argparse.ArgumentParser(prog=".ci/absences", description=__doc__)
     parser.add_argument("scenes", nargs="*", metavar="SCENE", help=f"{', '.join(SCENES)}; all if none is named")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
     ways = parser.add_mutually_exclusive_group()

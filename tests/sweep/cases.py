@@ -1,7 +1,5 @@
 """The table of all cases, and the trials in which they run."""
 
-import hashlib
-import itertools
 from dataclasses import dataclass
 from enum import Enum
 
@@ -169,18 +167,3 @@ def all_trials() -> list[Trial]:
                 if cases:
                     trials.append(Trial(stop, cases))
     return trials
-
-
-def parts() -> list[list[Trial]]:
-    """Divides all trials into parts that take about the same time. The trials of a part share what has to be prepared."""
-
-    # The order of the hashes mixes the kinds of files and the stops.
-    def mixed(trial: Trial) -> bytes:
-        return hashlib.sha256(trial.names()[0].encode()).digest()
-
-    found = []
-    for stop, history in itertools.product(Stop, History):
-        trials = sorted((one for one in all_trials() if one.stop is stop and one.history() is history), key=mixed)
-        size = 6 if history is History.SHORT else 2
-        found += [trials[start : start + size] for start in range(0, len(trials), size)]
-    return sorted(found, key=lambda part: mixed(part[-1])[::-1])

@@ -14,7 +14,6 @@ from itertools import combinations, permutations
 LETTERS = "CABDE"
 # The seeds of the random sets that belong to `all`. Any other one runs if it is named.
 SEEDS = range(20)
-CASES_PER_PART = 4
 MIN_INSYNC_REPLICAS = 2
 
 # The broker that opens the connection, and the one that it calls.
@@ -79,14 +78,9 @@ def all_cases() -> list[Case]:
     ]
 
 
-def part(number: int) -> list[Case]:
-    """Each part has cases of several kinds, and consecutive numbers go through all cases that chance does not decide.
-
-    How long a lossy link stalls is random, and a starved broker's share of the CPU depends on the machine.
-    """
-    cases = [case for case in all_cases() if not case.name.startswith(("loss/", "starved/"))]
-    parts = -(-len(cases) // CASES_PER_PART)
-    return cases[number % parts :: parts]
+def repeatable_cases() -> list[Case]:
+    """How long a lossy link stalls is random, and a starved broker's share of the CPU depends on the machine."""
+    return [case for case in all_cases() if not case.name.startswith(("loss/", "starved/"))]
 
 
 def has_core(replicas: Collection[int], voters: Collection[int], spoiled: Collection[Link]) -> bool:

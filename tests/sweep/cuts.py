@@ -141,15 +141,14 @@ def summarize(outcomes: list[Outcome]) -> int:
 def named(pattern: str) -> list[Case]:
     if seed := re.fullmatch(r"five/(\d+)", pattern):
         return [cut_cases.among_five(int(seed[1]))]
-    return [case for case in cut_cases.all_cases() if pattern == "all" or fnmatchcase(case.name, pattern)]
+    return [case for case in cut_cases.all_cases() if fnmatchcase(case.name, pattern)]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog=".ci/cuts", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="CASE", help="all, or names of cases, in which * stands for any text")
+    parser.add_argument("names", nargs="*", metavar="CASE", help="names of cases, in which * stands for any text")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
-    parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no case is named")
-    parser.add_argument("--jobs", type=int, default=cut_cases.CASES_PER_PART, help="the clusters that run side by side")
+    parser.add_argument("--jobs", type=int, default=4, help="the clusters that run side by side")
     parser.add_argument("--patience", type=float, default=90, help="the seconds to wait for a cluster to start or to heal")
     parser.add_argument("--logs", type=Path, help="a directory in which the logs of the brokers are kept")
     parser.add_argument("--list", action="store_true", help="print the names of the cases, and run nothing")
@@ -158,8 +157,8 @@ def main() -> int:
         parser.error("--jobs must be at least 1")
     for pattern in arguments.names:
         if not named(pattern):
-            parser.error(f"no case matches {pattern}; `all --list` shows their names")
-    cases = list(dict.fromkeys(case for pattern in arguments.names for case in named(pattern))) or cut_cases.part(arguments.part)
+            parser.error(f"no case matches {pattern}; `--list '*'` shows their names")
+    cases = list(dict.fromkeys(case for pattern in arguments.names for case in named(pattern))) or cut_cases.repeatable_cases()
     if arguments.list:
         print("\n".join(case.name for case in cases))
         return 0

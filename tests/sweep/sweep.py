@@ -179,25 +179,22 @@ def sweep(trials: list[Trial], setup: Setup, jobs: int) -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog=".ci/sweep", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="CASE", help="all, or names of cases, in which * stands for any text")
+    parser.add_argument("names", nargs="*", default=["*"], metavar="CASE", help="names of cases, in which * stands for any text")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
-    parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no case is named")
-    parser.add_argument("--jobs", type=int, help="the clusters that run side by side; by default 3 for a part, and otherwise 8")
+    parser.add_argument("--jobs", type=int, default=8, help="the clusters that run side by side")
     parser.add_argument("--patience", type=float, default=120, help="the seconds to wait for anything that has to happen")
     parser.add_argument("--logs", type=Path, help="a directory in which the logs of the brokers are kept")
     parser.add_argument("--list", action="store_true", help="print the names of the cases, a line for each trial, and run nothing")
     arguments = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(130))
     try:
-        patterns = ["*" if name == "all" else name for name in arguments.names]
-        parts = cases.parts()
-        trials = named(patterns) if patterns else parts[arguments.part % len(parts)]
+        trials = named(arguments.names)
         if arguments.list:
             print("\n".join(" ".join(trial.names()) for trial in trials))
             return 0
         with tempfile.TemporaryDirectory(prefix="highwater-sweep-") as store:
             setup = Setup(arguments.binary.resolve(), arguments.patience, Path(store), arguments.logs)
-            return sweep(trials, setup, arguments.jobs or (8 if patterns else 3))
+            return sweep(trials, setup, arguments.jobs)
     except (Broken, OSError) as error:
         print(f"sweep: {error}", file=sys.stderr)
         return 2

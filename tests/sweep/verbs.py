@@ -27,8 +27,6 @@ from verb_relay import Moment, Trap
 from wire import Refused
 
 SERIES = [f"{scene}/{moment.value}" for moment in Moment for scene in SCENES]
-# A part has one round for each moment. This many steps take turns in it; later ones run only with `all`.
-STEPS_IN_PARTS = {Moment.BEFORE: 6, Moment.AFTER: 2, Moment.RELAYED: 1}
 # How long the metadata of a broker may lag behind a command that has succeeded.
 LAG_SECONDS = 10
 
@@ -141,24 +139,16 @@ def run_series(setup: Setup, name: str) -> int:
     return status
 
 
-def part(number: int) -> list[str]:
-    scenes, turn = list(SCENES), number // len(SCENES)
-    return [
-        f"{scenes[(number + 3 * at) % len(scenes)]}/{moment.value}/{turn % STEPS_IN_PARTS[moment] + 1}" for at, moment in enumerate(Moment)
-    ]
-
-
 def named(pattern: str) -> list[str]:
     if step := re.fullmatch(r"(.*)/([1-9]\d*)", pattern):
         return [f"{name}/{step[2]}" for name in SERIES if fnmatchcase(name, step[1])]
-    return [name for name in SERIES if pattern == "all" or fnmatchcase(name, pattern)]
+    return [name for name in SERIES if fnmatchcase(name, pattern)]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog=".ci/verbs", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="ROUND", help="all, or names of rounds, in which * stands for any text")
+    parser.add_argument("names", nargs="*", default=["*"], metavar="ROUND", help="names of rounds, in which * stands for any text")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
-    parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no round is named")
     parser.add_argument("--jobs", type=int, default=3, help="the clusters that run side by side")
     parser.add_argument("--patience", type=float, default=90, help="the seconds to wait for a cluster or a command")
     parser.add_argument("--list", action="store_true", help="print the names, and run nothing")
@@ -167,8 +157,8 @@ def main() -> int:
         parser.error("--jobs must be at least 1")
     for pattern in arguments.names:
         if not named(pattern):
-            parser.error(f"no round matches {pattern}; `all --list` shows their names")
-    names = list(dict.fromkeys(name for pattern in arguments.names for name in named(pattern))) or part(arguments.part)
+            parser.error(f"no round matches {pattern}; `--list` shows their names")
+    names = list(dict.fromkeys(name for pattern in arguments.names for name in named(pattern)))
     if arguments.list:
         print("\n".join(names))
         return 0

@@ -24,8 +24,6 @@ from sweep import enter_worker
 from volume_site import ADVICE, Mounts, Site, count_on, files
 from wire import Refused
 
-CASES_PER_PART = 6
-
 # The number of brokers, those whose volumes are hit, and whether the last of these has the only copy of a partition.
 # In `seedless` the first broker has no seeds.
 LAYOUTS = {
@@ -287,9 +285,8 @@ def run_case(setup: Setup, name: str) -> Counter[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog=".ci/volumes", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="CASE", help="all, or names of cases, in which * stands for any text")
+    parser.add_argument("names", nargs="*", default=["*"], metavar="CASE", help="names of cases, in which * stands for any text")
     parser.add_argument("--binary", type=Path, required=True, help="the build of highwater to test")
-    parser.add_argument("--part", type=int, default=0, help="the number of the part that runs if no case is named")
     parser.add_argument("--jobs", type=int, default=1, help="the clusters that run side by side")
     parser.add_argument("--patience", type=float, default=90, help="the seconds to wait for a cluster to start or to heal")
     parser.add_argument("--logs", type=Path, help="an existing directory in which the logs of the brokers are kept")
@@ -297,12 +294,10 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.jobs < 1:
         parser.error("--jobs must be at least 1")
-    patterns = ["*" if pattern == "all" else pattern for pattern in arguments.names]
-    for pattern in patterns:
+    for pattern in arguments.names:
         if not any(fnmatchcase(name, pattern) for name in CASES):
-            parser.error(f"no case matches {pattern}; `all --list` shows their names")
-    parts = -(-len(CASES) // CASES_PER_PART)
-    names = [name for name in CASES if any(fnmatchcase(name, pattern) for pattern in patterns)] or CASES[arguments.part % parts :: parts]
+            parser.error(f"no case matches {pattern}; `--list` shows their names")
+    names = [name for name in CASES if any(fnmatchcase(name, pattern) for pattern in arguments.names)]
     if arguments.list:
         print("\n".join(names))
         return 0

@@ -3,6 +3,7 @@
 
 mod applications;
 mod benches;
+mod ci;
 mod container_files;
 mod docs;
 mod features;
