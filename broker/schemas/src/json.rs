@@ -20,6 +20,7 @@ mod tree;
 mod validation_tests;
 mod validator;
 mod values;
+mod wide;
 
 use std::sync::{Mutex, OnceLock};
 
@@ -32,6 +33,7 @@ use self::documents::{Documents, Reference, Subschema};
 use self::tree::Tree;
 use self::validator::Validator;
 pub(crate) use self::values::read_value;
+use self::wide::StandIns;
 use crate::{Findings, Invalid, MEMORY_BYTES_MAX, Origin, Referenced, invalid, parse_json};
 
 /// A record of up to this fraction (1/n) of the memory takes less than half of it when it is parsed, so that is not estimated.
@@ -45,6 +47,7 @@ static COMPILING: Mutex<()> = Mutex::new(());
 pub(crate) struct JsonSchema {
     graph: Result<Box<Graph>, Invalid>,
     source: Source,
+    stand_ins: StandIns,
     /// Compiled at its first use, because a short pattern can take megabytes, and most users of a schema validate nothing.
     validator: OnceLock<Result<Box<Validator>, Invalid>>,
 }
@@ -58,16 +61,23 @@ struct Source {
 }
 
 impl Source {
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        let references = self.references.iter().map(|(_, text)| text.as_str());
+        references.chain([self.text.as_str()])
+    }
+
     /// Fails if a text is no schema. `use_them` gets the error if the links among the texts cannot be resolved.
     fn with_documents<T>(
         &self,
+        stand_ins: &StandIns,
         use_them: impl FnOnce(Result<Documents<'_>, Invalid>) -> Result<T, Invalid>,
     ) -> Result<T, Invalid> {
-        let root = parse_document("", &self.text)?;
+        let parse = |name: &str, text: &str| parse_document(name, &stand_ins.apply(text));
+        let root = parse("", &self.text)?;
         let references = self
             .references
             .iter()
-            .map(|(name, text)| parse_document(name, text).map(|value| Reference { name, value }));
+            .map(|(name, text)| parse(name, text).map(|value| Reference { name, value }));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         use_them(Documents::new(&root, &references, self.origin))
     }
@@ -84,20 +94,37 @@ pub(crate) fn parse(
         references: references.iter().map(owned).collect(),
         origin,
     };
-    let graph = source.with_documents(|documents| {
+    let stand_ins = StandIns::of(source.texts());
+    let graph = source.with_documents(&stand_ins, |documents| {
         if origin == Origin::Stored {
             return Ok(documents.and_then(|documents| Graph::build(&documents)));
         }
         let documents = documents?;
-        validator::check_metaschema(documents.root(), text.len())?;
+        validator::check_metaschema(documents.root(), text)?;
         check_links(&documents, documents.root())?;
         Graph::build(&documents).map(Ok)
     })?;
     Ok(JsonSchema {
         graph: graph.map(Box::new),
         source,
+        stand_ins,
         validator: OnceLock::new(),
     })
+}
+
+/// The JSON with sorted keys, as the maps of `Value` have them.
+pub(crate) fn normal_form(text: &str) -> Vec<u8> {
+    let stand_ins = StandIns::of([text]);
+    let json = parse_json(&stand_ins.apply(text)).unwrap_or_default();
+    format!("{json}{}", stand_ins.legend()).into_bytes()
+}
+
+/// The normal form with rounded integers, if that differs.
+pub(crate) fn earlier_normal_form(text: &str) -> Option<Vec<u8>> {
+    if StandIns::of([text]).legend().is_empty() {
+        return None;
+    }
+    Some(parse_json(text).ok()?.to_string().into_bytes())
 }
 
 fn parse_document(name: &str, text: &str) -> Result<Value, Invalid> {
@@ -134,9 +161,12 @@ impl JsonSchema {
 
     /// The first call compiles it, unless it would take more than `memory_max`.
     fn validator(&self, memory_max: usize) -> Result<&Validator, &Invalid> {
-        let compile = || {
+        let compile = || -> Result<Box<Validator>, Invalid> {
+            self.stand_ins.check()?;
             self.source
-                .with_documents(|documents| Validator::build(&documents?, memory_max))
+                .with_documents(&self.stand_ins, |documents| {
+                    Validator::build(&documents?, memory_max)
+                })
                 .map(Box::new)
         };
         self.validator.get_or_init(compile).as_deref()
@@ -149,16 +179,29 @@ impl JsonSchema {
     }
 
     pub(crate) fn can_read(&self, writer: &Self, found: &mut Findings) {
-        match (&self.graph, &writer.graph) {
-            (Ok(reader), Ok(writer)) => reader.can_read(writer, found),
-            (Err(why), _) | (_, Err(why)) => {
-                found.add(
-                    "/",
-                    &format!("a stored schema cannot be compared: {why}"),
-                    "set the level NONE",
-                );
-            }
+        if let Err(why) = self.compare(writer, found) {
+            found.add(
+                "/",
+                &format!("a stored schema cannot be compared: {why}"),
+                "set the level NONE",
+            );
         }
+    }
+
+    fn compare(&self, writer: &Self, found: &mut Findings) -> Result<(), Invalid> {
+        let reader_graph = self.graph.as_deref().map_err(Invalid::clone)?;
+        let writer_graph = writer.graph.as_deref().map_err(Invalid::clone)?;
+        if self.stand_ins.is_empty() && writer.stand_ins.is_empty() {
+            reader_graph.can_read(writer_graph, found);
+            return Ok(());
+        }
+        // Stand-ins can be compared only if they were chosen together.
+        let joint = StandIns::of(self.source.texts().chain(writer.source.texts()));
+        joint.check()?;
+        let graph =
+            |source: &Source| source.with_documents(&joint, |documents| Graph::build(&documents?));
+        graph(&self.source)?.can_read(&graph(&writer.source)?, found);
+        Ok(())
     }
 
     pub(crate) fn validate(&self, record: &[u8], memory: usize) -> Result<(), Invalid> {
@@ -188,7 +231,7 @@ impl JsonSchema {
             )));
         }
         let check = |text: &str| -> serde_json::Result<Result<(), Invalid>> {
-            let record: Tree<'_> = serde_json::from_str(text)?;
+            let record = Tree::parse(text, &self.stand_ins)?;
             Ok(validator.validate(&record, sizes))
         };
         check(json)

@@ -188,23 +188,25 @@ impl Schema {
 
     /// The same for all ways to write one schema. Its hash is stored: see [`Self::earlier_normal_form`].
     pub fn normal_form(&self) -> Vec<u8> {
-        if let Format::Protobuf(file) = &self.format {
-            return file.normal_form();
+        match &self.format {
+            Format::Avro(avro) => {
+                // The maps of `Value` are sorted by key.
+                let mut json = parse_json(&self.text).unwrap_or_default();
+                avro.normalize(&mut json);
+                json.to_string().into()
+            }
+            Format::Protobuf(file) => file.normal_form(),
+            Format::Json(_) => json::normal_form(&self.text),
         }
-        // The maps of `Value` are sorted by key.
-        let mut json = parse_json(&self.text).unwrap_or_default();
-        if let Format::Avro(avro) = &self.format {
-            avro.normalize(&mut json);
-        }
-        json.to_string().into()
     }
 
-    /// The form that release 0.2.0 hashed, if that differs. It can be the same for schemas that mean different things, so a
+    /// The form that earlier releases hashed, if that differs. It can be the same for schemas that mean different things, so a
     /// schema that is found by its hash must be compared by [`Self::normal_form`].
     pub fn earlier_normal_form(&self) -> Option<Vec<u8>> {
         match &self.format {
             Format::Protobuf(file) => file.earlier_normal_form(),
-            Format::Avro(_) | Format::Json(_) => None,
+            Format::Json(_) => json::earlier_normal_form(&self.text),
+            Format::Avro(_) => None,
         }
     }
 

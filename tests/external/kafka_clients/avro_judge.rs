@@ -9,6 +9,10 @@ use highwater_tests::workspace_root;
 #[path = "../../../broker/schemas/src/avro/generator_tests.rs"]
 mod generator;
 
+/// What we refuse although Confluent does not: a value that Java and fastavro give to different fields, and one that a reader
+/// rounds or gives another meaning.
+const STRICTER: [&str; 2] = ["two fields of the reader", "without changing values"];
+
 /// A pair is `unreadable` if Confluent's checker passes it and Java's reader fails on it.
 fn agrees(pair: &[String; 2], verdict: &str) -> bool {
     let parsed = pair
@@ -19,10 +23,9 @@ fn agrees(pair: &[String; 2], verdict: &str) -> bool {
     };
     let reasons = reader.can_read(&writer);
     match verdict {
-        // Java and fastavro give such a value to different fields.
         "compatible" => reasons
             .iter()
-            .all(|reason| reason.contains("two fields of the reader")),
+            .all(|reason| STRICTER.iter().any(|words| reason.contains(words))),
         "incompatible" | "unreadable" => !reasons.is_empty(),
         _ => false,
     }

@@ -15,6 +15,7 @@ use super::drafts::is_schema;
 use super::keywords::{MeteredPattern, WrittenAsInteger};
 use super::patterns::{self, Cost, Pattern};
 use super::values;
+use super::wide::TWO_TO_64;
 use crate::{DEPTH_MAX, Invalid, invalid};
 
 /// Estimates for a subschema and for an entry of a table, in the flat document and the validator together.
@@ -291,6 +292,10 @@ impl<'a> Flattener<'a, '_> {
             }
             ("$dynamicRef" | "$recursiveRef", Value::String(link)) => {
                 push(out, "allOf", self.follow(place, keyword, link)?);
+            }
+            // The library would divide by the stand-in.
+            ("multipleOf", _) if value.is_f64() && value.as_f64() >= Some(TWO_TO_64) => {
+                return Err(invalid("a `multipleOf` must fit into 64 bits"));
             }
             ("anyOf" | "oneOf", Value::Array(options)) if options.is_empty() => {
                 push(out, "allOf", json!(false));

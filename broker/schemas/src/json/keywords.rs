@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use jsonschema::{Keyword, ValidationError};
 
+use super::budget;
 use super::metered::{Metered, Node};
 use super::patterns::Pattern;
+use super::tree::Tree;
 
 /// `pattern`, charged to the budget before it runs.
 pub(super) struct MeteredPattern {
@@ -51,10 +53,13 @@ impl<'i> Keyword<'i, Metered> for WrittenAsInteger {
     }
 
     fn is_valid(&self, node: Node<'i>) -> bool {
-        // Beyond 64 bits, an integer is parsed as a float however it is written.
-        let float = node.look().as_number().filter(|number| number.is_f64());
-        float
-            .and_then(serde_json::Number::as_f64)
-            .is_none_or(|float| float.abs() >= i64::MAX as f64)
+        match node.look() {
+            Tree::Number(number) => !number.is_f64(),
+            Tree::Wide(wide) => {
+                budget::scan(wide.literal.len());
+                !wide.literal.contains(['.', 'e', 'E'])
+            }
+            _ => true,
+        }
     }
 }

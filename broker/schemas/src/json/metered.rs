@@ -9,6 +9,7 @@ use jsonschema::json::{self, NodeIdentity, SerdeJson};
 use serde_json::{Number, Value};
 
 use super::tree::{self, Member, Tree};
+use super::wide::Wide;
 use super::{budget, values};
 
 /// Names this representation in the library's types.
@@ -54,7 +55,7 @@ impl<'a> Node<'a> {
 impl<'a> json::Node<'a, Metered> for Node<'a> {
     type Object = Object<'a>;
     type Array = Array<'a>;
-    type Number = &'a Number;
+    type Number = Digits<'a>;
 
     fn as_object(&self) -> Option<Object<'a>> {
         match self.look() {
@@ -76,8 +77,13 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
         text.map(Cow::Borrowed)
     }
 
-    fn as_number(&self) -> Option<&'a Number> {
-        Tree::as_number(self.look())
+    fn as_number(&self) -> Option<Digits<'a>> {
+        let (number, literal) = match self.look() {
+            Tree::Number(number) => (number, None),
+            Tree::Wide(wide) => (&wide.stand_in, Some(wide.literal)),
+            _ => return None,
+        };
+        Some(Digits { number, literal })
     }
 
     fn as_boolean(&self) -> Option<bool> {
@@ -95,7 +101,7 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
         match self.look() {
             Tree::Null => JsonType::Null,
             Tree::Bool(_) => JsonType::Boolean,
-            Tree::Number(_) => JsonType::Number,
+            Tree::Number(_) | Tree::Wide(_) => JsonType::Number,
             Tree::String(_) => JsonType::String,
             Tree::Array(_) => JsonType::Array,
             Tree::Object(_) => JsonType::Object,
@@ -122,6 +128,41 @@ impl<'a> json::Node<'a, Metered> for Node<'a> {
         let value = self.look();
         matches!(value, Tree::Array(_) | Tree::Object(_))
             .then(|| NodeIdentity::new(ptr::from_ref(value).addr()))
+    }
+}
+
+/// A number. The library compares `number`, and divides the text if the number is too large for a float to hold exactly.
+pub(super) struct Digits<'a> {
+    number: &'a Number,
+    /// If `number` is a stand-in.
+    literal: Option<&'a str>,
+}
+
+impl json::JsonNumber for Digits<'_> {
+    #[inline]
+    fn as_u64(&self) -> Option<u64> {
+        Number::as_u64(self.number)
+    }
+
+    #[inline]
+    fn as_i64(&self) -> Option<i64> {
+        Number::as_i64(self.number)
+    }
+
+    #[inline]
+    fn as_f64(&self) -> Option<f64> {
+        Number::as_f64(self.number)
+    }
+
+    fn as_str(&self) -> Cow<'_, str> {
+        budget::scan(self.literal.map_or(0, str::len));
+        let wide = self.literal.and_then(Wide::of);
+        Cow::Owned(wide.map_or_else(|| self.number.to_string(), |wide| wide.to_string()))
+    }
+
+    #[inline]
+    fn to_number(&self) -> Cow<'_, Number> {
+        Cow::Borrowed(self.number)
     }
 }
 

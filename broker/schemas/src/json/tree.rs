@@ -2,13 +2,15 @@
 //! each object has over 600 bytes.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
 
 use jsonschema::json::cmp;
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
 
 use super::values::{MAP_BYTES, MEMBER_BYTES};
+use super::wide::{StandIns, Wide, is_large, large_floats};
 use crate::text::unquoted;
 
 /// What the allocator adds to a block.
@@ -20,17 +22,28 @@ pub(super) enum Tree<'a> {
     Null,
     Bool(bool),
     Number(Number),
+    Wide(Box<WideNumber<'a>>),
     String(Cow<'a, str>),
     Array(Box<[Tree<'a>]>),
     /// Sorted by name. Of equal names, only the last is kept.
     Object(Box<[Member<'a>]>),
 }
 
+/// A number beyond 64 bits.
+pub(super) struct WideNumber<'a> {
+    pub(super) stand_in: Number,
+    pub(super) literal: &'a str,
+}
+
 /// An estimate of the bytes that `json` takes as a [`Tree`].
 pub(super) fn memory(json: &str) -> usize {
-    let costs = unquoted(json).map(|(_, byte)| match byte {
+    let costs = unquoted(json).map(|(at, byte)| match byte {
         b'{' | b'[' => ALLOCATION_BYTES + size_of::<Tree<'_>>(),
         b',' | b':' => size_of::<Tree<'_>>(),
+        // With an exponent, a number beyond 64 bits has a short text.
+        b'e' | b'E' if matches!(json.as_bytes().get(at + 1), Some(b'+' | b'0'..=b'9')) => {
+            ALLOCATION_BYTES + size_of::<WideNumber<'_>>()
+        }
         _ => 0,
     });
     json.len() + costs.sum::<usize>()
@@ -74,19 +87,13 @@ impl Tree<'_> {
         }
     }
 
-    pub(super) fn as_number(&self) -> Option<&Number> {
-        match self {
-            Self::Number(number) => Some(number),
-            _ => None,
-        }
-    }
-
     /// As JSON Schema compares, so 1 equals 1.0.
     pub(super) fn equals(&self, other: &Value) -> bool {
         match (self, other) {
             (Self::Null, Value::Null) => true,
             (Self::Bool(own), Value::Bool(other)) => own == other,
             (Self::Number(own), Value::Number(other)) => cmp::equal_numbers(own, other),
+            (Self::Wide(own), Value::Number(other)) => cmp::equal_numbers(&own.stand_in, other),
             (Self::String(own), Value::String(other)) => own == other,
             (Self::Array(own), Value::Array(other)) => {
                 own.len() == other.len() && own.iter().zip(other).all(|(a, b)| a.equals(b))
@@ -119,6 +126,7 @@ impl Tree<'_> {
                 let integer = whole.and_then(|float| Number::from_i128(float as i128));
                 integer.as_ref().unwrap_or(number).to_string()
             }
+            Self::Wide(wide) => format!("{:?}", Wide::of(wide.literal)),
             _ => self.to_value().to_string(),
         }
     }
@@ -127,6 +135,7 @@ impl Tree<'_> {
     pub(super) fn memory_as_value(&self) -> usize {
         let heap: usize = match self {
             Self::String(text) => text.len(),
+            Self::Wide(wide) => wide.literal.len(),
             Self::Array(items) => items.iter().map(Self::memory_as_value).sum(),
             Self::Object(members) => {
                 let members = members
@@ -144,6 +153,7 @@ impl Tree<'_> {
             Self::Null => Value::Null,
             Self::Bool(flag) => Value::Bool(*flag),
             Self::Number(number) => Value::Number(number.clone()),
+            Self::Wide(wide) => Value::Number(wide.stand_in.clone()),
             Self::String(text) => Value::String(text.to_string()),
             Self::Array(items) => Value::Array(items.iter().map(Self::to_value).collect()),
             Self::Object(members) => {
@@ -156,15 +166,53 @@ impl Tree<'_> {
     }
 }
 
-impl<'de> Deserialize<'de> for Tree<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(TreeVisitor)
+impl<'a> Tree<'a> {
+    /// `stand_ins` are those of the schema.
+    pub(super) fn parse(json: &'a str, stand_ins: &StandIns) -> serde_json::Result<Self> {
+        let unsearched = Cell::new(json);
+        let visitor = TreeVisitor {
+            unsearched: &unsearched,
+            stand_ins,
+        };
+        let mut deserializer = serde_json::Deserializer::from_str(json);
+        let tree = visitor.deserialize(&mut deserializer)?;
+        deserializer.end()?;
+        Ok(tree)
     }
 }
 
-struct TreeVisitor;
+#[derive(Clone, Copy)]
+struct TreeVisitor<'s, 'de> {
+    /// The text after the last large float. The parser does not tell where it is, but visits numbers in the order of the text.
+    unsearched: &'s Cell<&'de str>,
+    stand_ins: &'s StandIns,
+}
 
-impl<'de> Visitor<'de> for TreeVisitor {
+impl<'de> TreeVisitor<'_, 'de> {
+    /// The next large float. `None` if it has no stand-in.
+    #[cold]
+    fn next_large(self) -> Option<Tree<'de>> {
+        let rest = self.unsearched.get();
+        let (place, float) = large_floats(rest).next()?;
+        self.unsearched.set(&rest[place.end..]);
+        let literal = &rest[place];
+        let Some(wide) = Wide::of(literal) else {
+            return Number::from_f64(float).map(Tree::Number);
+        };
+        let stand_in = Number::from_f64(self.stand_ins.get(&wide, float))?;
+        Some(Tree::Wide(Box::new(WideNumber { stand_in, literal })))
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for TreeVisitor<'_, 'de> {
+    type Value = Tree<'de>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Tree<'de>, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for TreeVisitor<'_, 'de> {
     type Value = Tree<'de>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -188,6 +236,11 @@ impl<'de> Visitor<'de> for TreeVisitor {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Tree<'de>, E> {
+        if is_large(value) {
+            return self
+                .next_large()
+                .ok_or_else(|| E::custom("number out of range"));
+        }
         Ok(Number::from_f64(value).map_or(Tree::Null, Tree::Number))
     }
 
@@ -201,7 +254,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Tree<'de>, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element::<Tree<'de>>()? {
+        while let Some(item) = access.next_element_seed(self)? {
             items.push(item);
         }
         Ok(Tree::Array(items.into_boxed_slice()))
@@ -209,7 +262,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Tree<'de>, A::Error> {
         let mut members: Vec<Member<'de>> = Vec::new();
-        while let Some((Tree::String(name), value)) = access.next_entry::<Tree<'de>, Tree<'de>>()? {
+        while let Some((Tree::String(name), value)) = access.next_entry_seed(self, self)? {
             members.push((name, value));
         }
         // The sort is stable, and the first of equal names stays.

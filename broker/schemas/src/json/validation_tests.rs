@@ -97,6 +97,41 @@ fn each_keyword_is_enforced_as_its_draft_defines_it() {
 }
 
 #[test]
+fn integers_beyond_64_bits_are_validated_exactly() {
+    let table = "
+{'minimum':-9223372036854775808} | -9223372036854775808 | -9223372036854775809
+{'exclusiveMinimum':-9223372036854775809} | -9223372036854775808 | -9223372036854775809
+{'exclusiveMaximum':18446744073709551616} | 18446744073709551615 | 18446744073709551616
+{'maximum':100000000000000000000} | 1e20 | 100000000000000000001
+{'minimum':1E+20} | 100000000000000000001 | 99999999999999999999
+{'maximum':-100000000000000000001} | -100000000000000000002 | -0.001e23
+{'const':100000000000000000001} | 1.00000000000000000001e20 | 100000000000000000002
+{'enum':[1,100000000000000000001,100000000000000000003]} | 100000000000000000003 | 100000000000000000002
+{'const':['1e30',1e19,100000000000000000001]} | ['1e30',1e19,100000000000000000001] | ['1e30',1e19,1e20]
+{'uniqueItems':true} | [1e20,100000000000000000001,-1e20] | [1e20,100000000000000000000]
+{'multipleOf':3} | 100000000000000000002 | 100000000000000000001
+{'multipleOf':10} | 1e30 | 1000000000000000000000000000001
+{'multipleOf':0.3} | 100000000000000000002 | 100000000000000000001
+{'maximum':1.7976931348623157e308} | 1.7976931348623157E308 | 1.7976931348623158e308
+{DRAFT4,'type':'integer','maxLength':100000000000000000000} | 100000000000000000000 | 1e20";
+    for [schema, valid, invalid] in rows(table) {
+        assert_separates(&new(schema).unwrap(), valid, invalid);
+    }
+}
+
+#[test]
+fn schemas_that_differ_in_an_integer_beyond_64_bits_are_different() {
+    let [low, high] = ["100000000000000000000", "100000000000000000001"]
+        .map(|limit| stored(&format!("{{'maximum':{limit}}}")));
+    assert!(high.can_read(&low).is_empty() && high.can_read(&high).is_empty());
+    assert!(!low.can_read(&high).is_empty());
+    assert_ne!(low.normal_form(), high.normal_form());
+    assert_eq!(low.normal_form(), stored("{'maximum':1e20}").normal_form());
+    assert_eq!(low.earlier_normal_form(), None);
+    assert_eq!(high.earlier_normal_form(), Some(low.normal_form()));
+}
+
+#[test]
 fn a_reference_is_found_by_its_uri_or_by_its_name() {
     let table = "
 {'$ref':'a/b.json'} | a/b.json | c.json | a/c.json
@@ -125,6 +160,8 @@ fn bad_keywords_and_unresolved_references_are_refused() {
 {'properties':{'a':{'required':true}}} | #/properties/a/required: true is not of type
 {'$defs':{'a':{'minLength':-1}}} | #/$defs/a/minLength
 {'multipleOf':0} | #/multipleOf: 0 is less than or equal to
+{'multipleOf':1e20} | `multipleOf` must fit into 64 bits
+{'enum':[1.7976931348623157e308,1.7976931348623158e308]} | too close to each other
 {'anyOf':{}} | #/anyOf: the object is not of type \"array\"
 {'$ref':1} | #/$ref: 1 is not of type \"string\"
 {'pattern':'('} | the pattern ( is not

@@ -6,7 +6,6 @@ use std::{mem, panic, thread};
 use jsonschema::ValidationError;
 use jsonschema::error::ValidationErrorKind as Kind;
 use referencing::meta;
-use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::budget::{self, Sizes};
@@ -17,6 +16,7 @@ use super::keywords::{MeteredPattern, WrittenAsInteger};
 use super::metered::{Metered, Node};
 use super::patterns::{self, Cost, Pattern};
 use super::tree::Tree;
+use super::wide::StandIns;
 use crate::{Invalid, MEMORY_BYTES_MAX, Origin, invalid};
 
 /// An estimate for one of the library's errors, without what it copies from the schema and the record.
@@ -175,11 +175,11 @@ fn with_stack_for<T: Send>(entries: usize, work: impl FnOnce() -> T + Send) -> R
     })
 }
 
-/// Checks a new schema, which has `bytes` as text, against the metaschema of its draft.
-pub(super) fn check_metaschema(root: Subschema<'_>, bytes: usize) -> Result<(), Invalid> {
-    let tree = Tree::deserialize(root.value).map_err(invalid)?;
+/// Checks a new schema, which was parsed from `text`, against the metaschema of its draft.
+pub(super) fn check_metaschema(root: Subschema<'_>, text: &str) -> Result<(), Invalid> {
+    let tree = Tree::parse(text, &StandIns::default()).map_err(invalid)?;
     let sizes = Sizes {
-        text: bytes,
+        text: text.len(),
         tree: 0,
         memory: MEMORY_BYTES_MAX,
     };

@@ -160,7 +160,7 @@ pub(super) struct Identity {
     /// Those of `ids` that have the hash of its earlier normal form. They are preferred, because release 0.2.0 gave them to this
     /// spelling, and may have given the others to another one.
     earlier_ids: Vec<u32>,
-    /// The ids that release 0.2.0 took for this schema, although their nested messages have other indexes.
+    /// The ids that earlier releases took for this schema, although nested messages have other indexes, or integers other digits.
     mistaken_ids: Vec<u32>,
     /// Those of its hashes that no other schema has, the preferred one first.
     hashes: Vec<Digest>,
@@ -186,7 +186,7 @@ impl Identity {
         self.earlier_ids.first().or(self.ids.first()).copied()
     }
 
-    /// What a look-up found in release 0.2.0. A producer that may not register its own spelling would stop without it.
+    /// What a look-up found in an earlier release. A producer that may not register its own spelling would stop without it.
     pub(super) fn found_earlier_in<'a>(&self, versions: &'a [Version]) -> Option<&'a Version> {
         last_with(&self.mistaken_ids, versions)
     }
@@ -292,9 +292,9 @@ impl Asked<'_> {
             })?;
             let mut is_taken = false;
             for (id, holder) in holders {
-                // A stored hash of Protobuf may be that of the earlier normal form, which different schemas share.
+                // Except with Avro, a stored hash may be that of the earlier normal form, which different schemas share.
                 let is_same = holder.schema.hash == hash
-                    && (holder.schema.kind != SchemaType::Protobuf
+                    && (holder.schema.kind == SchemaType::Avro
                         || *holder.schema.text == *parsed.text()
                         || holder.parse()?.normal_form() == form);
                 if is_same {

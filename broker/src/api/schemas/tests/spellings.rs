@@ -36,6 +36,24 @@ fn written_out(field: &str) -> Value {
 }
 
 #[tokio::test]
+async fn json_schemas_whose_integers_round_to_one_float_get_different_ids() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let at = At::of(&broker);
+    for (subject, limit, id) in [
+        ("a", "100000000000000000000", 1),
+        ("b", "100000000000000000001", 2),
+        ("c", "1e20", 1),
+        ("d", "100000000000000000001", 2),
+    ] {
+        let schema = format!("{{\"maximum\":{limit}}}");
+        let body = json!({ "schemaType": "JSON", "schema": schema });
+        let got = at.add(subject, body).await;
+        assert_eq!(outcome(&got), format!("version 1, id {id}"), "{subject}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn an_avro_schema_is_found_with_its_references_written_out_and_the_reverse() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let at = At::of(&broker);
