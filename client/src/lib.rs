@@ -194,8 +194,8 @@ pub use highwater_protocol::ids::{
 };
 pub use highwater_protocol::messages::{Acks, Isolation, OffsetSpec};
 pub use highwater_protocol::messages::{
-    Acl, AclFilter, AclOperation, AclPattern, AclPermission, PasswordDescription, ResourceKind,
-    ScramHash, TokenDescription, UserDescription,
+    Acl, AclFilter, AclOperation, AclPattern, AclPermission, DeletedUser, PasswordDescription,
+    ResourceKind, ScramHash, TokenDescription, UserDescription,
 };
 pub use highwater_protocol::messages::{
     AlterQueueRequest, ConfigChange, DescribeQueueRequest, DescribeQueueResponse, JobState,

@@ -12,6 +12,7 @@ use highwater_protocol::ids::Offset;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::IoError;
+use crate::segment::SavedTime;
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWcp";
@@ -20,7 +21,10 @@ const VERSION: u16 = 1;
 const SLOT_BYTES: u64 = 4096;
 /// Payload: seven 8-byte numbers and four 4-byte numbers.
 const PAYLOAD_BYTES: usize = 8 * 7 + 4 * 4;
-const _: () = assert!(12 + PAYLOAD_BYTES + 4 <= 512, "a slot fits a sector");
+const _: () = assert!(
+    2 * small_file::ENVELOPE_BYTES + PAYLOAD_BYTES + size_of::<SavedTime>() <= 512,
+    "a slot fits a sector"
+);
 
 /// The recovery point: what was synced, and where a scan continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,8 @@ pub struct RecoveryPoint {
     pub position: u64,
     /// Maximal timestamp of the bytes before the position.
     pub max_timestamp_ms: Option<i64>,
+    /// The floor of the time of those bytes, if they need one. It stands in for a lost file `.time`.
+    pub floor_ms: Option<i64>,
     /// Number of offset index entries for the bytes before the position.
     pub index_entries: u32,
     /// Number of time index entries for the bytes before the position.
@@ -48,9 +54,16 @@ impl RecoveryPoint {
             segment: offset,
             position: 0,
             max_timestamp_ms: None,
+            floor_ms: None,
             index_entries: 0,
             time_entries: 0,
         }
+    }
+
+    /// The floor that this point has for the segment with a base offset.
+    pub(crate) fn time_of(&self, base: Offset) -> Option<SavedTime> {
+        let (end, floor_ms) = (self.offset, self.floor_ms?);
+        (self.segment == base).then_some(SavedTime { end, floor_ms })
     }
 }
 
@@ -105,12 +118,14 @@ impl Checkpoint {
         payload.extend_from_slice(&point.time_entries.to_le_bytes());
         payload.extend_from_slice(&self.index_crc.to_le_bytes());
         payload.extend_from_slice(&self.time_index_crc.to_le_bytes());
-        small_file::wrap(KIND, VERSION, &payload)
+        let floor = SavedTime::encode_copy(point.offset, point.floor_ms);
+        [small_file::wrap(KIND, VERSION, &payload), floor].concat()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
-        let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
-        let checkpoint = Self {
+        let payload = small_file::unwrap(KIND, VERSION, bytes)?;
+        let mut fields = Fields::new(payload);
+        let mut checkpoint = Self {
             sequence: fields.u64()?,
             log_start: fields.offset()?,
             high_watermark: fields.offset()?,
@@ -119,6 +134,7 @@ impl Checkpoint {
                 segment: fields.offset()?,
                 position: fields.u64()?,
                 max_timestamp_ms: Some(fields.i64()?).filter(|newest| *newest != i64::MIN),
+                floor_ms: None,
                 index_entries: fields.u32()?,
                 time_entries: fields.u32()?,
             },
@@ -126,8 +142,13 @@ impl Checkpoint {
             time_index_crc: fields.u32()?,
         };
         fields.finish()?;
-        let point = checkpoint.recovery_point;
+        let point = &mut checkpoint.recovery_point;
         require(point.segment <= point.offset && checkpoint.log_start <= point.offset)?;
+        // At the start of a segment, the slot may still have the floor of the segment that ends there.
+        if point.position > 0 {
+            point.floor_ms =
+                SavedTime::decode_copy(point.offset, small_file::after(bytes, payload));
+        }
         Ok(checkpoint)
     }
 }
@@ -193,6 +214,7 @@ mod tests {
                 segment: Offset::new(5),
                 position: 4711,
                 max_timestamp_ms: Some(-1),
+                floor_ms: Some(99),
                 index_entries: 3,
                 time_entries: 1,
             },
@@ -231,6 +253,21 @@ mod tests {
         for slot in [&bytes[..4096], &bytes[4096..]] {
             let found = Checkpoint::decode(slot).unwrap();
             assert_eq!(found.recovery_point, lower.recovery_point);
+        }
+    }
+
+    #[test]
+    fn the_floor_that_an_earlier_checkpoint_has_left_in_a_slot_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("checkpoint");
+        let earlier = checkpoint(1);
+        let (mut moved_on, mut rolled) = (checkpoint(3), checkpoint(3));
+        moved_on.recovery_point.floor_ms = None;
+        rolled.recovery_point = RecoveryPoint::at_start(earlier.recovery_point.offset);
+        for later in [moved_on, rolled] {
+            write(&FsDisk, &path, &earlier).unwrap();
+            write(&FsDisk, &path, &later).unwrap();
+            assert_eq!(read(&FsDisk, &path).unwrap(), Some(later));
         }
     }
 

@@ -122,7 +122,7 @@ pub struct Compaction {
 #[derive(Debug)]
 enum Phase {
     /// Notes the keys of the batches from an offset on.
-    Noting(Offset, Option<BatchReader>),
+    Noting(Offset, Option<Box<BatchReader>>),
     /// Finds the batches by which retries are recognized.
     Finding(Box<KnownBatches>),
     /// Copies the segments from an offset on.
@@ -455,7 +455,7 @@ impl Compaction {
                 return Ok(true);
             }
             let Some(open) = &mut reader else {
-                reader = self.open_at(at)?;
+                reader = self.open_at(at)?.map(Box::new);
                 if let Some(open) = &reader {
                     self.begin_segment(&open.source.segment)?;
                 }

@@ -3,7 +3,7 @@
 //! - An *incomplete* log may lack records that it had synced. Its replica must not count as complete before it has caught up.
 //!   The mark stays until the controller knows, which is at [`Engine::begin_life`].
 //! - A *suspect* log is incomplete too, and has a start or leader epochs that catching up would not correct. Its replica must be
-//!   rebuilt. The mark stays as long as the log, unless there is no other copy.
+//!   rebuilt. The mark stays as long as the log, unless there is no other copy. A log with the file `damaged` is suspect too.
 //!
 //! Each mark is a file in the directory of the log. It is durable before the evidence goes, so a start that is killed leaves
 //! the next one the same doubt.
@@ -89,8 +89,8 @@ impl Log {
         self.doubts.is_incomplete.load(Ordering::Acquire)
     }
 
-    /// Whether the log start or the leader epochs may be wrong. Followers would adopt them, so such a log must be replaced if
-    /// there is another copy.
+    /// Whether damage was found before this start, or the log start or the leader epochs may be wrong. Catching up corrects
+    /// none of that, so such a log must be replaced if there is another copy.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
         self.doubts.is_suspect.load(Ordering::Acquire)
@@ -103,6 +103,8 @@ impl Log {
     pub fn clear_suspicion(&self) -> Result<(), StorageError> {
         let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
+        // Reads find the damage again, as in any only copy.
+        remove_if_there(self.shared.disk(), &self.dir.join(layout::DAMAGED))?;
         Ok(self.remove_mark(layout::SUSPECT, &self.doubts.is_suspect)?)
     }
 

@@ -13,6 +13,7 @@ use crate::disk::Disk;
 use crate::error::{IoError, OfflineReason, OpenError, StorageError};
 use crate::identity::{self, ClosedLog, ClosedLogs, Identity, Stored};
 use crate::journal;
+use crate::known_damage;
 use crate::known_logs::KnownLogs;
 use crate::layout;
 use crate::log::Log;
@@ -280,13 +281,18 @@ impl Engine {
     ///
     /// Does not replay the journal, so the log must never use
     /// [`Log::request_durable`]. The log may change before [`Engine::begin_life`], so it is compared only with what the
-    /// previous engine session has closed.
+    /// previous engine session has closed. Nobody judges its marks, so it is refused if damage was found in it earlier.
     pub fn open_log(&self, meta: &PartitionMeta, options: &LogOptions) -> Option<OpenedLog> {
         let (disk, dir) = (self.shared.disk(), self.dir.join(meta.dir_name()));
         let mut opened = match partition_meta::read(disk, &dir) {
-            Ok(found) if found == *meta => {
-                self.open_dirs(&[dir], None, &|_| Some(options.clone()), &|_| {})
-            }
+            Ok(found) if found == *meta => match known_damage::check(disk, &dir) {
+                Ok(()) => self.open_dirs(&[dir], None, &|_| Some(options.clone()), &|_| {}),
+                Err(error) => vec![OpenedLog {
+                    path: dir,
+                    meta: Some(found),
+                    result: Err(error),
+                }],
+            },
             Err(error @ OpenError::Io(_)) => vec![OpenedLog {
                 path: dir,
                 meta: None,

@@ -552,6 +552,7 @@ impl Log {
             log_bytes,
             max_timestamp_ms: segment.max_timestamp_ms(),
             first_append_ms: segment.first_append().map(Timestamp::millis),
+            floor_ms: segment.floor().map(Timestamp::millis),
             last_epoch: LeaderEpoch::new(segment.last_epoch.load(Ordering::Relaxed)),
             log_checksum,
             index_interval_bytes: self.writer.lock().options.index_interval_bytes,

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol::control_batch::{Control, ControlError, Marker};
-use highwater_protocol::ids::{LeaderEpoch, Offset};
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
 
@@ -707,6 +707,7 @@ impl Log {
                     segment: last.base,
                     position: last.log_bytes(),
                     max_timestamp_ms: last.max_timestamp_ms(),
+                    floor_ms: last.floor().map(Timestamp::millis),
                     index_entries,
                     time_entries,
                 }

@@ -1,10 +1,11 @@
 //! Distinguishes one mount of a file system from the next. The page cache lasts only as long as the mount: a file system that
 //! has shut down drops its dirty pages, and comes back with the same device and inode numbers.
 //!
-//! The kernel's mount ids are no help, because every mount namespace and bind mount has its own: a restarted container
-//! would look like a remount. But ext4, XFS, F2FS and btrfs create a directory in `/sys/fs` when they read their
-//! superblock, and remove it with their last mount. Its inode number is the same in all namespaces, needs no privilege,
-//! and is not used again within a boot.
+//! ext4, XFS, F2FS and btrfs create a directory in `/sys/fs` when they read their superblock, and remove it with their last
+//! mount. Its inode number is the same in all namespaces, needs no privilege, and is not used again within a boot.
+//!
+//! Other file systems have only the kernel's unique mount id. Every mount namespace and bind mount has its own, so a restarted
+//! container looks like a remount there, which errs on the safe side.
 
 use std::fs::{self, File};
 use std::num::NonZeroU64;
@@ -12,11 +13,29 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The number of the present mount of the file system that stores `dir`. `None` for other file systems, and without
-/// `/sys`.
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+
+/// `STATX_MNT_ID_UNIQUE`, since Linux 6.8. The older mount ids are used again after an unmount.
+const UNIQUE_ID: u32 = 0x4000;
+
+/// Keeps mount ids apart from inode numbers.
+const ID_MARK: u64 = 1 << 63;
+
+/// The number of the present mount of the file system that stores `dir`. `None` if the kernel has no means to tell.
 pub(crate) fn number_of(dir: &Path) -> Option<NonZeroU64> {
-    let entry = sysfs_entry(dir).or_else(|| sysfs_entry(Mount::of(dir)?.upper_dir()?))?;
-    NonZeroU64::new(fs::metadata(entry).ok()?.ino())
+    let entry = sysfs_entry(dir).or_else(|| sysfs_entry(Mount::of(dir)?.upper_dir()?));
+    NonZeroU64::new(match entry {
+        Some(entry) => fs::metadata(entry).ok()?.ino(),
+        // No file outlasts a tmpfs, so any number will do.
+        None if Mount::of(dir).is_some_and(|mount| mount.kind == "tmpfs") => ID_MARK,
+        None => unique_id(dir)? | ID_MARK,
+    })
+}
+
+fn unique_id(dir: &Path) -> Option<u64> {
+    let wanted = StatxFlags::from_bits_retain(UNIQUE_ID);
+    let found = rustix::fs::statx(CWD, dir, AtFlags::empty(), wanted).ok()?;
+    (found.stx_mask & UNIQUE_ID != 0).then_some(found.stx_mnt_id)
 }
 
 fn sysfs_entry(dir: &Path) -> Option<PathBuf> {
@@ -110,7 +129,10 @@ mod tests {
     }
 
     #[test]
-    fn looking_up_the_mount_identifier_of_procfs_returns_none() {
-        assert_eq!(number_of(Path::new("/proc")), None);
+    fn a_file_system_without_an_entry_in_sysfs_is_known_by_its_unique_mount_id() {
+        let [processes, devices] = ["/proc", "/sys"].map(|dir| number_of(Path::new(dir)));
+        assert_eq!(processes, number_of(Path::new("/proc/self")));
+        assert_eq!(processes.is_some(), unique_id(Path::new("/")).is_some());
+        assert!(processes.is_none() || processes != devices);
     }
 }

@@ -23,6 +23,9 @@ use crate::trim::remove_if_there;
 const KIND: Kind = *b"HWps";
 /// Version 2 has transactions. It is written only for logs that have had some, so that earlier builds can read the rest.
 const VERSION: u16 = 2;
+/// A second envelope, if the state lacks a producer that may still retry: the time until which unknown producers wait.
+const DOUBTS_KIND: Kind = *b"HWpd";
+const DOUBTS_VERSION: u16 = 1;
 /// No open transaction.
 const NONE: u64 = u64::MAX;
 /// Snapshots kept: the newest, and a fallback in case it is damaged or the log is truncated before it.
@@ -45,6 +48,15 @@ pub(crate) struct ProducerSnapshot {
 impl ProducerSnapshot {
     /// Encodes the file. Equal states have equal bytes.
     pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.encode_state();
+        if let Some(until) = self.producers.doubts_until() {
+            let payload = until.millis().to_le_bytes();
+            bytes.extend(small_file::wrap(DOUBTS_KIND, DOUBTS_VERSION, &payload));
+        }
+        bytes
+    }
+
+    fn encode_state(&self) -> Vec<u8> {
         let sorted = self.producers.sorted();
         let mut payload = Vec::with_capacity(28 + sorted.len() * 240);
         for number in [self.offset.get(), self.segment.get(), self.position] {
@@ -97,10 +109,12 @@ impl ProducerSnapshot {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let (version, payload) = small_file::unwrap_versioned(KIND, VERSION, bytes)?;
         // Release 07874dc wrote version 1 without the checksums of the records. A layout must use up the payload.
-        match Self::decode_payload(payload, version, true) {
+        let mut snapshot = match Self::decode_payload(payload, version, true) {
             Err(_) if version == 1 => Self::decode_payload(payload, version, false),
             decoded => decoded,
-        }
+        }?;
+        snapshot.producers.saved_doubts_until = decode_doubts(small_file::after(bytes, payload));
+        Ok(snapshot)
     }
 
     fn decode_payload(
@@ -139,6 +153,11 @@ impl ProducerSnapshot {
         let path = layout::producer_snapshot_path(dir, self.offset);
         small_file::replace(disk, &path, &self.encode())
     }
+}
+
+fn decode_doubts(bytes: &[u8]) -> Option<Timestamp> {
+    let payload = small_file::unwrap(DOUBTS_KIND, DOUBTS_VERSION, bytes).ok()?;
+    Fields::new(payload).i64().ok().map(Timestamp::from_millis)
 }
 
 fn sequence(fields: &mut Fields<'_>) -> Result<Sequence, SmallFileError> {
@@ -356,6 +375,17 @@ mod tests {
         let bytes = snapshot.encode();
         assert_eq!(ProducerSnapshot::decode(&bytes), Ok(snapshot.clone()));
         assert_eq!(snapshot.clone().encode(), bytes, "the same bytes each time");
+    }
+
+    #[test]
+    fn the_wait_of_unknown_producers_follows_the_state_in_an_envelope_of_its_own() {
+        let (mut waiting, until) = (snapshot(), Some(Timestamp::from_millis(0x0102)));
+        waiting.producers.saved_doubts_until = until;
+        let wait = small_file::wrap(*b"HWpd", 1, &[2, 1, 0, 0, 0, 0, 0, 0]);
+        let bytes = [snapshot().encode(), wait].concat();
+        assert_eq!(waiting.encode(), bytes);
+        let read = ProducerSnapshot::decode(&bytes).unwrap();
+        assert_eq!(read.producers.doubts_until(), until);
     }
 
     #[test]

@@ -283,7 +283,8 @@ impl Log {
             .map(IdempotentAppend::Appended)
     }
 
-    /// Ends a producer's transaction in this partition as the leader, unless the marker is in the log already.
+    /// Ends a producer's transaction in this partition as the leader, unless the marker is in the log already. The marker gets
+    /// the timestamp `decided`.
     ///
     /// # Errors
     /// [`AppendError`]; nothing was appended.
@@ -292,9 +293,10 @@ impl Log {
         marker: &Marker,
         version: TransactionVersion,
         epoch: LeaderEpoch,
+        decided: Timestamp,
         now: Timestamp,
     ) -> Result<IdempotentAppend, AppendError> {
-        let batch = marker.to_batch(now);
+        let batch = marker.to_batch(decided);
         let mut writer = self.writer.lock();
         let writer = &mut *writer;
         self.check_online()

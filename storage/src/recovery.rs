@@ -36,7 +36,6 @@ use crate::doubts::Marks;
 use crate::epoch_checkpoint::EpochCache;
 use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
 use crate::identity::ClosedLog;
-use crate::known_damage;
 use crate::layout::{self, SegmentFileKind, SegmentName, parse_segment_name, segment_path};
 use crate::log::{IndexWritten, Log, LogParts};
 use crate::mutant::{Mutant, mutate};
@@ -178,7 +177,6 @@ impl Recovery<'_> {
     /// Recovers and opens the log.
     pub(crate) fn run(self) -> Result<(Arc<Log>, RecoveryReport), OpenError> {
         let disk = self.disk();
-        known_damage::check(disk, self.dir)?;
         restart::finish_interrupted(disk, self.dir)?;
         let listed = self.find_segments()?;
         let was_poisoned = listed.was_poisoned;
@@ -255,8 +253,9 @@ impl Recovery<'_> {
         for file in disk.names_in(self.dir)? {
             listed.was_poisoned |= file == layout::POISONED;
             listed.has_cleaned |= file == layout::CLEANED;
-            listed.marks.is_incomplete |= file == layout::INCOMPLETE;
-            listed.marks.is_suspect |= file == layout::SUSPECT;
+            let is_damaged = file == layout::DAMAGED;
+            listed.marks.is_incomplete |= is_damaged || file == layout::INCOMPLETE;
+            listed.marks.is_suspect |= is_damaged || file == layout::SUSPECT;
             if layout::is_leftover(&file) {
                 remove_if_there(disk, &self.dir.join(&file))?;
             } else if let Some((name, kind)) = parse_segment_name(&file) {

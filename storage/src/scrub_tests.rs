@@ -9,7 +9,7 @@ use super::ScrubNext::{Scrub, WaitUntil};
 use super::*;
 use crate::sim_disk::SimDisk;
 use crate::testing::{self, create, first_segment, meta, ms, one_record, open_only_log};
-use crate::{LogHealth, OfflineReason, OpenError, ReadError};
+use crate::{LogHealth, OfflineReason, ReadError};
 
 fn sealed(partition: u32, base: u64, bytes: u64) -> SealedSegment {
     SealedSegment {
@@ -163,7 +163,7 @@ fn scrubbing_reports_a_flipped_bit_with_its_batch_position_and_offset() {
 /// The broker is restarted before the replica is rebuilt. Recovery does not read sealed segments, so without a record
 /// of the damage, the damaged log would be used again.
 #[test]
-fn a_log_found_corrupt_by_scrubbing_fails_to_open_after_a_restart() {
+fn a_log_found_corrupt_by_scrubbing_is_suspect_after_a_restart() {
     for is_closed in [false, true] {
         let (disk, engine, log) = old_log();
         disk.corrupt(&first_segment(log.dir()), 700, 0x04).unwrap();
@@ -180,15 +180,22 @@ fn a_log_found_corrupt_by_scrubbing_fails_to_open_after_a_restart() {
             (engine, opened)
         };
         for _ in 0..2 {
-            let error = start().1.unwrap_err().to_string();
-            assert!(error.contains(&found), "{error}");
+            let (_engine, opened) = start();
+            let log = opened.unwrap().0;
+            assert!(log.is_suspect() && log.is_incomplete());
         }
+        // The metadata log is opened alone.
+        disk.restart();
+        let options = crate::LogOptions::default();
+        let alone = testing::start(&disk).open_log(&meta(), &options).unwrap();
+        let error = alone.result.unwrap_err().to_string();
+        assert!(error.contains(&found), "{error}");
         // The log that takes its place is not affected.
         let (engine, _) = start();
         engine.set_aside_log(&meta()).unwrap();
         create(&engine, meta());
         drop(engine);
-        start().1.unwrap();
+        assert!(!start().1.unwrap().0.is_suspect());
     }
 }
 
@@ -239,8 +246,8 @@ fn a_damaged_only_copy_goes_offline_when_there_is_another_copy_unless_the_damage
     assert!(matches!(log.health(), LogHealth::Offline(_)));
     drop((log, engine));
     disk.restart();
-    let refused = open_only_log(&testing::start(&disk));
-    assert!(matches!(refused, Err(OpenError::KnownDamage { .. })));
+    let engine = testing::start(&disk);
+    assert!(open_only_log(&engine).unwrap().0.is_suspect());
 }
 
 /// The leader epoch of a batch is not covered by the batch's own checksum, but by the seal.

@@ -11,6 +11,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use crate::disk::Disk;
 use crate::error::{DamageKind, IoError};
 use crate::layout::SegmentName;
+use crate::segment::SavedTime;
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWsl";
@@ -97,6 +98,9 @@ pub struct Seal {
     pub max_timestamp_ms: Option<i64>,
     /// Time of the first append, in milliseconds; `None` if it is not known.
     pub first_append_ms: Option<i64>,
+    /// The earliest time from which retention may count, in milliseconds, if the timestamps do not tell it. It stands in for a
+    /// lost file `.time`.
+    pub floor_ms: Option<i64>,
     /// Epoch of the last batch.
     pub last_epoch: LeaderEpoch,
     /// Checksum of the batches. Its kind determines the version of the file.
@@ -151,7 +155,8 @@ impl Seal {
         for number in numbers {
             payload.extend_from_slice(&number.to_le_bytes());
         }
-        small_file::wrap(KIND, version, &payload)
+        let floor = SavedTime::encode_copy(self.end_offset, self.floor_ms);
+        [small_file::wrap(KIND, version, &payload), floor].concat()
     }
 
     /// Decodes the file.
@@ -182,6 +187,7 @@ impl Seal {
             log_bytes,
             max_timestamp_ms: time(max_timestamp_ms),
             first_append_ms: time(first_append_ms),
+            floor_ms: SavedTime::decode_copy(end_offset, small_file::after(bytes, payload)),
             last_epoch,
             log_checksum: if is_old {
                 LogChecksum::Crc32(crc)
@@ -240,6 +246,7 @@ mod tests {
             log_bytes: 1000,
             max_timestamp_ms: Some(-3),
             first_append_ms: Some(77),
+            floor_ms: Some(88),
             last_epoch: LeaderEpoch::new(2),
             log_checksum: LogChecksum::Crc32c(1),
             index_interval_bytes: 4096,
@@ -284,6 +291,7 @@ mod tests {
             log_bytes: 3,
             max_timestamp_ms: Some(4),
             first_append_ms: None,
+            floor_ms: None,
             last_epoch: LeaderEpoch::new(5),
             log_checksum: LogChecksum::Crc32(6),
             index_interval_bytes: 7,
@@ -301,6 +309,13 @@ mod tests {
         for number in 5..=11_u32 {
             payload.extend_from_slice(&number.to_le_bytes());
         }
-        assert_eq!(seal.encode(), small_file::wrap(KIND, 1, &payload));
+        let old = small_file::wrap(KIND, 1, &payload);
+        assert_eq!(seal.encode(), old);
+
+        // A floor changes none of the bytes that earlier builds read.
+        let floor_ms = Some(12);
+        let copy = [2_u64.to_le_bytes(), 12_u64.to_le_bytes()];
+        let copy = small_file::wrap(*b"HWtm", 1, copy.as_flattened());
+        assert_eq!(Seal { floor_ms, ..seal }.encode(), [old, copy].concat());
     }
 }

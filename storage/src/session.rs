@@ -22,8 +22,7 @@
 //! removed if that fails as well. A file system that allows neither has become read-only or has shut down. Then no
 //! engine can open the directory, because that writes to it, before the file system is mounted again.
 //!
-//! The next start sees that remount ([`Disk::mount`]). Where mounts cannot be told apart, one assumption remains for the
-//! operator: within one boot, the file system is not detached without an orderly unmount and then attached again.
+//! The next start sees that remount ([`Disk::mount`]). Where mounts cannot be told apart, it assumes one.
 //!
 //! # Starts that end before `begin_life`
 //!
@@ -86,8 +85,8 @@ pub enum Doubt {
     /// The operating system was restarted since.
     #[error("the machine was started since")]
     OtherBoot,
-    /// The file system was unmounted since, possibly without writing its page cache.
-    #[error("the file system was mounted again since")]
+    /// The file system may have been unmounted since, without writing its page cache.
+    #[error("the file system may have been mounted again since")]
     OtherMount,
     /// A sync failed in a log.
     #[error("a sync failed in the previous run")]
@@ -256,6 +255,11 @@ impl LifeRecord {
             life_in: Surroundings::take(fields)?,
             ..Self::default()
         })
+    }
+
+    /// Whether the file system is known to have stayed mounted, if the boot is the same.
+    fn has_same_mount(&self, disk: &dyn Disk, dir: &Path) -> bool {
+        self.mount.is_some() && self.mount == disk.mount(dir)
     }
 
     fn proves_anything(&self) -> bool {
@@ -477,9 +481,8 @@ impl Engine {
     #[must_use]
     pub fn kept_page_cache(&self) -> bool {
         let record = self.last_life.record.as_ref();
-        let then = record.and_then(|record| record.mount);
-        let mounts = then.zip(self.disk().mount(self.dir()));
-        self.ended_incarnation().is_some() && mounts.is_none_or(|(then, now)| then == now)
+        self.ended_incarnation().is_some()
+            && record.is_some_and(|record| record.has_same_mount(self.disk(), self.dir()))
     }
 
     /// Promises that the registration names every [incomplete](Engine::incomplete_logs) log of a partition as damaged. Then
@@ -594,8 +597,7 @@ impl Engine {
             if here != record.life_in {
                 return Err(Doubt::OtherDirectory);
             }
-            let mounts = record.mount.zip(self.disk().mount(self.dir()));
-            if mutate!(mounts.is_some_and(|(then, now)| then != now), RemountIgnored => false) {
+            if mutate!(!record.has_same_mount(self.disk(), self.dir()), RemountIgnored => false) {
                 return Err(Doubt::OtherMount);
             }
         }

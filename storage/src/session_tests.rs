@@ -185,6 +185,8 @@ fn startup_distinguishes_clean_and_unclean_shutdowns_with_an_old_format_broker_e
         }
         shorten_record(&disk);
         let evidence = start_and_look(&disk);
+        // That layout names no mount, so it cannot prove a process crash.
+        let end = if clean { Clean } else { Unclean };
         assert_eq!((evidence.end, evidence.last_broker_epoch), (end, epoch(7)));
     }
 }
@@ -221,18 +223,18 @@ fn a_clean_shutdown_is_still_reported_as_clean_after_a_remount() {
     assert_eq!(start_and_look(&disk).end, Clean);
 }
 
-/// Earlier builds write no mount, and read only the first envelope.
+/// No mount is written if it is unknown.
 #[test]
-fn startup_assumes_the_disk_was_remounted_if_the_saved_mount_id_is_corrupt_but_not_if_absent() {
+fn startup_assumes_the_disk_was_remounted_if_the_saved_mount_id_is_corrupt_or_absent() {
     let path = data().join(layout::BROKER_EPOCH);
-    for (kept, doubt) in [(0, None), (20, Some(Doubt::OtherMount))] {
+    for kept in [0, 20] {
         let disk = killed();
         let bytes = disk.content(&path).unwrap();
         let payload = small_file::unwrap(KIND, 1, &bytes).unwrap();
         assert_eq!(payload.len(), 144);
         disk.plant(&path, &bytes[..160 + kept]);
         let evidence = start_and_look(&disk);
-        assert_eq!(evidence.doubt, doubt);
+        assert_eq!(evidence.doubt, Some(Doubt::OtherMount));
         assert_eq!(evidence.last_broker_epoch, epoch(7));
     }
 }

@@ -100,6 +100,11 @@ pub(crate) fn unwrap_versioned(
     Ok((found, payload))
 }
 
+/// The bytes after the envelope with this payload. A second envelope there holds what earlier builds can do without.
+pub(crate) fn after<'a>(bytes: &'a [u8], payload: &[u8]) -> &'a [u8] {
+    bytes.get(ENVELOPE_BYTES + payload.len()..).unwrap_or(&[])
+}
+
 /// Reads a whole file; `None` if it does not exist.
 pub(crate) fn read_all(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, IoError> {
     let file = match disk.open_read_only(path) {

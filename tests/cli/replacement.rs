@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
 use highwater_tests::command_line::{command_at, run, run_command};
 use highwater_tests::waiting::{retry, until};
 
@@ -153,6 +153,55 @@ fn volumes_that_come_back_together_name_the_directories_that_have_replaced_them(
     exchange("volume", "hidden");
     cluster.restart_all();
     assert_eq!(read_without_another_broker(&mut cluster), "000111222");
+}
+
+#[test]
+fn a_broker_that_runs_while_old_volumes_come_back_names_the_cause_and_the_remedy() {
+    assert_third_broker_explains(|_| ());
+}
+
+#[test]
+fn a_broker_that_has_no_controller_when_old_volumes_come_back_names_the_cause_and_the_remedy() {
+    assert_third_broker_explains(|cluster| {
+        let before = cluster.log(2).len();
+        until("it has no controller", || {
+            cluster.log(2)[before..].contains("no controller is known")
+        });
+    });
+}
+
+/// The patient quorum usually lets the third broker stay the controller until it has told the old volumes that they were replaced.
+fn assert_third_broker_explains(while_the_others_are_down: fn(&ClusterProcess)) {
+    let mut cluster = ClusterProcess::start(3, &quick_but(&[PATIENT_QUORUM]));
+    until_healthy(&cluster);
+    let dirs = [0, 1].map(|index| cluster.data_dir(index).to_owned());
+    for (index, dir) in dirs.iter().enumerate() {
+        cluster.terminate(index);
+        fs::rename(dir, dir.with_extension("volume")).unwrap();
+        cluster.restart(index);
+        until_healthy(&cluster);
+    }
+    for (index, dir) in dirs.iter().enumerate() {
+        cluster.terminate(index);
+        fs::rename(dir, dir.with_extension("hidden")).unwrap();
+        fs::rename(dir.with_extension("volume"), dir).unwrap();
+    }
+    while_the_others_are_down(&cluster);
+    let _started = [0, 1].map(|index| Starting(cluster.spawn(index)));
+    let explains = |text: String| {
+        let is_named = text.contains("has replaced") && text.contains("under the mount point");
+        is_named.then_some(()).ok_or(text)
+    };
+    retry("the log", || explains(cluster.log(2)));
+    let admin = cluster.broker(2).admin_address();
+    let health = format!("health --url http://{admin}/readyz");
+    retry("/readyz", || explains(run(&health).stderr));
+    retry("doctor", || {
+        let mut doctor = command_at(&cluster.seeds()[2], "doctor -o json");
+        let report = run_command(&mut doctor, b"").stdout;
+        let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
+        explains(report["findings"].to_string())
+    });
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         SegmentNamedEarly => {
             &["a_crash_after_a_failed_segment_roll_on_a_full_disk_loses_no_synced_records"]
         }
-        DamageForgotten => &["a_log_found_corrupt_by_scrubbing_fails_to_open_after_a_restart"],
+        DamageForgotten => &["a_log_found_corrupt_by_scrubbing_is_suspect_after_a_restart"],
         TombstonesNotSettled => &["a_tombstone_is_kept_until_all_replicas_have_compacted_past_it"],
         SourcesNotCompared => {
             &["compaction_does_not_restore_records_that_are_deleted_or_truncated_while_it_runs"]

@@ -534,13 +534,20 @@ impl Machine for Groups {
             turn.answer(ticket, refused);
             return self.conclude(turn, None);
         }
+        let timestamp = match &request {
+            GroupRequest::EndTransaction(end) => end.decided,
+            _ => None,
+        };
         match self.carry_out(ticket, request, &mut turn) {
             Ok(Some(reply)) => turn.answer(ticket, reply),
             Ok(None) => {}
             Err(refusal) => turn.answer(ticket, GroupReply::Refused(refusal)),
         }
         self.last_decided = group_id.iter().map(|id| Arc::from(id.as_str())).collect();
-        self.conclude(turn, group_id.as_deref())
+        Decision {
+            timestamp,
+            ..self.conclude(turn, group_id.as_deref())
+        }
     }
 
     fn apply(&mut self, record: ExtendedOffsetsRecord) {

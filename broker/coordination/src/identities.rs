@@ -102,6 +102,11 @@ impl Identities {
         self.deleted.get(name).is_some_and(|at| issued <= *at)
     }
 
+    /// The names of deleted users, each with the time of its last deletion.
+    pub fn deletions(&self) -> impl Iterator<Item = (&str, Timestamp)> {
+        self.deleted.iter().map(|(name, at)| (&**name, *at))
+    }
+
     /// The token of this name.
     #[must_use]
     pub fn token(&self, name: &str) -> Option<&Token> {

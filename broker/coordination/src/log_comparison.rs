@@ -4,7 +4,7 @@
 //! its log is complete. But of two eligible replicas at least one is, and so is a log that *contains* the other.
 //!
 //! The longest log need not be complete: a disk that has undone a truncation brings back records that were never
-//! committed, and lacks the committed ones that replaced them.
+//! committed, and lacks the committed ones that replaced them. The high watermark of the other log can show that.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -22,6 +22,8 @@ pub struct LogOutline {
     pub start: Offset,
     /// The offset after the last record.
     pub end: Offset,
+    /// The records below this offset were committed. Later ones may have been, too.
+    pub high_watermark: Offset,
     /// The latest leader epochs that have records, the oldest first.
     pub epochs: Vec<EpochSpan>,
 }
@@ -43,6 +45,20 @@ impl LogOutline {
         let mut spans = self.epochs.iter();
         other.end <= self.start
             || spans.any(|span| span.epoch == last_epoch && span.end >= other.end)
+    }
+
+    /// The part below the high watermark, as far as [`Self::contains`] looks at it.
+    fn committed(&self) -> Self {
+        let end = self.high_watermark;
+        let last = self.epochs.iter().find(|span| span.end >= end);
+        let Some(epoch) = last.filter(|_| end > self.start).map(|span| span.epoch) else {
+            return Self::default();
+        };
+        Self {
+            end,
+            epochs: vec![EpochSpan { epoch, end }],
+            ..Self::default()
+        }
     }
 
     fn length(&self) -> (Option<LeaderEpoch>, Offset) {
@@ -84,10 +100,16 @@ pub fn confirmed_by_rank<R: Ord>(
     chosen.or_else(|| confirmed(logs))
 }
 
-/// The replica with the latest last epoch and then the highest end, and of equal ones the first.
+/// The replica with the latest last epoch and then the highest end, and of equal ones the first. A log that lacks records
+/// below the high watermark of another one is wrong, and comes last.
 #[must_use]
 pub fn longest(logs: &[(NodeId, &LogOutline)]) -> Option<NodeId> {
-    let longest = logs.iter().min_by_key(|(_, log)| Reverse(log.length()));
+    let longest = logs.iter().min_by_key(|(_, log)| {
+        let is_wrong = logs
+            .iter()
+            .any(|(_, other)| !log.contains(&other.committed()));
+        (is_wrong, Reverse(log.length()))
+    });
     longest.map(|(node, _)| *node)
 }
 
@@ -105,6 +127,7 @@ pub(crate) mod tests {
         LogOutline {
             start: Offset::new(start),
             end: Offset::new(epochs.last().map_or(start, |(_, end)| *end)),
+            high_watermark: Offset::ZERO,
             epochs: epochs.iter().map(span).collect(),
         }
     }

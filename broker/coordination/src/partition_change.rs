@@ -24,6 +24,10 @@ use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::mutant::{Mutant, mutate};
 
+/// An unclean election raises the leader epoch by this much. A replica that returns after the recovery has ended still sees
+/// from its own last epoch that it has missed one.
+pub const UNCLEAN_EPOCH_STEP: u32 = 1000;
+
 /// Brokers of this version never confirm a handover, so their moves cannot wait for that.
 const UNCONFIRMING_VERSION: &str = "0.1.0";
 
@@ -319,7 +323,12 @@ impl<'a> PartitionChange<'a> {
         }
         after.partition_epoch = before.partition_epoch.saturating_add(1);
         if new_leader_epoch {
-            after.leader_epoch = LeaderEpoch::new(before.leader_epoch.get().saturating_add(1));
+            let step = if elected.is_unclean {
+                UNCLEAN_EPOCH_STEP
+            } else {
+                1
+            };
+            after.leader_epoch = LeaderEpoch::new(before.leader_epoch.get().saturating_add(step));
         }
         debug_assert_eq!(check(&after, self.isr_min), Ok(()));
         Some(after)

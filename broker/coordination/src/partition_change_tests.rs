@@ -188,7 +188,7 @@ fn an_unclean_election_is_the_last_resort_and_marks_the_partition_recovering() {
         declared.elr.is_empty() && declared.last_known_elr.is_empty(),
         "2 has records that the new leader never had"
     );
-    assert_eq!(epochs(&declared), (8, 6));
+    assert_eq!(epochs(&declared), (8, 5 + UNCLEAN_EPOCH_STEP));
     assert_eq!(unclean(&active(&[3]), 1), None, "not active");
     assert_eq!(unclean(&active(&[9]), 9), None, "no replica");
 
@@ -331,7 +331,8 @@ proptest! {
         prop_assert_eq!(check(&after, usize::from(isr_min)), Ok(()));
         prop_assert_eq!(after.partition_epoch, before.partition_epoch + 1);
         let same_epoch = after.leader_epoch == before.leader_epoch;
-        prop_assert!(same_epoch || after.leader_epoch.get() == before.leader_epoch.get() + 1);
+        let step = after.leader_epoch.get() - before.leader_epoch.get();
+        prop_assert!(step <= 1 || (step == UNCLEAN_EPOCH_STEP && after.recovering));
         prop_assert!(!same_epoch || after.leader == before.leader);
         let asked = wanted.unwrap_or_default();
         for id in after.isr.iter().chain(&after.elr) {

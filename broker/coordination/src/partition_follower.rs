@@ -12,6 +12,7 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::EpochEnd;
 
 use crate::mutant::{Mutant, mutate};
+use crate::partition_change::UNCLEAN_EPOCH_STEP;
 
 /// A partition as one of its followers sees it.
 #[derive(Debug, Clone)]
@@ -107,6 +108,14 @@ pub enum Quarantine {
         at: Offset,
         /// The local high watermark.
         high_watermark: Offset,
+    },
+    /// The leader lacks records that may have been committed before an unclean election.
+    #[error(
+        "an unclean election has given up the records from offset {at} on, which may have been committed; nothing was cut"
+    )]
+    GivenUp {
+        /// First offset at which the logs differ.
+        at: Offset,
     },
     /// The leader's log is older than the local one.
     #[error("the log has records of leader epoch {last_epoch}, of which its leader never heard")]
@@ -247,6 +256,9 @@ impl PartitionFollower {
                         high_watermark: self.high_watermark,
                     });
                 }
+                if self.may_be_given_up(log_start, now) {
+                    return FollowerStep::Quarantine(Quarantine::GivenUp { at: log_start });
+                }
                 // The leader cannot confirm the records before its start, but this replica knows that they were committed.
                 let is_committed = self.high_watermark >= log_start && !self.is_unclean;
                 if is_committed && now.log_start < log_start && now.log_end == log_start {
@@ -260,13 +272,23 @@ impl PartitionFollower {
         }
     }
 
+    /// Whether the log has records from this offset on that are older than an unclean election. They may have been committed
+    /// although they are above the high watermark, which lags, and this log may be their last copy.
+    fn may_be_given_up(&self, from: Offset, now: LogPosition) -> bool {
+        let missed = |last: LeaderEpoch| self.epoch.get().saturating_sub(last.get());
+        let is_older = self.is_unclean || now.last_epoch.map_or(0, missed) >= UNCLEAN_EPOCH_STEP;
+        is_older && from.max(now.log_start) < now.log_end
+    }
+
     fn cut(&self, to: Offset, agreed: LeaderEpoch, now: LogPosition) -> FollowerStep {
-        // Also after an unclean election: this log may be the last copy of what was given up.
         if to < self.high_watermark {
             return FollowerStep::Quarantine(Quarantine::CommittedRecordsDiffer {
                 at: to,
                 high_watermark: self.high_watermark,
             });
+        }
+        if self.may_be_given_up(to, now) {
+            return FollowerStep::Quarantine(Quarantine::GivenUp { at: to });
         }
         // Nothing would remain. Truncating at the very start is not possible if the offset lies within a
         // batch, so the log is restarted instead.

@@ -74,6 +74,8 @@ pub struct Decision<M: Machine> {
     pub expired: Vec<Expired>,
     /// A record for [`Machine::recall`] of later coordinators. It gets a batch of its own, and may be lost.
     pub uptime: Option<UptimeRecord>,
+    /// The timestamp of the records, if it is not the present time.
+    pub timestamp: Option<Timestamp>,
 }
 
 /// Something that nobody has used for its retention.
@@ -95,6 +97,7 @@ impl<M: Machine> Default for Decision<M> {
             took_fresh_id: false,
             expired: Vec::new(),
             uptime: None,
+            timestamp: None,
         }
     }
 }

@@ -109,7 +109,7 @@ impl Elections {
             self.raft.trigger().elect().await.map_err(stopped)?;
         } else {
             tracing::warn!(
-                "the metadata log names no other voter, but it is incomplete; waiting for a leader among the other nodes"
+                "the metadata log names no other voter, but it may be outdated; waiting for a leader among the other nodes"
             );
         }
         Ok(())

@@ -99,10 +99,9 @@ impl Proof {
     }
 
     /// Whether a node whose log ends at `last` and names no other voter may lead. The log of a founder begins like that, so
-    /// a cut can hide the other voters of a cluster that `expects_voters`.
+    /// a cut or an older directory can hide the other voters of a cluster that `expects_voters`. Their leader gets time to call.
     pub(super) fn may_lead_alone(&self, last: Option<LogId>, expects_voters: bool) -> bool {
-        let waits = self.trust == Trust::Cut
-            && expects_voters
+        let waits = expects_voters
             && self.started.elapsed() < CUT_WAIT_MIN
             && self.wait_left().is_some_and(|left| !left.is_zero());
         !waits && self.state.lock().floor <= last
@@ -308,9 +307,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let proof = |trust| Proof::new(dir.path(), trust, None, TIMEOUT, None);
         let last = Some(entry(1));
-        assert!(proof(Trust::Unproven).may_lead_alone(last, true));
-        let cut = proof(Trust::Cut);
+        let (proven, cut) = (proof(Trust::Proven), proof(Trust::Cut));
         assert!(cut.may_lead_alone(last, false));
+        assert!(!proven.may_lead_alone(last, true));
+        tokio::time::advance(timers::proven_wait(TIMEOUT)).await;
+        assert!(proven.may_lead_alone(last, true));
         assert!(!cut.may_lead_alone(last, true));
         tokio::time::advance(CUT_WAIT_MIN).await;
         assert!(cut.may_lead_alone(last, true));

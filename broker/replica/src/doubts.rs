@@ -1,9 +1,7 @@
 //! Replicas whose logs have opened although the disk has lost or changed a part of them: what the controller learns of them,
 //! and whether they are used.
 
-use std::sync::Arc;
-
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::reassignment::origin_of;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::PartitionsOfTopic;
@@ -47,26 +45,11 @@ pub fn to_report(
     by_topic::partitions(reported.map(|one| (one.meta.topic_id, one.meta.partition)))
 }
 
-/// Decides about a replica whose log is suspect, before it takes a role. `is_current`: the metadata has the registration of
-/// this incarnation.
-///
-/// The controller has learned that the log is incomplete. If it counts on the replica all the same, there is no better copy.
-/// If another broker leads, the replica is rebuilt: by following, it would keep its wrong start, and pass it on as a leader.
-pub(crate) fn judge_suspect(
-    held: &Partition,
-    partition: &PartitionImage,
-    node: NodeId,
-    is_current: bool,
-) {
-    if !held.log().is_suspect() || held.is_offline() {
-        return;
-    }
-    if partition.leader.is_some_and(|leader| leader != node) {
-        let reason =
-            "its start or its leader epochs may be wrong; see the file `suspect` in its directory";
-        held.quarantine(Arc::from(reason));
-    } else if is_current
-        && partition.leader == Some(node)
+/// Takes a suspect log as it is, because its replica was elected in this incarnation. The controller has learned that the log is
+/// incomplete, so there is no better copy.
+pub(crate) fn accept_suspect(held: &Partition) {
+    if held.log().is_suspect()
+        && !held.is_offline()
         && let Err(error) = held.log().clear_suspicion()
     {
         tracing::warn!(%error, "a log stays suspect, and is rebuilt when another broker leads");

@@ -306,6 +306,7 @@ impl MarkerSender {
                 version: markers.version,
                 result: markers.result,
                 topics: topics.collect(),
+                decided: Some(markers.decided),
             });
         }
         Delivery {
@@ -371,7 +372,7 @@ fn written(response: &WriteMarkersResponse, index: usize) -> BTreeSet<TopicParti
 #[cfg(test)]
 mod tests {
     use highwater_coordination::transactions::Identity;
-    use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, TopicId};
+    use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp, TopicId};
     use highwater_protocol::messages::{
         GroupPartitionResult, GroupTopicResult, TransactionMarkerResult,
     };
@@ -415,6 +416,7 @@ mod tests {
             },
             version,
             result: TransactionResult::Commit,
+            decided: Timestamp::from_millis(7),
             coordinator_epoch: LeaderEpoch::new(4),
             partitions: partitions.to_vec(),
         }

@@ -15,6 +15,8 @@
 //! (in an epoch that an earlier incarnation led, it could append other records at the same offsets), removes
 //! nothing, and rebuilds nothing.
 
+mod rebuild;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -40,7 +42,7 @@ use tracing::{error, info, warn};
 
 use crate::agreed_settings::AgreedSettings;
 use crate::by_topic;
-use crate::doubts::judge_suspect;
+use crate::doubts::accept_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
@@ -333,93 +335,6 @@ impl Reconcile {
         }
     }
 
-    /// Records which replicas cannot be used, and since which leader epoch. Must be called after
-    /// [`Self::apply`] of the same image, so that no replica has reported in a later epoch than this image
-    /// has.
-    pub fn note_unused(&self, image: &ClusterImage) {
-        let epoch_of = |key| partition_at(image, key).map(|partition| partition.leader_epoch);
-        self.deps.partitions.note_unused(epoch_of);
-    }
-
-    /// Rebuilds replicas that are offline here and that no other broker relies on: renames what is left of
-    /// the old log (sets it aside) and creates an empty one, which is filled from the leader. Returns the
-    /// number of rebuilt replicas. If the metadata still requires the log, or the leader epoch in which the
-    /// old log last reported is still current, nothing is changed.
-    pub fn rebuild_all(&self, image: &ClusterImage, now: Now<'_>) -> usize {
-        let unused = self.deps.partitions.unused();
-        let due = unused.into_iter().filter(|(key, reported_in)| {
-            self.deps.partitions.may_rebuild(*key, now())
-                && partition_at(image, *key)
-                    .is_some_and(|partition| partition.leader_epoch > *reported_in)
-        });
-        due.filter(|(key, _)| self.rebuild(image, *key, now))
-            .count()
-    }
-
-    /// Whether the replica may be rebuilt: the metadata does not require its log, and another broker leads
-    /// the partition or only the store has its records.
-    fn may_be_rebuilt(&self, image: &ClusterImage, key: Key) -> bool {
-        let Some(partition) = partition_at(image, key) else {
-            return false;
-        };
-        let role = LocalRole::of(partition, self.deps.node);
-        let (id, index) = key;
-        let is_released = image
-            .topic_by_id(id)
-            .is_some_and(|topic| topic.has_released_logs(index));
-        (is_released || matches!(role, Some(LocalRole::Follow(_))))
-            && !is_required(partition, self.deps.node)
-    }
-
-    /// As [`Self::rebuild_all`], for one partition whose leader epoch is new enough.
-    fn rebuild(&self, image: &ClusterImage, key: Key, now: Now<'_>) -> bool {
-        let Some(topic) = image.topic_by_id(key.0) else {
-            return false;
-        };
-        let is_offline = match self.deps.partitions.get(key) {
-            // All logs are closed when the broker stops. Such a log is not damaged.
-            Some(Hosted::Online(online)) => {
-                online.offline_reason().is_some() && !online.is_closed()
-            }
-            Some(Hosted::Offline(_)) => true,
-            Some(Hosted::Waiting(_)) | None => false,
-        };
-        if !is_offline || !self.has_own_registration(image) || !self.may_be_rebuilt(image, key) {
-            return false;
-        }
-        let meta = partition_meta(topic, key.1);
-        self.deps.following.unfollow(key);
-        if let Some(old) = self.deps.partitions.online_one(key) {
-            old.retire();
-        }
-        match self.deps.engine.set_aside_log(&meta) {
-            Ok(kept) => info!(
-                topic = %topic.name, partition = %key.1, kept = %kept.display(),
-                "a replica that cannot be used was set aside; it is filled anew from the leader"
-            ),
-            Err(StorageError::NotFound { .. }) => info!(
-                topic = %topic.name, partition = %key.1,
-                "a replica that is missing is filled anew from the leader"
-            ),
-            Err(error) => {
-                error!(topic = %topic.name, partition = %key.1, %error, "a replica that cannot be used cannot be set aside");
-                self.deps
-                    .partitions
-                    .insert(key, Hosted::Offline(error.to_string().into()));
-                return false;
-            }
-        }
-        let settings = InForce::new(self.deps.settings.topics_at(image)).of(topic);
-        let hosted = self.host_new(topic, &settings, key.1);
-        let is_there = matches!(hosted, Hosted::Online(_));
-        if is_there {
-            self.deps.partitions.rebuilt(key, now());
-        }
-        self.deps.partitions.insert(key, hosted);
-        self.take_role(image, topic, &settings, key.1, now);
-        is_there
-    }
-
     // ---- holding ----
 
     fn hold(
@@ -468,10 +383,12 @@ impl Reconcile {
         // A copy on a broker that is down cannot take over. Roles are taken again when that broker returns.
         let is_active = |other| image.broker(other).is_some_and(BrokerImage::is_active);
         let has_other_copy = complete.any(|other| *other != node && is_active(*other));
-        held.log().set_has_other_copy(has_other_copy);
-        judge_suspect(&held, partition, node, self.has_own_registration(image));
+        // A suspect log stays online until its leader has answered.
+        let may_go_offline = has_other_copy && !held.log().is_suspect();
+        held.log().set_has_other_copy(may_go_offline);
         match LocalRole::of(partition, self.deps.node) {
             Some(LocalRole::Lead) if self.has_own_registration(image) => {
+                accept_suspect(&held);
                 self.deps.following.unfollow(key);
                 let session = self.deps.settings.at(image).config.cluster.session_timeout;
                 let lead = Lead {
@@ -487,6 +404,10 @@ impl Reconcile {
                         .unwrap_or(u64::MAX),
                     session_ms: u64::try_from(session.as_millis()).unwrap_or(u64::MAX),
                 };
+                if held.is_displaced_by_tier(&lead) {
+                    self.replace_log(image, topic, index, now);
+                    return;
+                }
                 match held.become_leader(lead, now()) {
                     Ok(()) => self.deps.partitions.share_conditions(&held, now()),
                     Err(error) if mutate!(error.is_transient(), FullDiskIsDamage => false) => {

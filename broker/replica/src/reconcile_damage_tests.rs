@@ -1,6 +1,7 @@
 //! Replicas whose disk is wrong.
 
 use super::*;
+use crate::fetch::look::without_records;
 
 /// A broker whose log has lost its checkpoint and its first segment, and which is about to start again.
 fn with_lost_start(replicas: &[NodeId]) -> Broker {
@@ -36,8 +37,17 @@ fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
     let mut broker = broker.restart_after(true, |engine| {
         assert_eq!(report(engine, &image), (1, Some(BrokerEpoch::new(10))));
     });
-    assert!(broker.held().unwrap().is_offline());
-    assert_eq!(broker.held().unwrap().high_watermark(), Offset::ZERO);
+    let held = broker.held().unwrap();
+    let (ask, _) = held.ask().unwrap();
+    assert!(ask.position.last_epoch > Some(ask.epoch), "no progress");
+    let mut answer = without_records(key().1, Offset::ZERO, Offset::ZERO, Offset::ZERO);
+    for error in [ErrorCode::NotLeader, ErrorCode::EpochAhead] {
+        assert!(!held.is_offline());
+        answer.error = error;
+        held.on_followed(&ask, &answer, Timestamp::from_millis(1));
+    }
+    assert!(held.is_offline());
+    assert_eq!(held.high_watermark(), Offset::ZERO);
     broker.reconcile.note_unused(&broker.image);
     broker.change(&[partition(3, OTHER, &[ME, OTHER], &[OTHER])]);
     assert_eq!(broker.reconcile.rebuild_all(&broker.image, &now), 1);
@@ -120,4 +130,47 @@ fn a_leader_with_a_corrupt_record_stays_online_while_the_other_replica_is_fenced
         }
         assert_eq!(held.is_offline(), !fenced);
     }
+}
+
+/// The broker starts while the metadata still has the lost replica as the leader.
+#[test]
+fn a_log_that_went_offline_with_damage_leads_if_the_other_replica_is_lost() {
+    let mut broker = leading_with_changed_record(&[ME, OTHER]);
+    let held = broker.held().unwrap();
+    let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
+    held.log().bring_in(&slice).unwrap_err();
+    assert!(held.is_offline());
+    drop((slice, held));
+    broker.record(&[partition(3, OTHER, &[ME, OTHER], &[OTHER])]);
+    let mut broker = broker.restart_after(true, |engine| {
+        assert_eq!(engine.incomplete_logs().len(), 1, "it is reported");
+    });
+    assert!(!broker.held().unwrap().is_offline());
+
+    broker.change(&[partition(4, ME, &[ME, OTHER], &[ME])]);
+    assert_eq!(broker.held().unwrap().leads_in(), Some(LeaderEpoch::new(4)));
+    broker.append();
+    assert_eq!(broker.held().unwrap().log().end(), Offset::new(3));
+    broker.restart_after(true, |engine| {
+        assert!(engine.incomplete_logs().is_empty(), "it stays eligible");
+    });
+}
+
+#[test]
+fn a_new_leader_sets_aside_a_log_that_does_not_continue_the_tier() {
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
+    broker.append();
+    let kept = broker.dir_of_log().with_extension("damaged-1");
+    broker.change(&[partition(2, OTHER, &[ME, OTHER], &[OTHER])]);
+    broker.change(&[MetadataRecord::TierChanged {
+        topic_id: key().0,
+        partition: key().1,
+        pointer: crate::partition::tier_tests::pointer(0, 9, 2),
+    }]);
+    assert!(!kept.exists());
+
+    broker.change(&[partition(3, ME, &[ME, OTHER], &[ME])]);
+    assert!(kept.exists(), "{}", kept.display());
+    let appended = append_to(&broker.held().unwrap(), Acks::Leader).unwrap();
+    assert_eq!(appended.base_offset, Some(Offset::new(9)));
 }

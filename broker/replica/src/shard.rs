@@ -361,7 +361,8 @@ impl<M: Machine> Shard<M> {
     ) -> Result<(), Ended> {
         let is_change = !decision.records.is_empty();
         if is_change {
-            match self.append(&decision.records, serving.end, at.wall) {
+            let timestamp = decision.timestamp.unwrap_or(at.wall);
+            match self.append(&decision.records, serving.end, timestamp, at.wall) {
                 Ok(end) => serving.end = end,
                 Err(Failure::Refused(refusal)) => {
                     let tickets = decision.replies.iter().map(|(ticket, _)| *ticket);
@@ -387,7 +388,7 @@ impl<M: Machine> Shard<M> {
             }
         }
         if let Some(uptime) = decision.uptime {
-            match self.append(&[uptime], serving.end, at.wall) {
+            match self.append(&[uptime], serving.end, at.wall, at.wall) {
                 Ok(end) => serving.end = end,
                 // The next record has these spans too.
                 Err(Failure::Refused(_)) => {}
@@ -402,6 +403,7 @@ impl<M: Machine> Shard<M> {
         &self,
         records: &[impl ShardRecord],
         expected: Offset,
+        timestamp: Timestamp,
         wall: Timestamp,
     ) -> Result<Offset, Failure> {
         if !(self.may_append)() {
@@ -415,11 +417,11 @@ impl<M: Machine> Shard<M> {
             for record in records {
                 let (key, value) = (record.key(), record.value());
                 let value = value.as_deref();
-                let bytes = batch.len_with(wall, Some(&key), value, &[]);
+                let bytes = batch.len_with(timestamp, Some(&key), value, &[]);
                 if bytes > BATCH_BYTES_MAX {
                     return Err(Failure::Refused(too_large(BATCH_BYTES_MAX)));
                 }
-                batch.push(wall, Some(&key), value, &[]);
+                batch.push(timestamp, Some(&key), value, &[]);
             }
             let batch = batch.build();
             let appended = self.partition.append_in_epoch(self.epoch, &batch, wall);

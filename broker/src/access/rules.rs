@@ -45,7 +45,7 @@ whole! {
     InitTransactionsRequest, EndTransactionRequest, AbortTransactionRequest
         => |request, rights| rights.check(Write, (TransactionalId, &request.transactional_id));
 
-    DescribeUsersRequest, DescribeTokensRequest, DescribeThrottlesRequest,
+    DescribeUsersRequest, ListDeletedUsersRequest, DescribeTokensRequest, DescribeThrottlesRequest,
     DescribeQuorumRequest, DescribeAclsRequest, DescribeQuotasRequest => |_, rights| rights.check(Describe, CLUSTER);
     DescribeClusterRequest => |_, rights| match rights.is_link() {
         true => rights.check_node(None),
@@ -69,7 +69,8 @@ whole! {
         => |request, rights| rights.check_change(&Json(request));
     FlushTierRequest, SaveCatalogRequest => |request, rights| rights.check_change(&Json(request));
     RecoverTopicRequest => |request, rights| rights.check_change(&Json(&request.topic));
-    DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
+    DeleteUserRequest, EndCertificatesRequest, RevokeTokenRequest, ReloadCertificatesRequest
+        => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
         rights.check_change(&json!({ "name": request.name, "user": request.user, "expires": request.expires }))
     };

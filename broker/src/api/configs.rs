@@ -6,7 +6,8 @@ use highwater_config::{MIRROR_ID, TopicSetting, TopicSettingSource, kafka};
 use highwater_coordination::controller::ControllerError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ConfigDescription, ConfigSource, DescribeConfigsRequest, DescribeConfigsResponse, TopicConfigs,
+    AUTO_REPLICAS, ConfigDescription, ConfigSource, DescribeConfigsRequest,
+    DescribeConfigsResponse, TopicConfigs,
 };
 
 use super::{Answer, Call, Handle};
@@ -99,8 +100,15 @@ fn described(
             doc: doc.to_owned(),
         })
     });
+    let grows = is_named(AUTO_REPLICAS) && image.grows(topic.id);
+    let growth = grows.then(|| ConfigDescription {
+        key: AUTO_REPLICAS.to_owned(),
+        value: "auto".to_owned(),
+        source: ConfigSource::Default,
+        doc: "The topic gets more replicas as brokers join.".to_owned(),
+    });
     let natives = wanted.map(config_description);
-    Ok(natives.chain(others).chain(texts).collect())
+    Ok(natives.chain(others).chain(texts).chain(growth).collect())
 }
 
 /// The wire format of a setting.

@@ -1,9 +1,10 @@
-//! DescribeUsers and DescribeTokens. Neither shows a key or a digest.
+//! DescribeUsers, ListDeletedUsers and DescribeTokens. None shows a key or a digest.
 
 use std::collections::BTreeSet;
 
 use highwater_protocol::messages::{
-    DescribeTokensRequest, DescribeTokensResponse, DescribeUsersRequest, DescribeUsersResponse,
+    DeletedUser, DescribeTokensRequest, DescribeTokensResponse, DescribeUsersRequest,
+    DescribeUsersResponse, ListDeletedUsersRequest, ListDeletedUsersResponse,
 };
 
 use super::{Answer, Call, Handle};
@@ -19,6 +20,15 @@ impl Handle for DescribeUsersRequest {
             .map(|(name, user)| describe_user(name, user))
             .collect();
         call.now(DescribeUsersResponse { users })
+    }
+}
+
+impl Handle for ListDeletedUsersRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let image = call.shared.metadata.image();
+        let deletions = image.security().identities().deletions();
+        let users = deletions.map(|(name, at)| DeletedUser::new(name.to_owned(), at));
+        call.now(ListDeletedUsersResponse::new(users.collect()))
     }
 }
 

@@ -34,10 +34,11 @@ const IN_MEMORY_MAX: usize = 1000;
 /// `tier.timeout`.
 const STORE_WAIT: Duration = Duration::from_secs(2);
 
-/// Who waits for the store.
+/// Who asks, and how long it waits for the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Asker {
     connection: u64,
+    is_kafka: bool,
     deadline: Instant,
 }
 
@@ -53,6 +54,7 @@ impl Handle for ListOffsetsRequest {
         };
         let asker = Asker {
             connection: call.peer.connection,
+            is_kafka: call.peer.kafka_listener.is_some(),
             deadline: Instant::now() + wait,
         };
         if is_in_memory(&self) {
@@ -236,6 +238,10 @@ fn find(
             code: ErrorCode::OffsetNotAvailable,
             message: "the new leader does not know the high watermark yet; try again".to_owned(),
         });
+    }
+    // Kafka's consumers start at the end by default, and would take the rest of a restore for new records.
+    if asker.is_kafka && !matches!(spec, OffsetSpec::Earliest) {
+        partition.check_live(ErrorCode::OffsetNotAvailable)?;
     }
     let (wanted, from) = match spec {
         OffsetSpec::Earliest => return Ok((Some(partition.log_start()), None)),

@@ -9,7 +9,7 @@ use highwater_coordination::partition_leader::{
 };
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId,
-    ProducerEpoch, StartNumber, TopicId,
+    ProducerEpoch, StartNumber, Timestamp, TopicId,
 };
 use highwater_protocol::messages::{
     Acks, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession, Isolation,
@@ -18,6 +18,7 @@ use highwater_protocol::messages::{
     TransactionMarker, WriteMarkersRequest,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::record_batch::verify_batch;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 use highwater_replica::partition::{Lead, Partition, written_means};
 use highwater_replica::test_replica::{
@@ -600,6 +601,21 @@ async fn writing_a_marker_with_transaction_version_one_waits_for_a_slow_follower
     let (errors, ()) = tokio::join!(broker.write_markers(markers.to_vec()), fetch_first_marker);
     assert_eq!(errors, [ErrorCode::None, ErrorCode::RequestTimedOut]);
     assert!(began.elapsed() < Duration::from_secs(5));
+    broker.broker.shutdown().await.unwrap();
+}
+
+/// A backup recognizes the parts of a transaction by that time.
+#[tokio::test]
+async fn a_transaction_marker_has_the_time_of_its_decision() {
+    let broker = Broker::start().await;
+    let decided = Timestamp::from_millis(1_700_000_000_000);
+    let (version, result) = (TransactionVersion::One, TransactionResult::Commit);
+    let mut marker = requests::marker(broker.topic_id, 7, LeaderEpoch::ZERO, version, result);
+    marker.decided = Some(decided);
+    assert_eq!(broker.write_markers(vec![marker]).await, [ErrorCode::None]);
+    let fetched = broker.fetch(broker.consumer(0)).await;
+    let header = verify_batch(&fetched.records).unwrap();
+    assert_eq!(header.max_timestamp, decided);
     broker.broker.shutdown().await.unwrap();
 }
 

@@ -143,6 +143,7 @@ pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
             | Api::DescribeTokens
             | Api::DescribeTransactions
             | Api::DescribeUsers
+            | Api::ListDeletedUsers
             | Api::ListGroups
             | Api::ListQueues
             | Api::ListTransactions

@@ -130,5 +130,6 @@ pub(crate) fn marker(
             topic_id,
             partitions: vec![PartitionId::ZERO],
         }],
+        decided: None,
     }
 }

@@ -57,12 +57,13 @@ pub(crate) fn write(
         now.image(),
         arrivals,
         |place, key, epoch, write| {
-            if !matches!(write, MarkerWrite::Batch(_, TransactionVersion::Two)) {
+            if !matches!(write, MarkerWrite::Batch(_, TransactionVersion::Two, _)) {
                 timeout = shared.peers.stretched(FIRST_COMMIT_TIMEOUT);
             }
             match write {
-                MarkerWrite::Batch(marker, version) => {
-                    waits.push(append(shared, key, epoch, &marker, version, wall, place)?);
+                MarkerWrite::Batch(marker, version, decided) => {
+                    let times = (decided.unwrap_or(wall), wall);
+                    waits.push(append(shared, key, epoch, &marker, version, times, place)?);
                 }
                 MarkerWrite::Offsets(end) => {
                     let shard = shared.coordinators.groups().in_epoch(key.1, epoch)?;
@@ -129,7 +130,7 @@ fn append(
     epoch: Option<LeaderEpoch>,
     marker: &Marker,
     version: TransactionVersion,
-    now: Timestamp,
+    (decided, now): (Timestamp, Timestamp),
     place: Place,
 ) -> Result<Wait<Place>, Refusal> {
     let partition = shared.leader(key, epoch)?;
@@ -141,7 +142,7 @@ fn append(
         let message = "this broker's lease has expired";
         return Err(refusal(ErrorCode::NotLeader, message));
     }
-    match partition.append_marker_in(epoch, marker, version, now) {
+    match partition.append_marker_in(epoch, marker, version, decided, now) {
         Ok(appended) => Ok(Wait {
             partition,
             epoch: appended.epoch,

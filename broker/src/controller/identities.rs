@@ -6,15 +6,18 @@ use std::sync::Arc;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::identities::{
     FIRST_USER, alter_user, check_login_remains, create_first_user, create_token, delete_user,
-    lacks_first_user, revoke_token,
+    end_certificates, lacks_first_user, revoke_token,
 };
 use highwater_coordination::identities::{Token, User};
+use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
     AlterUserRequest, AlterUserResponse, CreateTokenRequest, CreateTokenResponse,
-    DeleteUserRequest, DeleteUserResponse, PasswordDescription, RevokeTokenRequest,
-    RevokeTokenResponse, TokenDescription, UserDescription,
+    DeleteUserRequest, DeleteUserResponse, EndCertificatesRequest, EndCertificatesResponse,
+    PasswordDescription, RevokeTokenRequest, RevokeTokenResponse, TokenDescription,
+    UserDescription,
 };
+use highwater_protocol::metadata_version::ENDED_CERTIFICATES;
 use highwater_security::{Secret, random, scram};
 use tracing::{debug, info};
 
@@ -95,6 +98,29 @@ impl ControllerRequest for DeleteUserRequest {
         let name = self.name.clone();
         Some(Box::new(move |_, image| {
             image.security().identities().user(&name).is_none()
+        }))
+    }
+}
+
+impl ControllerRequest for EndCertificatesRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let clock = Arc::clone(&controller.clock);
+        let ended = controller
+            .change(move |now| Ok(end_certificates(now.image, &self.users, clock.stamp())?));
+        ended.await?;
+        Ok(EndCertificatesResponse::new(false))
+    }
+
+    fn since(&self) -> MetadataVersion {
+        ENDED_CERTIFICATES
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<EndCertificatesResponse>> {
+        let last = self.users.last().cloned();
+        Some(Box::new(move |_, image| {
+            let identities = image.security().identities();
+            last.as_ref()
+                .is_none_or(|one| identities.has_ended_certificate(&one.name, one.at))
         }))
     }
 }

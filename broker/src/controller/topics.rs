@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_config::{Durability, Tiered, TopicConfig, kafka};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
+use highwater_coordination::controller::internal_topics::{ISR_MIN_KEY, skip_first_schema_ids};
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
 use highwater_coordination::placement::place_beside_filling;
 use highwater_protocol::error_code::ErrorCode;
@@ -21,6 +21,7 @@ use highwater_protocol::metadata_version::{ASSIGNED_REPLICAS, KAFKA_SETTINGS};
 use highwater_replica::record_protection::{PINNED, guard_changes, guard_new};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
+use highwater_security::random;
 use tracing::info;
 
 use super::{ChangeError, Controller};
@@ -82,6 +83,11 @@ impl Controller {
             };
             if grows {
                 let record = decide::let_grow(image, command.id, replicas);
+                decision.records.extend(record);
+            }
+            if config.restore_id.is_some() {
+                let distance = u32::from_be_bytes(random::bytes::<4>());
+                let record = skip_first_schema_ids(image, distance);
                 decision.records.extend(record);
             }
             if !validate_only {

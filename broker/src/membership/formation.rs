@@ -94,6 +94,9 @@ const QUIET_MAX: Duration = Duration::from_secs(5);
 /// Node id of the node that forms a cluster, unless it is configured.
 const NODE_ID_FIRST: NodeId = NodeId::new(1);
 
+/// The usual reason why a broker without a running quorum node refuses requests.
+pub(super) const NOT_A_MEMBER: &str = "the broker does not belong to a cluster yet; try again";
+
 /// Looks up the addresses of a seed.
 type Resolver = dyn Fn(&str) -> BoxFuture<'static, Vec<SocketAddr>> + Send + Sync;
 
@@ -231,7 +234,7 @@ impl Newcomer {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
-        answering(asked, me, joining).await
+        answering(asked, me, NOT_A_MEMBER, joining).await
     }
 
     /// Asks the other seeds once whether the quorum of a member was replaced. This node does not answer yet, so asking
@@ -621,22 +624,32 @@ enum Next {
 pub(crate) struct Answerer {
     response: DiscoverResponse,
     promise: Promise,
+    /// Why all other requests are refused. Strangers see it.
+    refusal: &'static str,
 }
 
 impl Answerer {
     pub(crate) fn new(response: DiscoverResponse) -> Self {
         let promise = Promise::new(response.incarnation);
-        Self { response, promise }
+        Self {
+            response,
+            promise,
+            refusal: NOT_A_MEMBER,
+        }
     }
 }
 
-/// Answers Discover with `me` until `work` ends.
+/// Answers Discover with `me`, and other requests with `refusal`, until `work` ends.
 pub(super) async fn answering<T>(
     asked: Asked<'_>,
     me: DiscoverResponse,
+    refusal: &'static str,
     work: impl Future<Output = T>,
 ) -> T {
-    let me = Arc::new(Answerer::new(me));
+    let me = Arc::new(Answerer {
+        refusal,
+        ..Answerer::new(me)
+    });
     tokio::select! {
         done = work => done,
         never = answer_peers(asked, &me) => match never {},
@@ -737,10 +750,7 @@ fn reply(frame: Bytes, me: &Answerer) -> Vec<Bytes> {
             let version = DiscoverRequest::API.versions().1;
             encode_response(&me.response, version, header.correlation)
         }
-        Ok(header) => {
-            let message = "the broker does not belong to a cluster yet; try again";
-            encode_error_response(ErrorCode::Busy, message, header.correlation)
-        }
+        Ok(header) => encode_error_response(ErrorCode::Busy, me.refusal, header.correlation),
         Err(_) => Vec::new(),
     }
 }

@@ -11,6 +11,7 @@ use highwater_protocol::ids::{DirectoryId, NodeId};
 use highwater_protocol::messages::DiscoverRequest;
 use highwater_transport::{ConnectError, RequestError};
 
+use crate::membership::self_repair::WAS_REPLACED;
 use crate::shared::Shared;
 
 /// Time limit for an answer: up to three round trips of a slow link.
@@ -54,7 +55,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             Found::Stranger(text) => Some(text),
             Found::Leaderless | Found::Other => None,
         });
-        let strangers: Vec<String> = strangers.take(NAMED_MAX).collect();
+        let mut strangers: Vec<String> = strangers.collect();
+        let metrics = shared.metrics.resources();
+        metrics.set_directories_unexpected(strangers.len());
+        strangers.truncate(NAMED_MAX);
         let text = if strangers.is_empty() {
             (explained.elapsed() > ALL_RUN_AFTER).then(|| ALL_RUN.to_owned())
         } else {
@@ -89,6 +93,13 @@ async fn who_is_at(shared: &Shared, node: NodeId, expected: DirectoryId) -> Foun
         Err(RequestError::Connect(ConnectError::WrongCluster { .. })) => Found::Stranger(format!(
             "the broker at the address of node {node} has the data directory of another cluster or quorum, or this one has"
         )),
+        Err(RequestError::Connect(ConnectError::Refused { message, .. }))
+            if message == WAS_REPLACED =>
+        {
+            Found::Stranger(format!(
+                "node {node} runs on a data directory that {expected} has replaced"
+            ))
+        }
         _ => Found::Other,
     }
 }

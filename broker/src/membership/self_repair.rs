@@ -14,7 +14,9 @@ use thiserror::Error;
 use tracing::warn;
 
 use crate::cluster::identity::{Identity, Stage};
-use crate::membership::formation::{Asked, FormationError, Join, Newcomer, Offer, answering};
+use crate::membership::formation::{
+    Asked, FormationError, Join, NOT_A_MEMBER, Newcomer, Offer, answering,
+};
 use crate::membership::rejoin::{self, Consent, RejoinError, Rejoined, Replicas};
 use crate::shared::readiness::Readiness;
 
@@ -28,6 +30,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const WITHOUT_JOURNAL: &str = "other brokers to lead all its partitions, because its journal cannot be replayed without the damaged \
     file `data-dir`. If a partition has no other replica, stop this broker and run `highwater quorum rejoin`, which keeps the logs \
     and gives up only the journal";
+
+/// What a replaced directory tells those who call. Without a quorum, that is how the other brokers and `doctor` learn the cause.
+pub(super) const WAS_REPLACED: &str = "another data directory has replaced this broker's, which waits to rejoin. If there is no \
+    controller, start the broker on the directory that it has used last: if its volume failed to mount and is back, that directory is \
+    under the mount point";
 
 /// What is wrong with a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +97,7 @@ impl Repair<'_> {
             DirectoryIdentity::Lost(_) | DirectoryIdentity::Unknown => (Replicas::Restored, None),
         };
         let waiting = async {
-            let mut waits = Waits::new(self.readiness);
+            let mut waits = Waits::new(self.readiness, flaw);
             if let Some((directory, why)) = takes_over {
                 self.take_over(own, &others, directory, why, &mut waits)
                     .await?;
@@ -105,7 +112,11 @@ impl Repair<'_> {
             quorum: own.quorum,
             ..newcomer.introduction()
         };
-        let consent = answering(asked, me, waiting).await?;
+        let refusal = match flaw {
+            Flaw::Metadata => NOT_A_MEMBER,
+            Flaw::Replaced => WAS_REPLACED,
+        };
+        let consent = answering(asked, me, refusal, waiting).await?;
         Ok(rejoin::replace_files(data_dir, &consent, replicas, &lock)?)
     }
 
@@ -163,21 +174,27 @@ impl Repair<'_> {
 /// Tells `/readyz` and the log what a repair waits for.
 struct Waits<'a> {
     readiness: &'a Readiness,
+    flaw: Flaw,
     reported: Option<Instant>,
 }
 
 impl<'a> Waits<'a> {
-    fn new(readiness: &'a Readiness) -> Self {
+    fn new(readiness: &'a Readiness, flaw: Flaw) -> Self {
         readiness.waits_for("rejoining its cluster");
         let reported = None;
         Self {
             readiness,
+            flaw,
             reported,
         }
     }
 
     async fn pause_for(&mut self, what: &str) {
-        let text = format!("rejoining its cluster: waiting for {what}");
+        let cause = match self.flaw {
+            Flaw::Metadata => "",
+            Flaw::Replaced => "another data directory has replaced this one; ",
+        };
+        let text = format!("{cause}rejoining its cluster: waiting for {what}");
         self.readiness.waits_for(&text);
         if self
             .reported

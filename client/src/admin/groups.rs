@@ -313,7 +313,8 @@ impl Admin {
         name: &str,
         offsets: &BTreeMap<PartitionName, Offset>,
     ) -> Result<(), AdminError> {
-        self.commit_positions(name, offsets, None).await
+        let offsets = offsets.iter().map(|(at, offset)| (at, (*offset, None)));
+        self.commit(name, offsets.collect(), None, None).await
     }
 
     /// Like [`Self::set_group_offsets`], with the text that a consumer has committed with each offset.
@@ -355,15 +356,15 @@ impl Admin {
             .await
     }
 
-    /// Commits offsets of a group without members, also as a part of a transaction.
+    /// Commits offsets of a group without members, as a part of a transaction.
     pub(crate) async fn commit_positions(
         &self,
         name: &str,
-        offsets: &BTreeMap<PartitionName, Offset>,
-        transaction: Option<&m::CommitInTransaction>,
+        offsets: &BTreeMap<PartitionName, (Offset, Option<String>)>,
+        transaction: &m::CommitInTransaction,
     ) -> Result<(), AdminError> {
-        let offsets = offsets.iter().map(|(at, offset)| (at, (*offset, None)));
-        self.commit(name, offsets.collect(), None, transaction)
+        let offsets = offsets.iter().map(|(at, offset)| (at, offset.clone()));
+        self.commit(name, offsets.collect(), None, Some(transaction))
             .await
     }
 

@@ -5,9 +5,9 @@ use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{
-    AlterUserRequest, CreateTokenRequest, DeleteUserRequest, DescribeTokensRequest,
-    DescribeUsersRequest, RevokeTokenRequest, ScramHash, TokenDescription, UserDescription,
-    UserPresence,
+    AlterUserRequest, CreateTokenRequest, DeleteUserRequest, DeletedUser, DescribeTokensRequest,
+    DescribeUsersRequest, EndCertificatesRequest, ListDeletedUsersRequest, RevokeTokenRequest,
+    ScramHash, TokenDescription, UserDescription, UserPresence,
 };
 use highwater_security::{Secret, scram, token};
 
@@ -128,6 +128,34 @@ impl Admin {
     pub async fn list_users(&self) -> Result<Vec<UserDescription>, AdminError> {
         let request = DescribeUsersRequest { names: None };
         Ok(self.ask(&request, |_| None).await?.users)
+    }
+
+    /// The deleted users, whose certificates the cluster refuses. A cluster with brokers before release 0.5 has none.
+    ///
+    /// # Errors
+    /// [`AdminError`]
+    pub async fn list_deleted_users(&self) -> Result<Vec<DeletedUser>, AdminError> {
+        let request = ListDeletedUsersRequest::new(false);
+        match self.ask(&request, |_| None).await {
+            Err(error) if error.has_no_common_version() => Ok(Vec::new()),
+            listed => Ok(listed?.users),
+        }
+    }
+
+    /// Ends the certificates of up to 1,000 users that another cluster has deleted. It changes no user, and cannot be undone.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `UnsupportedVersion` from a broker before release 0.5.
+    pub async fn end_certificates(&self, users: Vec<DeletedUser>) -> Result<(), AdminError> {
+        let request = EndCertificatesRequest::new(users);
+        match self.ask(&request, |_| None).await {
+            Err(error) if error.has_no_common_version() => Err(AdminError::Refused {
+                subject: "deleted users".to_owned(),
+                code: ErrorCode::UnsupportedVersion,
+                message: "the broker is too old to end certificates: upgrade it".to_owned(),
+            }),
+            ended => ended.map(drop),
+        }
     }
 
     /// Creates a token with which its bearer uses the admin endpoint as `user`. It cannot be shown again.

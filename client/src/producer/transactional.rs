@@ -234,9 +234,27 @@ impl Transaction<'_> {
         group: &str,
         offsets: &BTreeMap<PartitionName, Offset>,
     ) -> Result<(), TransactionError> {
+        let offsets = offsets.iter();
+        let offsets = offsets.map(|(at, offset)| (at.clone(), (*offset, None)));
+        let offsets: BTreeMap<_, _> = offsets.collect();
+        self.commit_positions_with_metadata(group, &offsets).await
+    }
+
+    /// Like [`Self::commit_positions`], with a text for each offset, which [`Admin::group_offsets`] returns.
+    ///
+    /// # Errors
+    /// [`TransactionError::Positions`]
+    ///
+    /// # Cancel safety
+    /// Like [`Self::commit_offsets`].
+    pub async fn commit_positions_with_metadata(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<PartitionName, (Offset, Option<String>)>,
+    ) -> Result<(), TransactionError> {
         let transaction = self.begin_offsets();
         let admin = Admin::new(self.session.producer().client());
-        let committed = admin.commit_positions(group, offsets, Some(&transaction));
+        let committed = admin.commit_positions(group, offsets, &transaction);
         let committed = committed.await;
         self.end_offsets(committed.map_err(|source| TransactionError::Positions {
             transactional_id: self.session.shared_id(),

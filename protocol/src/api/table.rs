@@ -351,7 +351,7 @@ apis! { ($) frozen {
         extended ExtendedReplicaLogsRequest => ExtendedReplicaLogsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the end of transactions.
-    WriteMarkers = 51, versions 1..=2, FencedMarkersRequest => WriteMarkersResponse,
+    WriteMarkers = 51, versions 1..=3, FencedMarkersRequest => WriteMarkersResponse,
         asked by Brokers(_), answered by Leader, repeat Harmless, needs Hello;
     /// Between brokers: whether partitions are part of a transaction.
     VerifyTransaction = 52, versions 1..=1, VerifyTransactionRequest => VerifyTransactionResponse,
@@ -540,4 +540,10 @@ apis! { ($) frozen {
     #[doc(hidden)]
     QueueHolds = 127, versions 1..=1, QueueHoldsRequest => QueueHoldsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
+    /// List the deleted users, whose certificates have ended.
+    ListDeletedUsers = 128, versions 1..=1, ListDeletedUsersRequest => ListDeletedUsersResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// End the certificates of users that another cluster has deleted.
+    EndCertificates = 129, versions 1..=1, EndCertificatesRequest => EndCertificatesResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
 } }

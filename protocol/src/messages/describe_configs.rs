@@ -7,6 +7,9 @@ use crate::error_code::ErrorCode;
 /// text is described only if the request names its key.
 pub const KAFKA_TEXT_PREFIX: &str = "kafka.";
 
+/// The key that has the value `auto` while a topic gets more replicas as brokers join. It is described only if the request names it.
+pub const AUTO_REPLICAS: &str = "replicas";
+
 wire_enum! {
     /// The source of a value.
     pub enum ConfigSource {

@@ -3,7 +3,7 @@
 
 use crate::codec::wire_struct;
 use crate::error_code::ErrorCode;
-use crate::ids::{LeaderEpoch, PartitionId, TopicId};
+use crate::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId};
 use crate::transaction_record::{TransactionResult, TransactionTopic, TransactionVersion};
 
 use super::{GroupTopicResult, ProducerIdentity};
@@ -55,6 +55,8 @@ wire_struct! {
         pub result: TransactionResult;
         /// The partitions.
         pub topics: Vec<TransactionTopic>;
+        /// When the result was decided: the timestamp of the marker in every partition. Absent: each leader takes its own time.
+        pub decided: Option<Timestamp>, since 3;
     }
 }
 

@@ -1,6 +1,7 @@
-//! AlterUser, DeleteUser and DescribeUsers.
+//! AlterUser, DeleteUser and DescribeUsers. ListDeletedUsers and EndCertificates carry deletions to another cluster.
 
 use crate::codec::{wire_enum, wire_struct};
+use crate::ids::Timestamp;
 use crate::masked::Masked;
 
 wire_enum! {
@@ -139,5 +140,52 @@ wire_struct! {
     pub struct DescribeUsersResponse {
         /// Those that exist, by name.
         pub users: Vec<UserDescription>;
+    }
+}
+
+wire_struct! {
+    /// The last deletion of a user. Its name may belong to a new user since.
+    #[non_exhaustive]
+    pub struct DeletedUser {
+        /// The name, without `User:`.
+        pub name: String;
+        /// Certificates with this name that were issued until this time are refused.
+        pub at: Timestamp;
+    }
+}
+
+wire_struct! {
+    /// Lists the deleted users.
+    #[non_exhaustive]
+    pub struct ListDeletedUsersRequest {
+        /// Reserved, false.
+        pub reserved: bool;
+    }
+}
+
+wire_struct! {
+    /// The deleted users.
+    #[non_exhaustive]
+    pub struct ListDeletedUsersResponse {
+        /// Those that the cluster remembers, by name.
+        pub users: Vec<DeletedUser>;
+    }
+}
+
+wire_struct! {
+    /// Ends certificates as these deletions did.
+    #[non_exhaustive]
+    pub struct EndCertificatesRequest {
+        /// At most 1,000 deletions.
+        pub users: Vec<DeletedUser>;
+    }
+}
+
+wire_struct! {
+    /// The certificates have ended.
+    #[non_exhaustive]
+    pub struct EndCertificatesResponse {
+        /// Reserved, false.
+        pub reserved: bool;
     }
 }

@@ -204,7 +204,7 @@ impl Compaction {
         let written_ms = sources.map(|source| source.segment.written_ms()).max();
         let mut swap = || {
             let time = target.keep_time(disk, written_ms.unwrap_or(i64::MIN))?;
-            let seal = target.finish(disk, first_append.map(Timestamp::millis), &aborted)?;
+            let seal = target.finish(disk, first_append.map(Timestamp::millis), time, &aborted)?;
             self.log.swap(&copying.sources, &seal, time)
         };
         let swapped = swap();

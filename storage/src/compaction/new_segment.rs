@@ -201,6 +201,7 @@ impl NewSegment {
         &mut self,
         disk: &dyn Disk,
         first_append_ms: Option<i64>,
+        time: Option<SavedTime>,
         aborted: &[AbortedTransaction],
     ) -> Result<Seal, IoError> {
         self.fill_gap()?;
@@ -219,6 +220,7 @@ impl NewSegment {
             log_bytes: self.written,
             max_timestamp_ms: self.newest_ms,
             first_append_ms,
+            floor_ms: time.map(|time| time.floor_ms),
             last_epoch: self.last_epoch,
             log_checksum: LogChecksum::Crc32c(self.crc),
             index_interval_bytes: self.interval,

@@ -88,7 +88,9 @@ impl Keyed {
         let marker = marker(FIRST_ID + producer, known.epoch().get() + 1, result);
         let (epoch, now) = (self.epoch(), self.now());
         let version = TransactionVersion::Two;
-        let appended = self.log().append_marker(&marker, version, epoch, now)?;
+        let appended = self
+            .log()
+            .append_marker(&marker, version, epoch, now, now)?;
         let at = self.truth.end;
         let markers = &mut self.truth.transactions.markers;
         markers.insert(at, (producer, commits));

@@ -58,8 +58,8 @@ fn a_bit_flip_takes_a_replicated_log_offline_before_corrupt_data_is_served() {
             assert!(content.starts_with(&served), "{context}");
             assert!(matches!(error, Some(ReadError::Offline(_))), "{context}");
             harness.kill();
-            let refused = harness.open();
-            assert!(matches!(refused, Err(OpenError::KnownDamage { .. })));
+            harness.open().unwrap();
+            assert!(harness.log().is_suspect(), "{context}");
         }
     }
 }

@@ -111,39 +111,75 @@ fn a_clock_that_was_ahead_does_not_keep_the_records_that_arrived_meanwhile() {
     }
 }
 
+fn file_of_first_segment(world: &World, kind: SegmentFileKind) -> std::path::PathBuf {
+    world.log().segment_list()[0].path(kind)
+}
+
+fn seal(world: &World) {
+    world.log().roll().unwrap();
+    world.harness.engine().run_pending();
+}
+
+fn restart_without_time_file(world: &mut World) {
+    let path = file_of_first_segment(world, SegmentFileKind::Time);
+    world.harness.engine().close().unwrap();
+    assert!(world.harness.disk.content(&path).is_ok());
+    world.harness.disk.lose_file(&path);
+    world.restart(None);
+}
+
 #[test]
-fn retention_does_not_delete_a_segment_early_if_the_file_with_its_append_time_is_lost() {
-    for is_sealed in [false, true] {
-        let mut world = World::new(deleting());
-        world.append(&[(1, true, LONG_AGO)]);
-        world.append(&[(2, true, NONE)]);
+fn late_records_expire_on_time_if_the_file_with_their_arrival_is_lost() {
+    for (is_sealed, is_compacted) in [(false, false), (true, false), (true, true)] {
+        let mut world = World::new(if is_compacted {
+            compacting(0, deleting())
+        } else {
+            deleting()
+        });
+        world.append(&[(1, true, LONG_AGO), (1, true, LONG_AGO)]);
         if is_sealed {
-            world.log().roll().unwrap();
-            world.harness.engine().run_pending();
+            seal(&world);
         }
-        world.log().flush().unwrap();
-        let path = crate::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
+        world.wait(RETENTION_MS / 2);
+        assert_eq!(world.log().segment_list()[0].generation > 0, is_compacted);
+        restart_without_time_file(&mut world);
+        world.wait(RETENTION_MS / 2);
+        assert_eq!(world.readable().last(), Some(&1));
+        let path = file_of_first_segment(&world, SegmentFileKind::Time);
         assert!(world.harness.disk.content(&path).is_ok());
-        world.harness.disk.lose_file(&path);
-        world.restart(None);
-        world.wait(RETENTION_MS);
-        assert_eq!(world.readable(), [0, 1]);
-        assert!(world.harness.disk.content(&path).is_ok());
-        world.wait(2 * TICK);
+        world.wait(TICK);
         assert!(world.readable().is_empty());
     }
 }
 
-#[test]
-fn the_max_timestamp_of_a_segment_is_recomputed_if_its_timestamp_file_is_lost() {
+/// A segment with a record without a timestamp has lost its time, and its seal has no copy, like those of release 0.4.
+fn without_any_floor() -> World {
     let mut world = World::new(deleting());
     world.append(&[(1, true, LONG_AGO)]);
     world.append(&[(2, true, NONE)]);
-    world.log().flush().unwrap();
-    let path = crate::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
-    world.harness.engine().close().unwrap();
-    world.harness.disk.lose_file(&path);
-    world.restart(None);
+    seal(&world);
+    let mut old = world.log().segment_list()[0].seal().unwrap();
+    old.floor_ms = None;
+    let path = file_of_first_segment(&world, SegmentFileKind::Seal);
+    old.write(&world.harness.disk, &path).unwrap();
+    restart_without_time_file(&mut world);
+    world
+}
+
+#[test]
+fn retention_does_not_delete_a_segment_early_if_the_file_with_its_append_time_is_lost() {
+    let mut world = without_any_floor();
+    world.wait(RETENTION_MS);
+    assert_eq!(world.readable(), [0, 1]);
+    let path = file_of_first_segment(&world, SegmentFileKind::Time);
+    assert!(world.harness.disk.content(&path).is_ok());
+    world.wait(2 * TICK);
+    assert!(world.readable().is_empty());
+}
+
+#[test]
+fn the_max_timestamp_of_a_segment_is_recomputed_if_its_timestamp_file_is_lost() {
+    let world = without_any_floor();
     let (log, from) = (world.log(), Offset::ZERO);
     let age = || log.segments_from(from)[0].max_timestamp_ms;
     assert!(age() > Some(LONG_AGO) || log.ages_checked_until(from) == from);

@@ -201,7 +201,7 @@ impl Harness {
 
     fn write_marker(&self, marker: &Marker, version: TransactionVersion) -> AppendResult {
         self.log()
-            .append_marker(marker, version, self.epoch(), self.now())
+            .append_marker(marker, version, self.epoch(), self.now(), self.now())
     }
 
     fn end(&mut self, id: u64, epoch: u16, result: TransactionResult) -> Result<bool, AppendError> {

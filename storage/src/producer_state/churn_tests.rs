@@ -150,6 +150,33 @@ fn a_follower_that_has_forgotten_a_producer_does_not_store_its_retry_as_the_lead
 }
 
 #[test]
+fn the_wait_for_a_forgotten_producer_outlasts_a_restart_and_ends_on_time() {
+    // The time of the restart, and the first minute in which a new producer is admitted. The last clock is behind.
+    for (restart, admitted) in [(4, 10), (600, 600), (-600, -590)] {
+        let disk = SimDisk::new();
+        let engine = start_with(&disk, 100);
+        let follower = testing::create(&engine, testing::meta());
+        for id in 0..130 {
+            let mut one = batch(id, 0);
+            stamp(&mut one, Offset::new(id), LeaderEpoch::new(1));
+            follower.append_replicated(&one, ms(0)).unwrap();
+        }
+        engine.close().unwrap();
+        drop((follower, engine));
+
+        let engine = start_with(&disk, 100);
+        let leader = testing::open_only_log(&engine).unwrap().0;
+        assert!(leader.producer(ProducerId::new(0)).is_none());
+        for minute in restart..admitted {
+            let retry = send(&leader, &batch(0, 0), minute * MINUTE);
+            let waits = matches!(retry, Err(AppendError::TooManyProducers { .. }));
+            assert!(waits, "minute {minute}: {retry:?}");
+        }
+        send(&leader, &batch(130, 0), admitted * MINUTE).unwrap();
+    }
+}
+
+#[test]
 fn a_jump_of_the_clock_does_not_make_producers_silent() {
     let budget = Arc::new(ProducerBudget::new(100));
     let mut table = Producers::default().paid_from(&budget);

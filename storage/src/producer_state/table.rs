@@ -90,6 +90,8 @@ pub struct Producers {
     clock: SteadyClock,
     /// Until this time of `clock`, an unknown producer may be one that was forgotten early and still retries.
     doubts_until_ms: i64,
+    /// The same time by the broker's clock, in a copy or a snapshot, until `clock` takes it over.
+    pub(crate) saved_doubts_until: Option<Timestamp>,
     /// The producers that were added since the last snapshot.
     pub(crate) unsaved: usize,
     /// The part of the broker's budget that this table uses; copies and tables in tests use none.
@@ -117,6 +119,7 @@ impl Clone for Producers {
         Self {
             known: self.known.clone(),
             open: self.open.clone(),
+            saved_doubts_until: self.doubts_until(),
             ..Self::with_max(self.max)
         }
     }
@@ -141,6 +144,7 @@ impl Producers {
             max: max.max(1),
             clock: SteadyClock::default(),
             doubts_until_ms: 0,
+            saved_doubts_until: None,
             unsaved: 0,
             share: None,
             looked: None,
@@ -177,10 +181,29 @@ impl Producers {
         with.doubts_until_ms = with
             .doubts_until_ms
             .max(with.clock.elapsed_ms + doubts_left_ms);
+        with.saved_doubts_until = with.saved_doubts_until.max(self.saved_doubts_until);
         *self = match self.share.take() {
             Some(share) => with.with_share(share),
             None => with,
         };
+    }
+
+    /// Until when unknown producers must wait, by the broker's clock. The end of time if the table has not seen that clock yet.
+    pub(crate) fn doubts_until(&self) -> Option<Timestamp> {
+        let left_ms = self.doubts_until_ms - self.clock.elapsed_ms;
+        let now_ms = self.clock.reading.map_or(i64::MAX, Timestamp::millis);
+        let own = (left_ms > 0).then(|| Timestamp::from_millis(now_ms.saturating_add(left_ms)));
+        own.max(self.saved_doubts_until)
+    }
+
+    /// Advances the clock, and continues a saved wait on it. A clock that is behind does not make that wait longer than a new one.
+    fn advance(&mut self, now: Timestamp) {
+        self.clock.advance(now);
+        if let Some(until) = self.saved_doubts_until.take() {
+            let left_ms = until.millis().saturating_sub(now.millis());
+            let until_ms = self.clock.elapsed_ms + left_ms.clamp(0, SILENT_MS_MIN);
+            self.doubts_until_ms = self.doubts_until_ms.max(until_ms);
+        }
     }
 
     /// The producers that may be forgotten, with the offset of their last batch, lowest first.
@@ -297,7 +320,7 @@ impl Producers {
             return true;
         }
         let new = ids.collect::<HashSet<_>>().len();
-        self.clock.advance(now);
+        self.advance(now);
         let has_room = self.pressure(new) < Pressure::Full
             || (new == 1 && self.first_to_forget(Pressure::Full).is_some());
         let is_admitted = has_room && self.clock.elapsed_ms >= self.doubts_until_ms;
@@ -496,7 +519,7 @@ impl Producers {
             self.expire(expiry, steady);
         }
         self.update_share();
-        self.clock.advance(now);
+        self.advance(now);
         while let Some(id) = self.first_to_forget(self.pressure(0).min(Pressure::Crowded)) {
             self.forget(id);
         }

@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, mutate};
 use crate::offset_index::IndexEntry;
 use crate::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
 use crate::seal::Seal;
-use crate::segment::{Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
+use crate::segment::{SavedTime, Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
 use crate::small_file;
 use crate::time_index::IndexBuilder;
 use crate::{offset_index, time_index};
@@ -61,7 +61,9 @@ impl Recovery<'_> {
         }
         let state = SegmentState::sealed(&seal);
         let segment = Segment::new(Arc::from(self.dir), found.name, state);
-        segment.load_time(self.disk(), false)?;
+        let end = seal.end_offset;
+        let copy = seal.floor_ms.map(|floor_ms| SavedTime { end, floor_ms });
+        segment.load_time(self.disk(), copy, false)?;
         let needs_repair = &segment.needs_repair;
         needs_repair.store(found.lacks_file, Ordering::Relaxed);
         progress.segments.push(segment);
@@ -209,7 +211,7 @@ impl Recovery<'_> {
         };
         let segment = Segment::new(Arc::from(self.dir), found.name, state);
         segment.unverified.remove(&(start.position..end.position));
-        segment.load_time(self.disk(), has_untimed || ends_empty)?;
+        segment.load_time(self.disk(), point.time_of(base), has_untimed || ends_empty)?;
         // The metadata log has neither a retention nor times.
         let has_ages = self.options.retention_ms.is_some() || newest > Some(0);
         if has_ages && end.offset > point.offset {

@@ -9,8 +9,9 @@
 //! that each retention check brings it up to date. A start that finds it out of date counts from the first check: a time
 //! that is not known is never taken for an early one.
 //!
-//! A start cannot tell a segment that needs no file from one that has lost it. So the batch headers of such a segment are read
-//! once, before it is deleted for its age or copied: see [`Log::check_floor`].
+//! A segment that has lost the file would look like one that needs none. So its seal, or the checkpoint until then, has a copy of
+//! the floor. Releases before 0.5.0 wrote no copy, so the batch headers of a segment with neither are read once, before it is
+//! deleted for its age or copied: see [`Log::check_floor`].
 
 use std::ops::Range;
 use std::path::Path;
@@ -63,6 +64,17 @@ impl SavedTime {
         let (end, floor_ms) = (fields.offset()?, fields.i64()?);
         fields.finish()?;
         Ok(Self { end, floor_ms })
+    }
+
+    /// The envelope that follows that of a seal or a checkpoint at `end`. There is none without a floor.
+    pub(crate) fn encode_copy(end: Offset, floor_ms: Option<i64>) -> Vec<u8> {
+        floor_ms.map_or_else(Vec::new, |floor_ms| Self { end, floor_ms }.encode())
+    }
+
+    /// The floor in such an envelope. A slot of the checkpoint is overwritten in place, so it may have one of an earlier `end`.
+    pub(crate) fn decode_copy(end: Offset, bytes: &[u8]) -> Option<i64> {
+        let copy = Self::decode(bytes).ok()?;
+        (copy.end == end).then_some(copy.floor_ms)
     }
 
     /// The caller syncs the directory.
@@ -191,13 +203,22 @@ impl Segment {
         times.ends_empty.store(ends_empty, order);
     }
 
-    /// Reads the floor at a start. `needs_floor`: recovery has read batches that need one.
-    pub(crate) fn load_time(&self, disk: &dyn Disk, needs_floor: bool) -> Result<(), IoError> {
+    /// Reads the floor at a start. `copy`: that in the seal or the checkpoint. `needs_floor`: recovery has read batches that need
+    /// one.
+    pub(crate) fn load_time(
+        &self,
+        disk: &dyn Disk,
+        copy: Option<SavedTime>,
+        needs_floor: bool,
+    ) -> Result<(), IoError> {
         let bytes = small_file::read_all(disk, &self.path(SegmentFileKind::Time))?;
         let saved = bytes.map(|bytes| SavedTime::decode(&bytes).unwrap_or(self.open_time()));
         let has_timestamps = self.max_timestamp_ms().is_some_and(|newest| newest >= 0);
-        let floor = match saved {
-            Some(saved) if saved.end == self.end() => saved.floor_ms,
+        // The copy would hide what these mutants fail to write.
+        let copy = mutate!(copy, FloorNotSynced => None, FloorNotUpdated => None);
+        let current = saved.filter(|saved| saved.end == self.end());
+        let floor = match current.or(copy).or(saved) {
+            Some(found) if found.end == self.end() => found.floor_ms,
             None if has_timestamps && !needs_floor => NO_TIMESTAMP,
             _ => UNKNOWN,
         };

@@ -1,9 +1,12 @@
 //! What a client hears from a broker that does not lead its partition, and what tools hear of the producers in one.
 
-use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER};
+use highwater_client::NewTopic;
+use highwater_kafka::error::codes::{
+    FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER, OFFSET_NOT_AVAILABLE,
+};
 use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use highwater_kafka::messages::offset_for_leader_epoch::*;
-use highwater_tests::embedded::start_cluster;
+use highwater_tests::embedded::{client_of, start_cluster};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::retry;
 
@@ -99,6 +102,24 @@ async fn offset_for_leader_epoch_returns_the_start_offset_of_the_next_epoch() {
         assert_eq!(found, (NONE, 0, 2));
     }
     broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_has_no_end_to_start_at_until_its_restore_is_complete() {
+    let (broker, mut client) = connected().await;
+    let admin = client_of(&broker).await.admin();
+    let locked = NewTopic::new(TOPIC).partitions(1).config("restore.id", "7");
+    admin.create_topic(locked).await.unwrap();
+    let mut code = |at| client.ask(&latest(at), 9).topics[0].partitions[0].error_code;
+    retry("it has a leader", || {
+        (code(-2) == NONE).then_some(()).ok_or("none")
+    });
+    assert_eq!([code(-1), code(1)], [OFFSET_NOT_AVAILABLE; 2]);
+    let unlock = admin.alter_configs(TOPIC, [("restore.id", None::<&str>)]);
+    unlock.await.unwrap();
+    retry("it has an end", || {
+        (code(-1) == NONE).then_some(()).ok_or("none")
+    });
 }
 
 /// Consumers take this epoch for that of their position, and check it against the next leader.

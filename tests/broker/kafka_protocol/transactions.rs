@@ -1,12 +1,13 @@
 //! Transactions of clients that add partitions themselves.
 
-use highwater_client::ProducerRecord;
+use highwater_client::{Admin, Offset, ProducerRecord, Timestamp};
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use highwater_kafka::messages::add_partitions_to_txn::*;
 use highwater_kafka::messages::end_txn::EndTxnRequest;
 use highwater_kafka::messages::txn_offset_commit::*;
+use highwater_protocol::record_batch::Batches;
 use highwater_tests::embedded::{client_of, start_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::{eventually, until};
@@ -247,6 +248,41 @@ async fn a_late_end_txn_on_the_previous_connection_of_a_producer_is_refused() {
     assert_eq!(end(&mut given_up, producer, true, 3), NOT_COORDINATOR);
     assert_eq!(given_up.frame(), None, "the connection is closed");
     assert_eq!(end(&mut client, producer, false, 3), NONE);
+    broker.shutdown().await.unwrap();
+}
+
+/// The timestamps of the batches in the partition to which this id belongs; only those of markers if `only_markers`.
+async fn batch_times(admin: &Admin, topic: &str, id: &str, only_markers: bool) -> Vec<Timestamp> {
+    let topic = admin.describe_topic(topic).await.unwrap();
+    let count = topic.partitions.len().try_into().unwrap();
+    let partition = highwater_protocol::internal_topics::partition_of_id(id, count);
+    let fetched = admin.read_uncommitted_batches(&topic, partition, Offset::ZERO);
+    let records = fetched.await.unwrap().records;
+    let headers = Batches::new(&records).map(|batch| batch.unwrap().0);
+    let wanted = headers.filter(|header| header.is_control || !only_markers);
+    wanted.map(|header| header.max_timestamp).collect()
+}
+
+/// In the first protocol, a backup has nothing else by which to find the offsets of a transaction.
+#[tokio::test]
+async fn the_offsets_of_a_transaction_are_committed_with_the_timestamp_of_its_markers() {
+    let (broker, mut client, _) = with_topic().await;
+    for _ in 0..10 {
+        let producer = init_transactions(&mut client, "copy");
+        assert_eq!(add_partition(&mut client, producer, 3), NONE);
+        assert_eq!(write_record(&mut client, producer, 11), NONE);
+        assert_eq!(add_offsets(&mut client, producer, 3), NONE);
+        assert_eq!(commit_offset(&mut client, producer, 3), NONE);
+        assert_eq!(commit_transaction(&mut client, producer, 3), NONE);
+    }
+    let native = client_of(&broker).await;
+    let admin = native.admin();
+    let are_equal = || async {
+        let markers = batch_times(&admin, TOPIC, "", true).await;
+        let offsets = batch_times(&admin, "__offsets", "billing", false).await;
+        markers.len() == 10 && markers.iter().all(|time| offsets.contains(time))
+    };
+    eventually("both logs have the same times", are_equal).await;
     broker.shutdown().await.unwrap();
 }
 

@@ -162,14 +162,16 @@ impl Cluster {
         let response = write::write_all(request, &image, &arrivals, |place, key, epoch, write| {
             let process = self.nodes[node].running();
             match write {
-                MarkerWrite::Batch(marker, version) => {
+                MarkerWrite::Batch(marker, version, decided) => {
                     let leaders = process.replicas.fetches(&self.plan, node).leaders;
                     let partition = leaders.find(key, epoch)?;
                     if !self.has_lease(node) {
                         return Err(refusal(ErrorCode::NotLeader));
                     }
                     self.touched.push((node, key));
-                    let appended = partition.append_marker_in(epoch, &marker, version, wall);
+                    let decided = decided.unwrap_or(wall);
+                    let appended =
+                        partition.append_marker_in(epoch, &marker, version, decided, wall);
                     let appended = appended.map_err(|error| refusal(error.code()))?;
                     batches.push((place, partition, appended.epoch, appended.ack));
                 }

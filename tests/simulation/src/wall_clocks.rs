@@ -194,6 +194,9 @@ impl Cluster {
                 let arrival = self.arrival_in(key, log, segment);
                 segment.max_timestamp_ms = segment.max_timestamp_ms.max(arrival);
             }
+            // A retention check also begins the time of settled tombstones.
+            self.oracle
+                .on_settled_end(node, key, log.settled_end(), time.stamp());
             if partition.apply_retention(time).is_err() {
                 // The disk has failed half-way, so the next start may find that the expired segments are gone.
                 let is_expired = |newest_ms: Option<i64>| {

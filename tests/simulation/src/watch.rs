@@ -53,6 +53,7 @@ impl Cluster {
             let is_active = |id| process.image.broker(id).is_some_and(BrokerImage::is_active);
             !others.is_empty() && !others.iter().any(|id| is_active(**id))
         });
+        let awaits_copy = awaits_copy || replica.log().is_suspect();
         let has_other_copy = replica.log().has_other_copy();
         replica
             .log()

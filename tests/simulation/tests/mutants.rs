@@ -54,7 +54,7 @@ const SEEDS: u64 = 200;
 /// - `MarkerNotSettled`: a new replica gets a batch of a transaction, and the marker goes everywhere else before it gets that.
 /// - `LateMarkerAccepted`: a marker arrives late, just when its producer has begun the next transaction in the same partition.
 /// - `TruncationNotFenced`: a follower truncates at the base of a segment that has entries, and stops before the tail passes them.
-const OF_STORAGE: [(StorageMutant, Option<Focus>); 19] = [
+const OF_STORAGE: [(StorageMutant, Option<Focus>); 18] = [
     (StorageMutant::JournalNotSynced, Some(Focus::Journal)),
     (StorageMutant::JournalNotReplayed, Some(Focus::Journal)),
     (StorageMutant::JournalSkipsGap, Some(Focus::Journal)),
@@ -66,7 +66,6 @@ const OF_STORAGE: [(StorageMutant, Option<Focus>); 19] = [
     (StorageMutant::SealBeforeSync, None),
     (StorageMutant::FillerOverEpochs, None),
     (StorageMutant::LastBatchClean, None),
-    (StorageMutant::CutBelowCleanEnd, Some(Focus::Transactions)),
     (StorageMutant::EpochOfTransactionIgnored, None),
     (StorageMutant::DecidedIsStable, None),
     (StorageMutant::SealForgetsAborted, None),

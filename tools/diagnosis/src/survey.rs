@@ -48,6 +48,9 @@ const WAIT_FOR_CONTROLLER: Duration = Duration::from_secs(2);
 /// A part of a survey, or the reason why it is missing.
 pub type Part<T> = Result<T, Gap>;
 
+/// Why a survey lacks the load of a broker that is fenced, and gives no reason itself.
+pub(crate) const INACTIVE: &str = "the broker serves no clients";
+
 /// The reason why a part of a survey is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gap {
@@ -376,11 +379,14 @@ impl Survey {
         Duration::from_millis(millis.try_into().unwrap_or(0))
     }
 
-    fn note_inactive_brokers(&mut self) {
+    fn note_inactive_brokers(&mut self, refusals: Vec<(NodeId, Gap)>) {
+        let refusals = refusals.into_iter();
+        self.loads
+            .extend(refusals.map(|(node, gap)| (node, Err(gap))));
         let brokers = self.brokers().unwrap_or_default();
         let nodes: Vec<NodeId> = brokers.iter().map(|broker| broker.node_id).collect();
         for node in nodes {
-            let inactive = || Err(Gap::Failed("the broker serves no clients".to_owned()));
+            let inactive = || Err(Gap::Failed(INACTIVE.to_owned()));
             self.loads.entry(node).or_insert_with(inactive);
         }
     }
@@ -479,7 +485,7 @@ impl Surveyor {
                 Ok(cluster) if scope.load != LoadScope::None => {
                     faults::ask_inactive(admin, cluster, &nodes, deadline / 2).await
                 }
-                _ => Vec::new(),
+                _ => (Vec::new(), Vec::new()),
             };
             (cluster, inactive)
         };
@@ -494,7 +500,7 @@ impl Surveyor {
             if_asked(scope.transactions, transactions),
             if_asked(scope.load != LoadScope::None, tiers),
         );
-        let (cluster, inactive) = of_cluster;
+        let (cluster, (inactive, refusals)) = of_cluster;
         let (topics, isr_mins, safety, unmet_demands, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
@@ -518,7 +524,7 @@ impl Surveyor {
             tiers,
         };
         if scope.load != LoadScope::None {
-            survey.note_inactive_brokers();
+            survey.note_inactive_brokers(refusals);
         }
         survey
     }

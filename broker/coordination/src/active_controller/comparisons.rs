@@ -314,6 +314,7 @@ fn valid_outlines(
             let outline = LogOutline {
                 start: history.start,
                 end: log.end,
+                high_watermark: log.high_watermark,
                 epochs: history.epochs.clone(),
             };
             // No checksum covers the leader epoch of a batch. One that has had no leader yet shows that this disk is the wrong

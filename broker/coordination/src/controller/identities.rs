@@ -1,11 +1,13 @@
 //! Creating, changing and deleting users and tokens. Who may ask for it is not decided here.
 
+use std::collections::BTreeMap;
+
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::limits::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES, USER_NAME_BYTES_MAX};
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
-    AlterUserRequest, CreateTokenRequest, PasswordKeys, ScramHash, UserPresence,
+    AlterUserRequest, CreateTokenRequest, DeletedUser, PasswordKeys, ScramHash, UserPresence,
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::{ENDED_CERTIFICATES, SECURITY};
@@ -20,6 +22,9 @@ use crate::identities::{Identities, Token, User};
 
 /// Maximum number of users, and of tokens. Every broker has them in memory.
 const ENTRIES_MAX: usize = 10_000;
+
+/// Maximum number of deletions in one request.
+const DELETIONS_MAX: usize = 1000;
 
 /// The name of the administrator that a cluster gets from `security.first.user.password.file`.
 pub const FIRST_USER: &str = "admin";
@@ -55,6 +60,12 @@ pub enum IdentityError {
         "more than {CHANGED_MAX} rules allow something to user {0}: remove them in parts, then delete the user"
     )]
     TooManyRules(String),
+    /// A deletion in the future would also end the certificates that are issued until then.
+    #[error("the deletion of user {0} is in the future, by the clock of this cluster")]
+    FutureDeletion(String),
+    /// The deletions do not fit into one entry of the metadata log.
+    #[error("a request has at most {DELETIONS_MAX} deleted users")]
+    TooManyDeletions,
     /// The table is full.
     #[error("the cluster has {ENTRIES_MAX} {0}s, which is the limit: delete some first")]
     TooMany(&'static str),
@@ -63,7 +74,10 @@ pub enum IdentityError {
 impl IdentityError {
     pub(super) const fn code(&self) -> ErrorCode {
         match self {
-            Self::Name(_) | Self::Credential(_) => ErrorCode::InvalidRequest,
+            Self::Name(_)
+            | Self::Credential(_)
+            | Self::FutureDeletion(_)
+            | Self::TooManyDeletions => ErrorCode::InvalidRequest,
             Self::NotFound(..) => ErrorCode::IdentityNotFound,
             Self::Exists(..) => ErrorCode::IdentityExists,
             Self::LastAdministrator(_)
@@ -202,6 +216,38 @@ pub fn delete_user(
     }
     records.push(MetadataRecord::UserDeleted { name });
     Ok(Decision { records, reply })
+}
+
+/// Ends certificates as these deletions in another cluster did. No certificate that has ended becomes valid again.
+///
+/// # Errors
+/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+pub fn end_certificates(
+    image: &ClusterImage,
+    users: &[DeletedUser],
+    now: Timestamp,
+) -> Result<Decision<()>, ControllerError> {
+    check_in_force(image, ENDED_CERTIFICATES, "ended certificates")?;
+    if users.len() > DELETIONS_MAX {
+        return Err(IdentityError::TooManyDeletions.into());
+    }
+    let mut latest = BTreeMap::new();
+    for DeletedUser { name, at, .. } in users {
+        let identities = identities_for(image, "user", name)?;
+        if *at > now {
+            return Err(IdentityError::FutureDeletion(name.clone()).into());
+        }
+        if !identities.has_ended_certificate(name, *at) {
+            let known = latest.entry(name.clone()).or_insert(*at);
+            *known = (*at).max(*known);
+        }
+    }
+    let ended = latest.into_iter();
+    let records = ended.map(|(user, at)| MetadataRecord::CertificatesEnded { user, at });
+    Ok(Decision {
+        records: records.collect(),
+        reply: (),
+    })
 }
 
 /// Refuses to delete or demote an administrator, or to remove its last password, unless some administrator can still log in.

@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
     AllocateSchemaIdsRequest, ConfigChange, ConfigEntry, KAFKA_TEXT_PREFIX,
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
-use highwater_protocol::schema_record::SCHEMA_ID_MAX;
+use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
 
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::drain::{holds_up_drain, is_turn_of_internal_topics, staying};
@@ -148,6 +148,16 @@ pub fn allocate_schema_ids(
             .push(MetadataRecord::SchemaIdsAllocated { next });
     }
     Ok(decision)
+}
+
+/// The record with which a cluster that has never given out a schema id skips ids when a topic is restored into it. The source
+/// may have given out its first ids after the copy was made, and clients may still use them. The source may have skipped ids in
+/// this way itself, so the distance is `random`. It stays below 2^24, above which tools doubt that a record has an id.
+#[must_use]
+pub fn skip_first_schema_ids(image: &ClusterImage, random: u32) -> Option<MetadataRecord> {
+    let next = SCHEMA_IDS_SKIPPED + 1 + random % (8 * SCHEMA_IDS_SKIPPED);
+    (image.schema_id_next() == 1 && image.metadata_version() >= InternalTopic::Schemas.since())
+        .then_some(MetadataRecord::SchemaIdsAllocated { next })
 }
 
 /// Fits the internal topics to the brokers: takes replicas away that only drained nodes could hold, and otherwise lets the

@@ -12,6 +12,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use super::Group;
 use super::turn::{GroupId, Turn};
 use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::partition_change::UNCLEAN_EPOCH_STEP;
 
 /// An election that may have lost committed records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +70,9 @@ fn is_unclean(was: Option<&PartitionImage>, is: &PartitionImage) -> bool {
         return is.recovering;
     };
     // A follower can end the recovery before this broker has seen it.
-    let is_next = is.leader_epoch.get().checked_sub(was.leader_epoch.get()) == Some(1);
+    let step = is.leader_epoch.get().checked_sub(was.leader_epoch.get());
+    // A controller of an earlier release takes a single step.
+    let is_next = matches!(step, Some(1 | UNCLEAN_EPOCH_STEP));
     let is_stranger = |leader| !was.isr.contains(&leader) && !was.elr.contains(&leader);
     (is.recovering && is.leader_epoch != was.leader_epoch)
         || (is_next && was.leader.is_none() && is.leader.is_some_and(is_stranger))

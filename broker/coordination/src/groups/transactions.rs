@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, PendingOffsetValue, TopicPartition};
-use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, TopicId};
+use highwater_protocol::ids::{
+    LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
+};
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
@@ -31,6 +33,9 @@ pub struct TransactionEnd {
     pub result: TransactionResult,
     /// The epoch of the transaction coordinator.
     pub coordinator_epoch: LeaderEpoch,
+    /// When the result was decided, unless the coordinator is too old to say so. It becomes the timestamp of the records, by which a
+    /// backup matches them with the markers in other partitions.
+    pub decided: Option<Timestamp>,
 }
 
 /// How long a marker is remembered. A commit that was verified before the marker arrives much earlier.

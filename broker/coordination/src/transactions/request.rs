@@ -155,6 +155,8 @@ pub struct Markers {
     pub version: TransactionVersion,
     /// The result.
     pub result: TransactionResult,
+    /// When the result was decided. It is stored, so a later coordinator names the same time.
+    pub decided: Timestamp,
     /// The epoch of the coordinator.
     pub coordinator_epoch: LeaderEpoch,
     /// The partitions.

@@ -54,6 +54,7 @@ fn markers(
         identity: identity(transaction),
         version: transaction.version,
         result: transaction.state.result()?,
+        decided: transaction.changed,
         coordinator_epoch: epoch,
         partitions,
     })

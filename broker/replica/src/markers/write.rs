@@ -7,7 +7,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::groups::TransactionEnd;
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::LeaderEpoch;
+use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::{
     CoordinatorKind, FencedMarkersRequest, GroupPartitionResult, GroupTopicResult,
     TransactionMarker, TransactionMarkerResult, WriteMarkersResponse,
@@ -26,8 +26,8 @@ pub type Place = (usize, usize, usize);
 /// What a marker is in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerWrite {
-    /// A batch.
-    Batch(Marker, TransactionVersion),
+    /// A batch, with its timestamp unless the coordinator is too old to name one.
+    Batch(Marker, TransactionVersion, Option<Timestamp>),
     /// A request to the coordinator of groups whose log the partition is.
     Offsets(TransactionEnd),
 }
@@ -65,7 +65,7 @@ pub fn write_all(
             let partitions = topic.partitions.iter().zip(0..).map(|(partition, number)| {
                 let write = match Some(topic.topic_id) == offsets {
                     true => MarkerWrite::Offsets(end_of(marker)),
-                    false => MarkerWrite::Batch(batch_of(marker), marker.version),
+                    false => MarkerWrite::Batch(batch_of(marker), marker.version, marker.decided),
                 };
                 let key = (topic.topic_id, *partition);
                 let begun = admit(marker, key)
@@ -130,6 +130,7 @@ fn end_of(marker: &TransactionMarker) -> TransactionEnd {
         version: marker.version,
         result: marker.result,
         coordinator_epoch: marker.coordinator_epoch,
+        decided: marker.decided,
     }
 }
 
@@ -190,6 +191,7 @@ mod tests {
                     topic_id: KEY.0,
                     partitions: vec![KEY.1],
                 }],
+                decided: None,
             }],
             fence,
         }

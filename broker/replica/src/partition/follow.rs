@@ -67,7 +67,13 @@ impl Partition {
         let state = self.state.lock();
         match &state.role {
             Role::Follower(follower) => {
-                Some((follower.ask(self.position()), self.log.durable_end()))
+                let mut ask = follower.ask(self.position());
+                if self.log.is_suspect() {
+                    // It only asks whether the leader is there. A leader refuses this epoch, and records no progress.
+                    let ahead = ask.epoch.get().saturating_add(1);
+                    ask.position.last_epoch = Some(LeaderEpoch::new(ahead));
+                }
+                Some((ask, self.log.durable_end()))
             }
             Role::Idle | Role::Leader(_) => None,
         }
@@ -124,6 +130,9 @@ impl Partition {
         let _transition = self.transition.lock();
         if self.is_retired() || self.offline_reason().is_some() {
             return Followed::Dropped;
+        }
+        if self.log.is_suspect() {
+            return self.give_up_suspect(asked, result.error);
         }
         let answer = match (result.error, &result.diverging) {
             (ErrorCode::None, None) => FollowedAnswer::Agrees,
@@ -183,6 +192,26 @@ impl Partition {
             Ok(()) => Followed::Cut,
             Err(error) => Followed::Failed(error),
         }
+    }
+
+    /// A suspect log is rebuilt, because it would keep its damage or its wrong start. But the leader must have answered first:
+    /// the metadata may name one that is lost, and this log may be the last copy.
+    fn give_up_suspect(&self, asked: &Ask, error: ErrorCode) -> Followed {
+        use ErrorCode::{EpochAhead, OffsetOutOfRange, OffsetTiered};
+        let is_current = matches!(&self.state.lock().role, Role::Follower(follower) if follower.epoch() == asked.epoch);
+        if !is_current {
+            return Followed::Dropped;
+        }
+        if !matches!(
+            error,
+            ErrorCode::None | EpochAhead | OffsetOutOfRange | OffsetTiered
+        ) {
+            return Followed::Refused(error);
+        }
+        let reason =
+            "its disk has changed it; see the file `damaged` or `suspect` in its directory";
+        self.quarantine(Arc::from(reason));
+        Followed::Quarantined
     }
 
     fn stop_following(&self, why: &Quarantine) -> Followed {

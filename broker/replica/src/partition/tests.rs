@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use highwater_coordination::moment::Moment;
+use highwater_coordination::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
@@ -152,6 +153,23 @@ fn committed_records_are_not_truncated_even_after_an_unclean_election() {
     let before = unclean.bytes();
     assert!(matches!(unclean.pull(&b), Followed::Quarantined));
     assert_eq!(unclean.bytes(), before);
+}
+
+/// In the second case another replica has ended the recovery, and only the leader epoch shows the election.
+#[test]
+fn records_above_the_high_watermark_are_not_truncated_after_an_unclean_election() {
+    for (epoch, is_recovering) in [(2, true), (1 + UNCLEAN_EPOCH_STEP, false)] {
+        let [a, b] = Replica::two();
+        a.lead(1, &[1, 2, 3], 2);
+        a.append(2, "perhaps committed", Acks::Leader).unwrap();
+        assert_eq!(a.partition.high_watermark(), at(0));
+        b.lead(epoch, &[2], 1);
+        b.append(1, "other", Acks::All).unwrap();
+        a.follow(&b, epoch, is_recovering);
+        let before = a.bytes();
+        assert!(matches!(a.pull(&b), Followed::Quarantined), "{epoch}");
+        assert_eq!(a.bytes(), before);
+    }
 }
 
 #[test]
@@ -328,7 +346,7 @@ fn a_follower_that_diverges_inside_its_first_batch_catches_up() {
         b.log().restart_at(at(5)).unwrap();
         b.lead(2, &[2], 1);
         b.append(3, "kept", Acks::All).unwrap();
-        a.follow(&b, 2, true);
+        a.follow(&b, 2, false);
         a.catch_up(&b);
         assert_eq!(a.bytes(), b.bytes());
     }

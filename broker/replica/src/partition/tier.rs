@@ -13,7 +13,7 @@ use highwater_storage::StorageError;
 use highwater_storage::retention::Policy;
 use parking_lot::RwLock;
 
-use super::{Partition, Role};
+use super::{Lead, Partition, Role};
 use crate::mutant::{Mutant, mutate};
 
 /// When the disk runs low, the last segment is finished if the tier has this much of it.
@@ -254,17 +254,18 @@ impl Partition {
         })
     }
 
-    /// Gives up a log that does not continue the tier. The caller holds `transition`, and the replica has no role.
+    /// Whether leading would give up the records of this log, which must then be set aside first. They may have been committed.
+    pub(crate) fn is_displaced_by_tier(&self, lead: &Lead) -> bool {
+        let is_new = self.leads_in() != Some(lead.epoch);
+        !self.continues_tier(is_new && lead.view.recovering)
+            && self.log.log_start() < self.log.end()
+            && lead.epoch >= self.state.lock().epoch
+            && !self.is_offline()
+    }
+
+    /// Restarts a log that does not continue the tier. The caller holds `transition`, and the replica has no role.
     pub(super) fn restart_after_tier(&self) -> Result<(), StorageError> {
         let at = self.tier_end();
-        let (start, end) = (self.log.log_start(), self.log.end());
-        // Every recovery begins with an empty log, which has nothing to lose.
-        if start < end {
-            tracing::warn!(
-                topic = %self.topic, partition = %self.partition, %start, %end, %at,
-                "the new leader's log does not continue the tier; it restarts where the tier ends"
-            );
-        }
         let _removal = self.tier.removal.write();
         self.log.restart_at(at)?;
         self.publish(at);

@@ -88,10 +88,10 @@ impl Partition {
         version: TransactionVersion,
         now: Timestamp,
     ) -> Result<Appended, PartitionAppendError> {
-        self.append_marker_in(None, marker, version, now)
+        self.append_marker_in(None, marker, version, now, now)
     }
 
-    /// As [`Self::append_marker`], but only in this leader epoch, if one is named.
+    /// As [`Self::append_marker`], but only in this leader epoch, if one is named, and with the timestamp `decided`.
     ///
     /// # Errors
     /// [`PartitionAppendError`]; nothing was appended.
@@ -100,10 +100,11 @@ impl Partition {
         expected: Option<LeaderEpoch>,
         marker: &Marker,
         version: TransactionVersion,
+        decided: Timestamp,
         now: Timestamp,
     ) -> Result<Appended, PartitionAppendError> {
         self.append(expected, Acks::All, MARKER_BYTES, |epoch| {
-            self.log.append_marker(marker, version, epoch, now)
+            self.log.append_marker(marker, version, epoch, decided, now)
         })
     }
 

@@ -66,7 +66,8 @@ fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
         let partition = Arc::clone(&leader.partition);
         Shard::<Groups>::new(partition, LeaderEpoch::new(5), settings, Arc::new(|| true))
     };
-    let committed = new_shard().append(&[commit()], Offset::ZERO, Timestamp::from_millis(1));
+    let time = Timestamp::from_millis(1);
+    let committed = new_shard().append(&[commit()], Offset::ZERO, time, time);
     assert!(committed.is_ok());
     let groups = [DAY, 2 * DAY, 3 * DAY, 4 * DAY].map(|start| {
         let shard = new_shard();

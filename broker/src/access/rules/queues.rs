@@ -87,6 +87,15 @@ fn check_topics(rights: &Rights<'_>, name: &str) -> Result<(), Refusal> {
     })
 }
 
+/// Whether the caller may read the copies that a queue makes of its dead jobs.
+fn reads_copies(rights: &Rights<'_>, name: &str) -> Result<bool, Refusal> {
+    let target = look(rights, name, |queues| {
+        let settings = queues.value(name)?.definition.parse().ok()?;
+        settings.dead_letters.filter(|_| settings.copies_dead)
+    })?;
+    Ok(target.is_some_and(|target| rights.may(Read, (Topic, target.as_str()))))
+}
+
 /// Applies the rule of a released struct to the response of its extension.
 fn for_base<B: 'static, E: 'static>(guard: Guard<B>, base: fn(&mut E) -> &mut B) -> Guard<E> {
     let Some(amend) = guard? else {
@@ -131,7 +140,10 @@ impl Guarded for m::AlterQueueRequest {
                 rights.check(Write, (Topic, target))?;
             }
         }
-        if changes.any(|one| one.key.starts_with(DEAD_LETTERS)) {
+        // Other settings can make jobs die, such as one attempt with a short lease.
+        if changes.any(|one| one.key.starts_with(DEAD_LETTERS))
+            || !self.settings.is_empty() && reads_copies(rights, &self.queue)?
+        {
             check_topics(rights, &self.queue)?;
         }
         if !self.add_topics.is_empty() {

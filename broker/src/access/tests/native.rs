@@ -320,6 +320,7 @@ impl Protocol for Native {
             Api::DescribeCluster
             | Api::DescribeQuorum
             | Api::DescribeUsers
+            | Api::ListDeletedUsers
             | Api::DescribeTokens
             | Api::DescribeAcls
             | Api::DescribeThrottles
@@ -357,6 +358,7 @@ impl Protocol for Native {
             | Api::RaiseMetadataVersion
             | Api::AlterUser
             | Api::DeleteUser
+            | Api::EndCertificates
             | Api::CreateToken
             | Api::RevokeToken
             | Api::ReloadCertificates

@@ -68,6 +68,26 @@ async fn setting_a_dead_letter_topic_requires_write_on_it_and_read_on_the_source
 }
 
 #[tokio::test]
+async fn a_reader_of_the_dead_letters_changes_settings_only_if_it_may_read_the_jobs() {
+    let world = with_queue().await;
+    world
+        .insist(&queue_setting("jobs", "dead.letters", "loot"))
+        .await;
+    let request = queue_setting("jobs", "attempts", "1");
+    let refusal = async || {
+        let answer = ask(world.shared(), user("ann"), &request).await;
+        answer.err().map(|(code, _)| code)
+    };
+    world.allow(ANN, AlterConfigs, Group, "jobs").await;
+    assert_eq!(refusal().await, None);
+    world.allow(ANN, Read, Topic, "loot").await;
+    assert_eq!(refusal().await, Some(ErrorCode::NotAuthorized));
+    world.allow(ANN, Read, Topic, PRESENT.topic).await;
+    assert_eq!(refusal().await, None);
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn queues_and_their_topics_are_shown_only_to_callers_that_may_describe_them() {
     let world = with_queue().await;
     let list = m::ListQueuesRequest {

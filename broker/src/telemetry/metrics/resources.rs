@@ -15,6 +15,7 @@ pub(crate) struct ResourceGauges {
     limit: ByResource,
     replicas_waiting: Gauge,
     directory_replaced: Gauge,
+    directories_unexpected: Gauge,
     /// Has at most one series, so that clients cannot make it grow.
     busiest_address: Family<[(&'static str, String); 1], Gauge>,
 }
@@ -35,6 +36,9 @@ impl ResourceGauges {
         registry.register("replicas_waiting", help, this.replicas_waiting.clone());
         let help = "Whether this broker has started on an empty data directory in the last day, and replaced its former one";
         registry.register("directory_replaced", help, this.directory_replaced.clone());
+        let name = "directories_unexpected";
+        let help = "Without a controller: other brokers that run on another data directory than this one knows them with";
+        registry.register(name, help, this.directories_unexpected.clone());
         let name = "busiest_address_connections";
         let help = "Connections of the address that had the most when a limit was last reached";
         registry.register(name, help, this.busiest_address.clone());
@@ -59,6 +63,10 @@ impl ResourceGauges {
 
     pub(crate) fn set_directory_replaced(&self, is_recent: bool) {
         self.directory_replaced.set(is_recent.into());
+    }
+
+    pub(crate) fn set_directories_unexpected(&self, brokers: usize) {
+        self.directories_unexpected.set(signed(brokers));
     }
 
     pub(crate) fn set_busiest_address(&self, address: IpAddr, connections: usize) {

@@ -171,6 +171,7 @@ fn write_marker(world: &World, markers: &Markers, partition: TopicPartition) {
             version: markers.version,
             result: markers.result,
             coordinator_epoch: markers.coordinator_epoch,
+            decided: Some(markers.decided),
         };
         let request = GroupRequest::EndTransaction(end);
         world.shard.lock().ask(request, world.now_ms());

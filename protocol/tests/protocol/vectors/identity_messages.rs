@@ -63,6 +63,16 @@ fn user_management_messages_match_their_vectors() {
 }
 
 #[test]
+fn messages_about_deleted_users_match_their_vectors() {
+    let at = Timestamp::from_millis(1_800_000_000_000);
+    let users = vec![DeletedUser::new(text("alice"), at)];
+    let listed = ListDeletedUsersResponse::new(users.clone());
+    check(128, &ListDeletedUsersRequest::new(false), &listed);
+    let request = EndCertificatesRequest::new(users);
+    check(129, &request, &EndCertificatesResponse::new(false));
+}
+
+#[test]
 fn token_management_messages_match_their_vectors() {
     let token = || TokenDescription {
         name: text("ci"),

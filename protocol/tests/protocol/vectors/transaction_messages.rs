@@ -157,6 +157,7 @@ fn write_markers_request_and_response_match_their_vectors() {
             version: TransactionVersion::Two,
             result: TransactionResult::Commit,
             topics: topics(),
+            decided: None,
         }],
     };
     let response = WriteMarkersResponse {
@@ -190,6 +191,9 @@ fn write_markers_request_and_response_match_their_vectors() {
         partitions: partitions.to_vec(),
     });
     check_in(ApiVersion(2), 97, &request, &response);
+
+    request.markers[0].decided = Some(Timestamp::from_millis(1_800_000_000_000));
+    check_in(ApiVersion(3), 97, &request, &response);
 }
 
 #[test]

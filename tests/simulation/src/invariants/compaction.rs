@@ -59,7 +59,7 @@ pub(super) struct Settled {
 }
 
 impl Oracle {
-    /// The cleaner of a broker has had a turn, at this time.
+    /// The cleaner or the retention of a broker has had a turn, at this time.
     pub(crate) fn on_settled_end(&mut self, node: usize, key: Key, end: Offset, now: Timestamp) {
         let settled = self.settled.entry((node, key)).or_default();
         let since = settled.since.entry(end.get()).or_insert(i64::MAX);

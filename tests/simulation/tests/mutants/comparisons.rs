@@ -12,6 +12,7 @@ pub(super) fn a_log_that_contains_no_other_is_not_confirmed() -> bool {
         LogOutline {
             start: Offset::ZERO,
             end,
+            high_watermark: Offset::ZERO,
             epochs: vec![EpochSpan { epoch, end }],
         }
     };

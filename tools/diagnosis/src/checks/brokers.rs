@@ -1,12 +1,12 @@
 //! The controller, and the presence of brokers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::report::State;
-use crate::survey::{Gap, Part, Survey};
+use crate::survey::{Gap, INACTIVE, Part, Survey};
 use crate::text::{count, listed, short_duration};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -153,15 +153,30 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-/// A broker that is starting refuses requests with what it waits for, and only some of them may know the cause.
+/// A broker that is starting refuses requests with what it waits for, and only some of them may know the cause. One that runs
+/// reports it in its metrics.
 fn without_controller(survey: &Survey) -> String {
     let missing = survey.groups.iter().flat_map(|groups| &groups.missing);
-    let refusals = missing.filter_map(|(node, gap)| match gap {
-        Gap::Failed(why) => Some(format!(" Broker {node} refuses: {why}.")),
+    let loads = survey.loads.iter();
+    let loads = loads.filter_map(|(node, load)| Some((*node, load.as_ref().err()?)));
+    let gaps = loads.chain(missing.map(|(node, gap)| (*node, gap)));
+    let refusals = gaps.filter_map(|(node, gap)| match gap {
+        Gap::Failed(why) if why != INACTIVE => {
+            Some((node, format!(" Broker {node} refuses: {why}.")))
+        }
         _ => None,
     });
-    let refusals: String = refusals.take(5).collect();
-    format!("The broker that responded reaches no controller.{refusals}")
+    let refusals: BTreeMap<_, _> = refusals.collect();
+    let refusals: String = refusals.into_values().take(5).collect();
+    let mut readings = survey.readings();
+    let witness = readings.find(|(_, one)| one.present("directories_unexpected").is_some());
+    let directories = witness.map_or_else(String::new, |(node, _)| {
+        format!(
+            " Broker {node} finds brokers on other data directories than it knows, which its `/readyz` names. If an empty directory \
+             has replaced a volume that is now back, start that broker on the directory under the mount point."
+        )
+    });
+    format!("The broker that responded reaches no controller.{refusals}{directories}")
 }
 
 /// A quorum of one or two voters may depend on a rack, too, but no rack is to blame if it has only one of them.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use highwater_client::{
     Admin, BrokerEpoch, BrokerLoad, ClusterDescription, LoadQuery, MetricValue, NodeId,
 };
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::PartCondition;
 
-use super::Survey;
+use super::{Gap, Survey};
 
 /// A link takes at least this long to count as down, in ms. So a verdict about a younger process is about its predecessor.
 const VERDICT_MIN_MS: u64 = 2000;
@@ -99,22 +100,29 @@ impl Survey {
     }
 }
 
-/// Asks the brokers that clients are not told about, and returns the responses.
+/// Asks the brokers that clients are not told about, and returns the responses, and the refusals of those that are starting.
 pub(super) async fn ask_inactive(
     admin: &Admin,
     cluster: &ClusterDescription,
     active: &[NodeId],
     within: Duration,
-) -> Vec<BrokerLoad> {
+) -> (Vec<BrokerLoad>, Vec<(NodeId, Gap)>) {
     let mut others = cluster.clone();
     let brokers = &mut others.brokers;
     brokers.retain(|one| one.broker_epoch != BrokerEpoch::ZERO && !active.contains(&one.node_id));
     let query = LoadQuery::new().metrics();
-    let loads = admin.describe_loads(&others, &query, within).await;
-    // Another broker may have taken over the address of a dead one.
-    let loads = loads.into_iter();
-    let own = loads.filter_map(|(node, load)| load.ok().filter(|load| load.node_id == node));
-    own.collect()
+    let (mut loads, mut refusals) = (Vec::new(), Vec::new());
+    for (node, load) in admin.describe_loads(&others, &query, within).await {
+        match load {
+            // Another broker may have taken over the address of a dead one.
+            Ok(load) if load.node_id == node => loads.push(load),
+            Err(error) if error.broker_code() == Some(ErrorCode::Busy) => {
+                refusals.push((node, Gap::from(error)));
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    (loads, refusals)
 }
 
 /// The series of a metric whose value is a condition, unless that is sound.

@@ -82,7 +82,7 @@ impl Bed {
                     error: ErrorCode::None,
                     last_epoch: log.last_epoch(),
                     end: log.end,
-                    high_watermark: Offset::ZERO,
+                    high_watermark: log.high_watermark,
                 }],
             });
             response.histories = vec![LogHistory {
@@ -302,6 +302,28 @@ fn the_replica_with_the_later_epoch_becomes_leader_if_two_diverge_and_the_third_
     bed.cluster.apply(decision);
     let elected = bed.compare(&[(2, &older), (3, &newer)]);
     assert_eq!(elected, Some((3, Grounds::Longest)));
+}
+
+/// The disk of broker 3 may have undone a truncation. Both logs have the first 10 records.
+#[test]
+fn of_two_diverging_logs_the_longer_one_loses_if_it_lacks_committed_records() {
+    for (committed, leader) in [(0, 3), (10, 3), (11, 2)] {
+        let mut bed = Bed::after_outage(None);
+        let (mut older, newer) = (outline(0, &[(0, 12)]), outline(0, &[(0, 10), (2, 15)]));
+        older.high_watermark = Offset::new(committed);
+        bed.bring_back(2, SessionEnd::Unclean);
+        bed.bring_back(3, SessionEnd::Unclean);
+        let first = outline(0, &[(0, 10)]);
+        bed.compare(&[(2, &outline(0, &[(0, 9)])), (3, &first)]);
+        bed.bring_back(3, SessionEnd::ProcessCrash);
+        let damaged = bed
+            .cluster
+            .register_request(4, SessionEnd::Unclean, &[(TOPIC, 0)]);
+        let decision = bed.ask(|policy, now| policy.decide_registration(now, &damaged, &is_synced));
+        bed.cluster.apply(decision);
+        let elected = bed.compare(&[(2, &older), (3, &newer)]);
+        assert_eq!(elected, Some((leader, Grounds::Longest)), "{committed}");
+    }
 }
 
 #[test]

@@ -81,6 +81,7 @@ fn an_unclean_election_is_noticed_even_if_its_recovery_has_ended() {
     for (next, is_unclean) in [
         (state(5, Some(2), &[2], true), true),
         (state(5, Some(2), &[2, 3], false), true),
+        (state(1004, Some(2), &[2, 3], false), true),
         (state(5, Some(1), &[1], false), false),
         (state(6, Some(2), &[1, 2], false), false),
     ] {

@@ -77,6 +77,7 @@ fn end(epoch: u16, is_commit: bool) -> TransactionEnd {
             TransactionResult::Abort
         },
         coordinator_epoch: LeaderEpoch::new(5),
+        decided: None,
     }
 }
 

@@ -8,7 +8,7 @@ pub(in crate::monitoring) fn topic() -> Vec<Row> {
             .query("count(max by (partition) (highwater_partition_high_watermark{@}))"),
         number("Replicas", "short")
             .query("count(highwater_partition_log_end{@})"),
-        number("Records", "short")
+        number("Offsets", "short")
             .query("sum(max by (partition) (highwater_partition_high_watermark{@}) - max by (partition) (highwater_partition_log_start{@}))"),
         number("Size of all replicas", "bytes")
             .query("sum(highwater_partition_size_bytes{@})"),
