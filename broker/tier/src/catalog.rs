@@ -15,7 +15,7 @@ use highwater_coordination::moment::Moment;
 use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };
-use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::internal_topics::{InternalTopic, is_internal};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     Acl, ConfigEntry, OffsetFetchGroupResult, Quota, TierObject, TierPointer,
@@ -68,6 +68,8 @@ stored! {
         pub schema_id_next: Option<u32> = since 3,
         /// The handled dead letters of those queues that have any.
         pub handled: Vec<SavedLetters> = since 4,
+        /// The topics that still get more replicas as brokers join. There are none before `metadata.version` 13.
+        pub growing: Vec<TopicId> = since 5,
     }
 }
 
@@ -101,9 +103,12 @@ stored! {
 
 impl Payload for Catalog {
     const KIND: [u8; 4] = *b"HWtc";
-    const VERSION_MAX: u16 = 4;
+    const VERSION_MAX: u16 = 5;
 
     fn version(&self) -> u16 {
+        if !self.growing.is_empty() {
+            return 5;
+        }
         if !self.handled.is_empty() {
             return 4;
         }
@@ -148,20 +153,26 @@ impl Catalog {
                 partitions: partitions.collect(),
             }
         });
+        let topics: Vec<_> = topics.collect();
+        let ids = topics.iter().map(|topic| topic.id);
+        let growing = ids.filter(|id| image.grows(*id)).collect();
         Self {
             written,
             interval_ms: 0,
             defaults: Vec::new(),
             is_complete: false,
             producer_id_next: image.producer_id_next(),
-            topics: topics.collect(),
+            topics,
             purges: image.tier_purges().collect(),
             groups: Vec::new(),
             acls: image.security().acls().iter().collect(),
             quotas: image.security().quotas().iter().collect(),
             queues: Vec::new(),
-            schema_id_next: Some(image.schema_id_next()).filter(|next| *next > 1),
+            // Without a registry, ids were only skipped, and a recovery must not warn of lost schemas.
+            schema_id_next: Some(image.schema_id_next())
+                .filter(|next| *next > 1 && image.topic(InternalTopic::Schemas.name()).is_some()),
             handled: Vec::new(),
+            growing,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! - `audit` compares the store with the pointer, before a leader changes either; `sweep` deletes dead objects
 //! - `round` what to upload, and when; `attempt` writes it; `slices` takes it from the log; `backlog` how old it is
 //! - `tidy` retention, verification and eviction; `status` what operators see; `flush` uploads on request
+//! - `cut` replaces a piece whose first records are deleted
 //! - `check` finds and repairs lost objects; `salvage` rebuilds a lost manifest
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ mod attempt;
 mod audit;
 mod backlog;
 mod check;
+mod cut;
 mod flush;
 mod round;
 mod salvage;
@@ -57,14 +59,16 @@ pub struct Keeper {
 enum Step {
     Audit,
     Round,
+    Cut,
     Verify,
     Recheck,
     Sweep,
 }
 
-const STEPS: [Step; 5] = [
+const STEPS: [Step; 6] = [
     Step::Audit,
     Step::Round,
+    Step::Cut,
     Step::Verify,
     Step::Recheck,
     Step::Sweep,
@@ -96,6 +100,8 @@ struct State {
     /// Objects that the pointer leads to, and that were found missing or damaged.
     lost: BTreeSet<TierObject>,
     recheck_at: Option<Moment>,
+    /// The last piece that was found to begin with deleted records, and since when that is known.
+    partly_deleted: Option<(TierObject, Moment)>,
     /// Since when a round has had something to do.
     waits_since: Option<Moment>,
     has_served_move: bool,
@@ -185,6 +191,7 @@ impl Keeper {
             let result = match step {
                 Step::Audit => self.audit(host, manifests).await,
                 Step::Round => self.round(host, manifests, conditions).await,
+                Step::Cut => self.cut(host, manifests).await,
                 Step::Verify => self.verify(host, manifests).await,
                 Step::Recheck => self.recheck(host).await,
                 Step::Sweep => self.sweep(host).await,
@@ -238,6 +245,7 @@ impl Keeper {
                 self.wants_round(&mut state, &view, host, conditions)
                     || (state.flush_end.is_some() && is_audited && state.waits_since.is_some())
             }
+            Step::Cut => self.wants_cut(&mut state, &view, now),
             Step::Verify => self.wants_verification(&view, host.expiry(), conditions),
             Step::Recheck => is_audited && !state.lost.is_empty() && state.recheck_at <= Some(now),
             Step::Sweep => !self.ripe(&state, &view, now).is_empty(),

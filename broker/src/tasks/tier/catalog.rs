@@ -47,6 +47,7 @@ fn digest(image: &ClusterImage) -> u64 {
     let mut hasher = DefaultHasher::new();
     for topic in image.topics() {
         (topic.id, &topic.configs, topic.partitions.len()).hash(&mut hasher);
+        image.grows(topic.id).hash(&mut hasher);
     }
     image.schema_id_next().hash(&mut hasher);
     hasher.finish()

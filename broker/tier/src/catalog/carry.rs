@@ -101,6 +101,9 @@ impl Catalog {
                 self.purges.push(id);
             }
         }
+        self.growing.retain(|id| !hidden.contains(id));
+        let growing = before.growing.iter().filter(|id| hidden.contains(*id));
+        self.growing.extend(growing);
         self.carry_offsets(before, &hidden);
         self.carry_queues(before, &hidden);
         self.carry_letters(before, &hidden);

@@ -11,18 +11,21 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{TierChange, TierObject};
 use parking_lot::Mutex;
 
-use super::slices::{self, Slices};
+use super::slices::{self, Indexed, Slices};
 use super::{Keeper, View, millis};
 use crate::envelope::{Payload, footer, seal};
 use crate::error::TierError;
 use crate::host::Host;
-use crate::index::Index;
+use crate::index::{AbortedRange, Index};
+use crate::load::{load_blocks, load_index};
 use crate::manifest::{Entry, Manifest, Piece, place_of};
 use crate::manifests::Manifests;
 use crate::mutant::{Mutant, mutate};
 use crate::names::{self, FIRST_PAGE, HEAD};
 
 const PUTS_AT_ONCE: usize = 4;
+/// A piece that is copied within the store has this many blocks. They pass through memory.
+const COPIED_BLOCKS: usize = 8;
 
 pub(super) struct Attempt<'a, H> {
     keeper: &'a Keeper,
@@ -163,6 +166,41 @@ impl<'a, H: Host> Attempt<'a, H> {
             self.put(number, parts).await?;
             written.push(built);
         }
+    }
+
+    /// Writes the batches of a stored piece again, from the one with `start` on, and returns the new pieces in order.
+    pub(super) async fn copy_from(
+        &self,
+        entry: &Entry,
+        start: Offset,
+    ) -> Result<Vec<Entry>, TierError> {
+        let (key, block_bytes) = (self.keeper.partition.key(), self.keeper.limits.block_bytes);
+        let old = load_index(self.host, key, entry).await?;
+        let kept = old.block_at(start).ok_or_else(TierError::overtaken)?;
+        let mut entries = Vec::new();
+        for blocks in old.blocks[kept..].chunks(COPIED_BLOCKS) {
+            let (first, end) = (blocks[0].first.max(start), blocks[blocks.len() - 1].end);
+            let batches = load_blocks(self.host, key, entry, blocks).await?;
+            let indexed = move || Indexed::of_stored(&batches, first, block_bytes);
+            let mut indexed = self.host.blocking(indexed).await?;
+            let overlaps = |one: &AbortedRange| one.first < end && one.marker >= first;
+            let index = Index {
+                writer: self.epoch,
+                uploaded: entry.uploaded,
+                ages_from: entry.ages_from,
+                blocks: indexed.blocks,
+                aborted: old.aborted.iter().copied().filter(overlaps).collect(),
+            };
+            let number = self.pieces.fetch_add(1, Ordering::Relaxed);
+            let (sealed, piece) = self.seal(number, &index)?;
+            indexed.parts.extend([sealed, footer(piece.index_bytes, 0)]);
+            self.put(number, indexed.parts).await?;
+            entries.push(Entry {
+                first,
+                ..index.entry(piece)
+            });
+        }
+        Ok(entries)
     }
 
     /// Writes the pages that are full or lost. The newest entry stays in the manifest.

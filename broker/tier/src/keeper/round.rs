@@ -17,6 +17,8 @@ use crate::names::{FIRST_PAGE, HEAD};
 const PIECES_MAX: usize = 16;
 /// A round with little to do waits this many intervals: requests cost more than the bytes that they store.
 const SLOW_INTERVALS: u64 = 12;
+/// Segments share a piece only if their ages differ by less than this, and by less than a hundredth of `retention.ms`.
+const SPAN_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, Copy)]
 struct Plan {
@@ -44,19 +46,15 @@ impl Keeper {
         self.limits.piece_bytes.min(fitting.unwrap_or(u64::MAX))
     }
 
-    /// The newest record of a piece keeps the oldest from expiring, but for less than this.
-    fn piece_span_ms(&self) -> u64 {
-        let config = self.partition.config();
-        let fitting = config
-            .retention_ms
-            .map_or(u64::MAX, |kept| millis(kept) / 4);
-        fitting.min(millis(config.segment_age()))
-    }
-
+    /// A piece expires with the newest of its segments. The span is short also without a retention, which may be set later.
     pub(super) fn piece_limits(&self) -> PieceLimits {
+        let config = self.partition.config();
+        let fitting = config.retention_ms.map(|kept| millis(kept) / 100);
+        let span_ms = SPAN_MS_MAX.min(fitting.unwrap_or(u64::MAX));
+        let may_expire = !self.is_copy() || config.cleanup_policy.deletes();
         PieceLimits {
             bytes: self.piece_bytes(),
-            span_ms: (!self.is_copy()).then(|| self.piece_span_ms()),
+            span_ms: may_expire.then_some(span_ms),
         }
     }
 
@@ -199,7 +197,10 @@ impl Keeper {
         // A copy frees no disk and spares a new replica nothing.
         let helps = plan.from < plan.bound && !self.is_copy();
         let replaces = self.is_copy() && !plan.continues;
-        waited >= interval.saturating_mul(if is_small { SLOW_INTERVALS } else { 1 })
+        // Deleted records stay in the store until a round has dropped their piece.
+        let oldest = old.entries.first();
+        let may_wait = is_small && oldest.is_none_or(|oldest| oldest.end > plan.start);
+        waited >= interval.saturating_mul(if may_wait { SLOW_INTERVALS } else { 1 })
             || plan.has_gap
             || (bytes >= self.limits.piece_bytes && !replaces)
             || (helps && conditions.is_moving && !state.has_served_move)
@@ -220,13 +221,14 @@ impl Keeper {
             self.piece_limits(),
         );
         let segments = self.partition.log().segments_from(lowest);
+        let closing_ms = millis(self.partition.config().closing_age());
         let mut first = None;
         while let Some(&last) = manifest.unpaged().last()
             && last.piece.is_some()
             && last.first >= lowest.max(manifest.start)
             && last.bytes <= (limits.bytes / 8).min(2 * bytes)
             && last.bytes + bytes < limits.bytes
-            && age_ms(last.uploaded, now) < self.piece_span_ms()
+            && age_ms(last.uploaded, now) < closing_ms
             && limits.span_end(&segments, last.first) > manifest.end
         {
             bytes += last.bytes;

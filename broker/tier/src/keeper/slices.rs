@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{Offset, Timestamp};
-use highwater_protocol::record_batch::{append_batch_crc, verify_batch};
+use highwater_protocol::record_batch::{Batches, append_batch_crc, verify_batch};
 use highwater_storage::retention::SegmentInfo;
 use highwater_storage::{Log, ReadSlice, Work, is_untimed};
 
@@ -166,6 +166,20 @@ fn segment_time(log: &Log, offset: Offset, now: Timestamp) -> Option<Timestamp> 
 }
 
 impl Indexed {
+    /// Indexes batches from the store, without those that end at or before `first`.
+    pub(super) fn of_stored(
+        batches: &Bytes,
+        first: Offset,
+        block_bytes: u64,
+    ) -> Result<Self, TierError> {
+        let all = Batches::new(batches).map_while(Result::ok);
+        let deleted = all.take_while(|(header, _)| header.next_offset() <= first);
+        let deleted_bytes: usize = deleted.map(|(_, batch)| batch.len()).sum();
+        let mut indexed = Self::default();
+        indexed.push(batches.slice(deleted_bytes..), first, block_bytes)?;
+        Ok(indexed)
+    }
+
     fn push(&mut self, records: Bytes, first: Offset, block_bytes: u64) -> Result<(), TierError> {
         let mut rest = &records[..];
         while !rest.is_empty() {

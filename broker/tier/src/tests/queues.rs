@@ -127,10 +127,10 @@ fn cluster_metadata_in_the_object_store_uses_format_version_2_only_if_it_has_que
             (version, Ok(catalog))
         );
         let mut later = sealed[..sealed.len() - 4].to_vec();
-        later[5] = 5;
+        later[5] = 6;
         assert_eq!(
             open::<Catalog>(KEY, OBJECT, &with_checksum(&later)),
-            Err(Flaw::Version(5))
+            Err(Flaw::Version(6))
         );
     }
 }
@@ -153,4 +153,15 @@ fn a_catalog_has_format_version_4_only_if_it_has_handled_dead_letters() {
             (version, Ok(catalog))
         );
     }
+}
+
+#[test]
+fn a_catalog_with_a_growing_topic_has_format_version_5_and_ends_with_its_id() {
+    let catalog = Catalog {
+        growing: vec![highwater_protocol::ids::TopicId::from_bytes([7; 16])],
+        ..catalog_with(Vec::new())
+    };
+    let sealed = seal(KEY, OBJECT, &catalog);
+    assert!(sealed[..sealed.len() - 4].ends_with(&[7; 16]));
+    assert_eq!((sealed[5], open(KEY, OBJECT, &sealed)), (5, Ok(catalog)));
 }

@@ -56,6 +56,35 @@ fn an_evicted_backlog_expires_segment_by_segment_with_or_without_timestamps() {
 }
 
 #[test]
+fn the_object_of_an_evicted_segment_goes_on_time_also_if_the_retention_is_set_later() {
+    for retention in [Some(24 * HOUR), None] {
+        let it = paused();
+        it.configure(|config| {
+            config.segment_ms = 7 * 24 * HOUR;
+            config.retention_ms = retention;
+        });
+        for _ in 0..2 {
+            write(&it, it.host.stamp(), b"");
+            it.replica.log().roll().unwrap();
+            it.wait(3 * HOUR);
+        }
+        resume(&it);
+        it.evict();
+        assert_eq!(it.local_start(), 2);
+        let first = it.piece(0);
+        it.configure(|config| {
+            config.retention_ms = Some(24 * HOUR);
+            config.tier_upload_interval = 5 * MINUTE;
+        });
+        it.wait(18 * HOUR);
+        assert_eq!(it.pointer().start.get(), 1, "{retention:?}");
+        it.wait(5 * MINUTE);
+        it.wait(it.limits.sweep_delay);
+        assert!(!it.names().contains(&first), "{retention:?}");
+    }
+}
+
+#[test]
 fn a_timestamp_in_the_future_does_not_keep_the_records_of_an_earlier_segment() {
     let it = paused();
     it.configure(|config| config.retention_ms = Some(HOUR));

@@ -60,28 +60,28 @@ fn an_upload_is_triggered_by_size_by_age_or_by_a_partition_reassignment() {
 #[test]
 fn a_low_traffic_partition_makes_at_most_fifty_object_store_puts_a_day() {
     let it = Fixture::with(Arc::default(), Limits::default());
-    it.configure(|config| config.retention_ms = Some(6 * HOUR));
-    for _ in 0..24 * 12 {
-        it.append(1);
-        it.wait(5 * MINUTE);
-    }
-    assert!(
-        it.pointer().start.get() > 15 * 12 && it.end() >= 23 * 12,
-        "{:?}",
-        it.pointer()
-    );
-    let world = it.host.world();
-    println!(
-        "{} PUTs, {} GETs, {} LISTs",
-        world.puts, world.gets, world.lists
-    );
+    it.configure(|config| config.retention_ms = Some(7 * 24 * HOUR));
     // A listing costs as much as a PUT.
+    let requests = || {
+        let world = it.host.world();
+        world.puts + world.lists
+    };
+    for day in 0..10 {
+        let before = requests();
+        for _ in 0..24 * 2 {
+            it.append(1);
+            it.wait(30 * MINUTE);
+        }
+        let made = requests() - before;
+        assert!(made <= 50, "{made} on day {day}");
+    }
+    let pointer = it.pointer();
     assert!(
-        (world.puts + world.lists) * 10_000 <= 500_000,
-        "{}",
-        world.puts
+        pointer.start.get() > 2 * 48 && it.end() >= 10 * 48 - 3,
+        "{pointer:?}"
     );
-    assert!(world.objects.len() <= 10);
+    let objects = it.names().len();
+    assert!(objects <= 50, "{objects}");
 }
 
 #[test]
@@ -140,15 +140,46 @@ fn uploaded_objects_are_kept_intact_while_their_metadata_commit_is_delayed() {
 
 #[test]
 fn deleted_records_are_removed_from_the_store_even_if_the_partition_is_idle() {
-    let it = Fixture::uploaded(60);
-    let first = it.piece(0);
-    it.trim(45);
-    it.wait(HOUR);
-    assert_eq!((it.manifest().start.get(), it.local_start()), (45, 45));
-    it.wait(59 * MINUTE);
-    assert!(it.names().contains(&first), "a reader may still need it");
+    // At the end of a piece, and within one.
+    for (start, bytes_left) in [(40, 2000), (45, 1500)] {
+        let it = Fixture::uploaded(60);
+        let first = it.piece(0);
+        it.trim(start);
+        it.wait(HOUR);
+        assert_eq!(
+            (it.manifest().start.get(), it.local_start()),
+            (start, start)
+        );
+        it.wait(59 * MINUTE);
+        assert!(it.names().contains(&first), "a reader may still need it");
+        it.assert_swept();
+        assert_eq!(it.stored().unwrap().len(), bytes_left);
+    }
+}
+
+#[test]
+fn trimmed_records_leave_the_store_also_if_the_rest_of_their_evicted_piece_stays() {
+    let limits = Limits {
+        piece_bytes: 4000,
+        ..Fixture::new().limits
+    };
+    let it = Fixture::with(Arc::default(), limits);
+    it.append(240);
+    it.upload();
+    it.evict();
+    let (before, entry) = (it.stored().unwrap(), it.manifest().entries[0]);
+    assert!(it.local_start() == 240 && !it.manifest().pages.is_empty());
+    it.trim(4);
     it.assert_swept();
-    assert_eq!(it.stored().unwrap().len(), 2000);
+    assert!(it.stored().unwrap() == before[400..]);
+    assert_eq!(it.manifest().entries[0].ages_from, entry.ages_from);
+    assert!(it.check(true, TierAction::Check).is_empty());
+    let has_key = |key: &[u8]| {
+        let world = it.host.world();
+        let mut objects = world.objects.values();
+        objects.any(|object| object.windows(key.len()).any(|bytes| bytes == key))
+    };
+    assert!(!has_key(b"00000003") && has_key(b"00000004"));
 }
 
 #[test]
@@ -194,6 +225,10 @@ fn tiered_retention_does_not_delete_a_segment_early_if_the_file_with_its_append_
     it.replica.engine.run_pending();
     let it = it.reopened(|dir| {
         std::fs::remove_file(segment_path(dir, Offset::ZERO, SegmentFileKind::Time)).unwrap();
+        // The seals of release 0.4 have no copy of that time, which is their last 32 bytes.
+        let path = segment_path(dir, Offset::ZERO, SegmentFileKind::Seal);
+        let seal = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &seal[..seal.len() - 32]).unwrap();
     });
     let segment = it.replica.log().segments_from(Offset::ZERO)[0];
     assert_eq!(segment.max_timestamp_ms, Some(long_ago.millis()));
