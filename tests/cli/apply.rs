@@ -90,7 +90,9 @@ fn apply_makes_the_cluster_match_the_file_and_deletes_only_with_prune() {
     assert_eq!(sh.ok("apply --export"), exported);
     let pruned = sh.ok("apply f --prune --delete-topics");
     assert!(pruned.ends_with("5 changes made\n"), "{pruned}");
-    assert!(!sh.ok("apply --export").contains("stray"));
+    let exported = sh.ok("apply --export");
+    exported.assert_has("[[deleted-user]]\nname = \"stray\"");
+    assert_eq!(exported.matches("stray").count(), 1);
     sh.ok("apply f --dry-run --prune");
 
     // A kind that the file does not have is not pruned.

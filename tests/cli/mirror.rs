@@ -2,6 +2,7 @@
 
 mod closed_source;
 mod differences;
+mod lost_records;
 mod standby;
 
 use std::io::{BufRead as _, BufReader};

@@ -191,6 +191,48 @@ fn the_certificate_of_a_deleted_user_is_refused_until_a_new_one_is_issued() {
 }
 
 #[test]
+fn the_certificate_of_a_deleted_user_is_refused_by_a_new_cluster_that_has_the_export() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let mut broker = Broker::start_in(&old, &["--secure"]);
+    let issue = |data: &std::path::Path| {
+        let pki = data.join("security").display().to_string();
+        run_args(&["security", "issue", "--for-user", "shop", "--dir", &pki]).ok();
+    };
+    let as_admin = |line: &str| as_user(&old.join("security/user-admin"), line, b"").ok();
+    as_admin("topic create orders");
+    as_admin("acl allow * read --topic orders");
+    as_admin("user create shop --no-password");
+    issue(&old);
+    as_admin("user delete shop -y");
+    as_admin("user create shop --no-password");
+    let exported = as_admin("apply --export");
+    broker.stop();
+
+    std::fs::create_dir(&new).unwrap();
+    std::fs::rename(old.join("security"), new.join("security")).unwrap();
+    let broker = Broker::start_in(&new, &["--secure"]);
+    let run_as = |user: &str, line: &str, input: &str| {
+        let line = format!("{line} --timeout 5s -b {}", broker.address);
+        let user = new.join(format!("security/user-{user}"));
+        as_user(&user, &line, input.as_bytes())
+    };
+    run_as("admin", "apply -", &exported).ok();
+    run_as("admin", "apply - --dry-run", &exported).ok();
+    let read = || run_as("shop", "consume orders -o start -e", "");
+    read().stderr.assert_has("User:shop was deleted");
+
+    // An earlier time revives nothing, and one in the future would end the next certificate too.
+    let deleted = |at: &str| format!("deleted-user = [{{ name = 'shop', at = '{at}' }}]");
+    run_as("admin", "apply -", &deleted("2020-01-01T00:00Z")).ok();
+    read().stderr.assert_has("User:shop was deleted");
+    let refused = run_as("admin", "apply -", &deleted("2200-01-01T00:00Z"));
+    refused.stderr.assert_has("in the future");
+    issue(&new);
+    read().ok();
+}
+
+#[test]
 fn a_broker_refuses_to_start_with_a_security_setting_that_would_have_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

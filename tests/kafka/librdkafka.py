@@ -1,7 +1,6 @@
-"""Runs tests of librdkafka against Highwater: those in librdkafka.txt, with the numbers that are given, or all for `all`.
-Without either, it runs the part that HIGHWATER_TEST_TURN chooses.
+"""Runs tests of librdkafka against Highwater: those in librdkafka.txt, or those of them whose numbers are given.
 
-`.ci/librdkafka` builds the tests and starts this: librdkafka.py HIGHWATER DIRECTORY-OF-LIBRDKAFKA LOGS [all | NUMBER...]
+`.ci/librdkafka` builds the tests and starts this: librdkafka.py HIGHWATER DIRECTORY-OF-LIBRDKAFKA LOGS [NUMBER...]
 """
 
 import os
@@ -14,16 +13,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-TURNS = 3
 LISTED_MIN = 101
 # The tests have time limits, and share two cores with six brokers.
 AT_ONCE = 6
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
-# The tests of share consumers take a minute or two, so a part begins with two of them and has no others.
-FIRST_SHARE = "0170"
-# These take longer than such a run.
-LONG = {"0170", "0171", "0172", "0173", "0177", "0184"}
 # These expect an answer of the client's own thread within a millisecond, so they must not wait for the CPU behind the others.
 URGENT = {"0103"}
 HERE = Path(__file__).parent
@@ -90,20 +84,11 @@ def run(test, servers):
     return failed
 
 
-def rotated(tests, steps):
-    first = steps % len(tests)
-    return tests[first:] + tests[:first]
-
-
 def main():
     tests = listed()
     assert sum(len(names) for _, names in tests) >= LISTED_MIN, "the list only grows"
     if wanted:
-        tests = [test for test in tests if wanted == ["all"] or test[0][0] in wanted]
-    else:
-        steps = int(os.environ["HIGHWATER_TEST_TURN"])
-        shares = [test for test in tests if test[0][0] >= FIRST_SHARE and test[0][0] not in LONG]
-        tests = rotated(shares, 2 * steps)[:2] + [test for test in tests if test[0][0] < FIRST_SHARE][steps % TURNS :: TURNS]
+        tests = [test for test in tests if test[0][0] in wanted]
 
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)

@@ -4,6 +4,7 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from threading import Thread
 from typing import Any
 
 from confluent_kafka import (  # type: ignore[import-not-found]
@@ -31,9 +32,15 @@ class Group:
         self.read: set[tuple[int, int]] = set()
         self.rounds = 0
 
+    def close(self, slot: str) -> None:
+        """In another thread: a member that closes during a rebalance waits for it, and so for a poll of the other member."""
+        closing = Thread(target=self.members.pop(slot).close, daemon=True)
+        closing.start()
+        self.wait(lambda: not closing.is_alive(), f"end of member {slot}")
+
     def restart(self, slot: str, protocol: str) -> None:
         if slot in self.members:
-            self.members.pop(slot).close()
+            self.close(slot)
         settings = {
             "bootstrap.servers": SERVERS,
             "group.id": self.name,
@@ -101,8 +108,8 @@ def migrate(settings: tuple[str, str, bool]) -> None:
     ]:
         group.restart(slot, protocol)
         group.settle(group_type)
-    for member in group.members.values():
-        member.close()
+    for slot in list(group.members):
+        group.close(slot)
 
 
 for created in admin.create_topics([NewTopic(name, PARTITIONS, int(sys.argv[2])) for name, _, _ in GROUPS]).values():

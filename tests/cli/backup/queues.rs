@@ -377,3 +377,42 @@ fn an_existing_queue_begins_at_the_log_start_of_a_topic_that_is_recovered_from_t
     new.ok("tier recover --force");
     assert_next_job(&new, "c", 0);
 }
+
+#[test]
+fn a_topic_of_a_queue_is_never_restored_with_its_inherited_retention_as_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name: &str, retention: &str| {
+        let setting = format!("retention.ms={retention}");
+        Broker::start_in(&dir.path().join(name), &["--set", &setting])
+    };
+    let source = start("old", "30d");
+    let old = Shell::new(&dir, &source.address);
+    old.ok("topic create jobs plain -p 1");
+    old.ok("queue create mail --topic jobs");
+    old.ok("backup create b");
+    for (default, status, of_queue, of_plain) in [
+        ("30d", 0, None, None),
+        ("40d", 0, None, Some("30d")),
+        ("20d", 2, Some("unlimited"), Some("30d")),
+    ] {
+        let target = start(default, default);
+        let new = Shell::new(&dir, &target.address);
+        let run = new.run("backup restore b");
+        assert_eq!(run.status, status, "{run:?}");
+        let exported = new.ok("apply --export");
+        for (topic, own) in [
+            ("jobs", of_queue),
+            ("mail.dead", of_queue),
+            ("plain", of_plain),
+        ] {
+            let name = format!("name = \"{topic}\"");
+            let entry = exported
+                .split("[[")
+                .find(|one| one.contains(&name))
+                .unwrap();
+            assert_eq!(entry.contains("retention.ms"), own.is_some(), "{entry}");
+            let get = format!("topic config {topic} get retention.ms");
+            new.prints(&get, own.unwrap_or(default));
+        }
+    }
+}

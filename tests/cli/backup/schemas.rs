@@ -220,3 +220,19 @@ fn a_restore_of_a_backup_without_schemas_skips_the_ids_that_its_records_have() {
         .exits_with(2, "schema id 1, which this registry lacks");
     assert_skips_ids(&new);
 }
+
+#[test]
+fn a_restored_cluster_does_not_repeat_the_ids_that_were_first_given_out_after_the_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let brokers = [Broker::start(), Broker::start(), Broker::start()];
+    let [first, second, third] = [0, 1, 2].map(|at| Shell::new(&dir, &brokers[at].address));
+    first.ok("topic create t -p 1");
+    first.ok("backup create a");
+    second.ok("backup restore a");
+    assert_eq!(second.json("backup create b -o json")["schemas"], 0);
+    third.ok("backup restore b");
+    let ids = [first, second, third].map(|shell| add(&shell, "late"));
+    assert_eq!(ids[0], 1);
+    assert!(ids[1].min(ids[2]) > u64::from(SCHEMA_IDS_SKIPPED));
+    assert_ne!(ids[1], ids[2]);
+}

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use highwater_client::{Client, Offset, PartitionId, PartitionName, ProducerRecord};
+use highwater_client::{Client, ClientConfig, Offset, PartitionId, PartitionName, ProducerRecord};
 use highwater_tests::command_line::signal;
 use rustix::process::Signal;
 
@@ -107,6 +107,25 @@ async fn backup_and_restore_warn_if_the_until_time_splits_a_transaction() {
     for run in [created, restored] {
         run.exits_with(2, "/1 may lack its part");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_warns_if_the_until_time_ends_a_partition_before_all_its_part_of_a_transaction() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.ok("topic create accounts -p 2");
+    let ahead = timed(&[moment::now().millis() + 600_000]);
+    sh.feed("produce accounts -p 1 --from-json", ahead);
+    let client = Client::connect(broker.address.clone()).await.unwrap();
+    let mut producer = client.transactional("bank").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    transaction.send(entry(0, "debit")).await.unwrap();
+    transaction.send(entry(1, "credit")).await.unwrap();
+    transaction.commit().await.unwrap();
+
+    let time = moment::now().millis();
+    let created = sh.run(&format!("backup create cut --until {time}"));
+    created.exits_with(2, "accounts/1 may lack its part");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -240,4 +259,69 @@ fn a_backup_fails_if_its_topic_is_recreated_while_it_runs() {
     assert!(!dir.path().join("b/manifest.json").exists());
     open.kill().unwrap();
     open.wait().unwrap();
+}
+
+/// Commits an entry and the next offset of `billing` in each transaction. An ordinary consumer commits beside it all the time.
+async fn bill_orders(client: Client, is_over: Arc<AtomicBool>) {
+    let mut producer = client.transactional("bank").build().await.unwrap();
+    let mut done = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        done += 1;
+        let read = position(done);
+        let transaction = producer.begin().await.unwrap();
+        transaction.send(entry(0, "entry")).await.unwrap();
+        let admin = client.admin();
+        admin.set_group_offsets("audit", &read).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        let committed = transaction.commit_positions("billing", &read);
+        committed.await.unwrap();
+        transaction.commit().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_offsets_of_a_running_exactly_once_application_fit_its_records_in_a_backup() {
+    const ADMIN: &str = "security/user-admin/client.toml";
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--secure"]);
+    let sh = Shell::new(&dir, &broker.address);
+    let admin =
+        |line: &str, input: &str| sh.feed(&format!("{line} --client-config {ADMIN}"), input);
+    let back_up = |name: &str| {
+        let login = "--tls-trust security/user-admin/nodes-ca.pem --user op --password-file op";
+        sh.run(&format!(
+            "backup create {name} --no-schemas -o json {login}"
+        ))
+    };
+    let assert_exact = |name: &str, summary: Value| {
+        assert_eq!(sh.position_in(name), summary["topics"][0]["records"]);
+    };
+    admin("topic create accounts orders -p 1", "");
+    admin("produce orders", &"order\n".repeat(50_000));
+    admin("user create op --generate op", "");
+    admin("acl allow op read,describe-configs --topic *", "");
+    admin("acl allow op describe --group *", "");
+    let config = ClientConfig::read(dir.path().join(ADMIN)).unwrap();
+    let client = Client::builder().config(config).seed(&broker.address);
+    let is_over = Arc::new(AtomicBool::new(false));
+    let client = client.connect().await.unwrap();
+    let teller = tokio::spawn(bill_orders(client, Arc::clone(&is_over)));
+    admin("consume accounts -o start -n 3", "");
+
+    // Without the coordinators' logs, a backup is exact only if it happens to find a quiet round.
+    let blind = back_up("blind");
+    if blind.status == 0 {
+        assert_exact("blind", blind.json());
+    } else {
+        assert_eq!(blind.status, 2, "{blind:?}");
+        let summary: Value = serde_json::from_str(&blind.stdout).unwrap();
+        let said = summary["warnings"][0].as_str().unwrap().to_owned();
+        said.assert_has_all(&["may repeat transactions", "billing", "__offsets"]);
+    }
+    admin("acl allow op read --topic __offsets", "");
+    for name in ["a", "b", "c", "d"] {
+        assert_exact(name, back_up(name).json());
+    }
+    is_over.store(true, Ordering::Relaxed);
+    teller.await.unwrap();
 }

@@ -53,6 +53,10 @@ struct Script {
     /// The number of fetches that get no records at offset 2.
     empty_fetches: u32,
     is_compacted: bool,
+    /// Whether it shows a setting that only Highwater has.
+    is_highwater: bool,
+    /// What precedes the offset in each value.
+    prefix: &'static str,
     /// A fetch that asks for more is throttled.
     quota_bytes: Option<i32>,
     /// The next fetch is held back for this time.
@@ -146,7 +150,8 @@ impl Script {
             self.empty_fetches -= 1;
         } else if offset < self.stable() {
             let mut builder = BatchBuilder::new(Compression::None, None);
-            builder.push(*WRITTEN_AT, None, Some(offset.to_string().as_bytes()), &[]);
+            let value = format!("{}{offset}", self.prefix);
+            builder.push(*WRITTEN_AT, None, Some(value.as_bytes()), &[]);
             records = builder.build().to_vec();
             let base = Offset::new(offset.unsigned_abs());
             stamp(&mut records, base, LeaderEpoch::new(self.epoch));
@@ -198,6 +203,9 @@ impl Script {
             ..DescribeConfigsResourceResult::default()
         };
         let mut configs = vec![setting("cleanup.policy", policy.to_owned())];
+        if self.is_highwater {
+            configs.push(setting("durability", "synced".to_owned()));
+        }
         configs.extend(
             self.tombstone_ms
                 .map(|ms| setting("delete.retention.ms", ms.to_string())),
@@ -308,8 +316,33 @@ fn import_fails_on_endless_empty_fetches_unless_the_source_topic_is_compacted() 
     let error = stage.import("--timeout 3s").fails(3);
     error.assert_has("no records from offset 2");
     stage.script.lock().is_compacted = true;
+    stage.script.lock().is_highwater = true;
+    stage.import("--timeout 3s").fails(3);
+    stage.script.lock().is_highwater = false;
     assert_eq!(stage.import("--timeout 3s").json()["is_complete"], true);
     assert_eq!(stage.copied(), "01");
+}
+
+#[test]
+fn import_does_not_continue_in_a_source_that_was_truncated_and_written_again() {
+    let stage = Stage::new(Script {
+        open_at: Some(2),
+        ..Script::default()
+    });
+    stage.import("--transaction-wait 1ms").fails(3);
+    let import = |prefix, epoch_end| {
+        *stage.script.lock() = Script {
+            prefix,
+            epoch_end,
+            ..Script::default()
+        };
+        stage.import("")
+    };
+    import("new", None).fails_with(1, "SourceTruncated");
+    import("", Some(1)).fails_with(1, "SourceTruncated");
+    assert_eq!(stage.copied(), "01");
+    import("", Some(2)).ok();
+    assert_eq!(stage.copied(), "0123");
 }
 
 #[test]

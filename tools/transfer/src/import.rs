@@ -1,10 +1,11 @@
 //! `highwater import`: copies a topic from a Kafka cluster, with keys, headers, timestamps and partitions.
 
+mod landmark;
 mod losses;
 mod partition;
 mod reader;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -133,6 +134,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
             progress: &progress,
             total: &total,
             interrupt: interrupt.clone(),
+            landmark: Cell::default(),
         };
         copy.run()
     });

@@ -40,6 +40,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::groups::reader_of;
+pub(crate) use self::hidden::check as check_nothing_hidden;
+pub(crate) use self::settings::SourceSettings;
 use crate::backup::groups::left_out as left_out_groups;
 use crate::exit::{Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};

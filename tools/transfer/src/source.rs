@@ -33,6 +33,7 @@ const METADATA_VERSION: i16 = 9;
 const METADATA_WITH_IDS: i16 = 10;
 pub(crate) const LIST_OFFSETS_VERSION: i16 = 5;
 pub(crate) const FETCH_VERSION: i16 = 11;
+pub(crate) const END_OF_EPOCH_VERSION: i16 = 3;
 pub(crate) const DESCRIBE_CONFIGS_VERSION: i16 = 2;
 
 /// The type of resource in `DescribeConfigs`.

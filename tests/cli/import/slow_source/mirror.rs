@@ -58,6 +58,9 @@ fn a_mirror_fails_on_endless_empty_fetches_unless_the_source_topic_is_compacted(
     assert_eq!(stalled.json_with_status(3)["is_complete"], false);
 
     stage.script.lock().is_compacted = true;
+    stage.script.lock().is_highwater = true;
+    stage.mirror(once).fails_with(3, "no records from offset 2");
+    stage.script.lock().is_highwater = false;
     stage.script.lock().tombstone_ms = Some(1);
     stage.mirror(once).fails_with(1, "delete.retention.ms");
 

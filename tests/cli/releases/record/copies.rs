@@ -7,7 +7,9 @@ use highwater_protocol::ids::Offset;
 use highwater_storage::{Engine, EngineOptions, LogOptions};
 use serde_json::json;
 
-use super::{Fixture, SETTINGS, Story, kafka_listener, reach, records, releases_dir, stop_cleanly};
+use super::{
+    Fixture, SETTINGS, Story, files, kafka_listener, reach, records, releases_dir, stop_cleanly,
+};
 
 const NAME: &str = "copies";
 
@@ -59,17 +61,26 @@ pub(super) fn record(release: &Path) {
     assert_age_counts_from_arrival(release);
 }
 
-/// No record of a fixture may expire, so only the engine shows the time from which retention counts.
+/// No record of a fixture may expire, so only the engine shows the time from which retention counts. The file `.time` has it, and
+/// so does the seal or the checkpoint.
 fn assert_age_counts_from_arrival(release: &Path) {
-    let fixture = Fixture::unpack(release, NAME);
-    let node = fixture.work.path().join("node-1");
-    let engine = Engine::open(&node, EngineOptions::default()).unwrap();
-    let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-    let mut logs = opened.into_iter().map(|one| one.result.unwrap().0);
-    let log = logs.find(|log| log.meta().topic.as_str() == "old").unwrap();
-    let time = log.segments_from(Offset::ZERO)[0].max_timestamp_ms.unwrap();
-    let bound = |name: &str| fixture.expected["arrival"][name].as_i64().unwrap();
-    assert!((bound("from")..=bound("until")).contains(&time), "{time}");
+    for loses_file in [false, true] {
+        let fixture = Fixture::unpack(release, NAME);
+        let node = fixture.work.path().join("node-1");
+        let mut lost = files(&node);
+        lost.retain(|path| loses_file && path.extension().is_some_and(|end| end == "time"));
+        assert_eq!(lost.is_empty(), !loses_file);
+        for path in lost {
+            std::fs::remove_file(path).unwrap();
+        }
+        let engine = Engine::open(&node, EngineOptions::default()).unwrap();
+        let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
+        let mut logs = opened.into_iter().map(|one| one.result.unwrap().0);
+        let log = logs.find(|log| log.meta().topic.as_str() == "old").unwrap();
+        let time = log.segments_from(Offset::ZERO)[0].max_timestamp_ms.unwrap();
+        let bound = |name: &str| fixture.expected["arrival"][name].as_i64().unwrap();
+        assert!((bound("from")..=bound("until")).contains(&time), "{time}");
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! One change of a cluster: its description, its validation, and its request.
 
-use highwater_client::{Acl, Admin, AdminError, NewTopic, Quota, Secret, UserChange};
+use highwater_client::moment::format_timestamp;
+use highwater_client::{Acl, Admin, AdminError, DeletedUser, NewTopic, Quota, Secret, UserChange};
 use serde::Serialize;
 
 use super::queues::QueueEdit;
@@ -8,7 +9,7 @@ use super::state::{Topic, quota_name, quota_value};
 use super::topic_settings::key_of_reset;
 use crate::exit::Failure;
 
-/// ACLs or quotas in one request, within the limits of the brokers.
+/// ACLs, quotas or deleted users in one request, within the limits of the brokers.
 const BATCH_MAX: usize = 1000;
 
 /// The setting that depends on the number of replicas.
@@ -26,6 +27,7 @@ pub(super) enum Change {
     CreateUser(String, UserEdit),
     AlterUser(String, UserEdit),
     DeleteUser(String),
+    EndCertificates(DeletedUser),
     CreateAcl(Acl),
     DeleteAcl(Acl),
     SetQuota { from: Option<Quota>, to: Quota },
@@ -52,7 +54,7 @@ pub(super) struct UserEdit {
 pub(super) struct Description {
     /// `create`, `update` or `delete`.
     pub(super) action: &'static str,
-    /// `topic`, `queue`, `user`, `acl` or `quota`.
+    /// `topic`, `queue`, `user`, `deleted-user`, `acl` or `quota`.
     pub(super) kind: &'static str,
     pub(super) name: String,
     pub(super) details: Vec<String>,
@@ -95,6 +97,11 @@ impl Change {
             Self::DeleteUser(name) => {
                 let details = vec!["with its tokens, certificates and rights".to_owned()];
                 ("delete", "user", name.clone(), details)
+            }
+            Self::EndCertificates(user) => {
+                let at = format_timestamp(user.at);
+                let detail = format!("its certificates that were issued until {at} end");
+                ("create", "deleted-user", user.name.clone(), vec![detail])
             }
             Self::CreateAcl(acl) => ("create", "acl", acl.to_string(), Vec::new()),
             Self::DeleteAcl(acl) => ("delete", "acl", acl.to_string(), Vec::new()),
@@ -192,6 +199,14 @@ pub(super) async fn make_first(admin: &Admin, changes: &[Change]) -> Result<usiz
         Change::CreateUser(name, edit) => drop(admin.create_user(edit.of(name)).await?),
         Change::AlterUser(name, edit) => drop(admin.alter_user(edit.of(name)).await?),
         Change::DeleteUser(name) => drop(admin.delete_user(name).await?),
+        Change::EndCertificates(_) => {
+            let users = next().map_while(|change| match change {
+                Change::EndCertificates(user) => Some(user.clone()),
+                _ => None,
+            });
+            admin.end_certificates(users.clone().collect()).await?;
+            return Ok(users.count());
+        }
         Change::CreateAcl(_) => {
             let acls = next().map_while(|change| match change {
                 Change::CreateAcl(acl) => Some(acl.clone()),

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{
     AclFilter, Admin, AdminError, Client, ConnectError, Credentials, ErrorCode, ScramHash, Secret,
-    TopicDescription,
+    Timestamp, TopicDescription,
 };
+use highwater_protocol::messages::AUTO_REPLICAS;
 
 use super::state::{State, Topic, User};
 use super::topic_settings;
@@ -21,7 +22,9 @@ const AT_ONCE: usize = 16;
 
 /// All that the caller may describe, except queues.
 pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
-    let topics = Some(topics(admin, |_| true, TopicDescription::replication_factor).await?);
+    let mut topics = topics(admin, |_| true, TopicDescription::replication_factor).await?;
+    leave_growth_open(admin, &mut topics).await?;
+    let topics = Some(topics);
     let Some(users) = if_allowed(admin.list_users().await)? else {
         output::note("users, ACLs and quotas are left out: they need Describe on the cluster");
         return Ok(State {
@@ -36,9 +39,24 @@ pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
         topics,
         queues: None,
         users: Some(users.collect()),
+        deleted_users: Some(deleted_users(admin).await?),
         acls: Some(admin.describe_acls(AclFilter::ALL).await?),
         quotas: Some(admin.describe_quotas().await?.quotas),
     })
+}
+
+/// Removes the number of replicas from the topics that still grow. A declared number would keep a copy from growing, and would
+/// shrink the topic itself once it has grown.
+async fn leave_growth_open(
+    admin: &Admin,
+    topics: &mut BTreeMap<String, Topic>,
+) -> Result<(), AdminError> {
+    let looks = stream::iter(topics).map(async |(name, topic)| {
+        let growth = admin.describe_configs(name, Some(&[AUTO_REPLICAS])).await?;
+        topic.replicas = topic.replicas.filter(|_| growth.is_empty());
+        Ok::<_, AdminError>(())
+    });
+    looks.buffer_unordered(AT_ONCE).try_collect().await
 }
 
 /// All that a plan for `declared` needs.
@@ -76,6 +94,9 @@ pub(super) async fn compare(
         }
         present.users = Some(users);
     }
+    if declared.deleted_users.is_some() {
+        present.deleted_users = Some(deleted_users(admin).await?);
+    }
     if declared.acls.is_some() {
         present.acls = Some(admin.describe_acls(AclFilter::ALL).await?);
     }
@@ -83,6 +104,11 @@ pub(super) async fn compare(
         present.quotas = Some(admin.describe_quotas().await?.quotas);
     }
     Ok(present)
+}
+
+async fn deleted_users(admin: &Admin) -> Result<BTreeMap<String, Timestamp>, AdminError> {
+    let users = admin.list_deleted_users().await?.into_iter();
+    Ok(users.map(|one| (one.name, one.at)).collect())
 }
 
 /// The replication factor; while a partition is being moved to that number, the number that it comes from. So a run

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_client::moment::format_timestamp;
 use highwater_client::{Acl, AclOperation, AclPattern, AclPermission, Quota};
 use toml::Value;
 
@@ -15,8 +16,8 @@ use crate::quota::LIMITS;
 pub(super) fn to_toml(state: &State) -> String {
     let mut lines = vec![
         "# For `highwater apply`. Passwords cannot be exported: add `password.file` to manage one.\n\
-         # Left out: records, offsets, jobs, pauses, share groups and schemas, which `highwater backup` saves; tokens, ended \
-         certificates and throttles."
+         # Left out: records, offsets, jobs, pauses, share groups and schemas, which `highwater backup` saves; tokens and \
+         throttles."
             .to_owned(),
     ];
     for (name, topic) in state.topics.iter().flatten() {
@@ -40,6 +41,10 @@ pub(super) fn to_toml(state: &State) -> String {
         if user.administrator {
             lines.push("administrator = true".to_owned());
         }
+    }
+    for (name, at) in state.deleted_users.iter().flatten() {
+        lines.push(format!("\n[[deleted-user]]\nname = {}", quoted(name)));
+        lines.push(format!("at = \"{}\"", format_timestamp(*at)));
     }
     // One entry for each principal, resource and permission.
     let mut acls: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -124,6 +129,7 @@ mod tests {
         let text = r#"
             topic = [{ name = "a.b", partitions = 2, settings = { "retention.ms" = 1000 } }]
             user = [{ name = "it's \"me\"", administrator = true }]
+            deleted-user = [{ name = "gone", at = "2026-01-31T12:00:00.123Z" }]
             acl = [
                 { principal = "*", allow = ["read", "alter-configs"], groups = ["a*", "b**", "*"], cluster = true },
                 { principal = "Group:x", deny = "all", groups = ["a*", "line\nbreak"], literal = true },

@@ -6,7 +6,8 @@ use std::num::NonZero;
 use std::path::Path;
 
 use highwater_client::{
-    Acl, AclPattern, AclPermission, Quota, QuotaEntity, QuotaLimit, ResourceKind, Secret, TopicName,
+    Acl, AclPattern, AclPermission, Quota, QuotaEntity, QuotaLimit, ResourceKind, Secret,
+    Timestamp, TopicName,
 };
 use highwater_config::{MIRROR_ID, RESTORE_ID, input, kafka, syntax_problem};
 use highwater_coordination::controller::acls::check_acl;
@@ -14,6 +15,7 @@ use highwater_coordination::controller::quotas::checked_quota;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::principal::is_user_name;
 use highwater_protocol::text::{self, TextError};
+use highwater_protocol::time::When;
 use toml::de::DeTable;
 
 use super::fields::{Field, Fields, Source};
@@ -68,6 +70,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<State, Vec<Failure>> {
         queues: entries("queue")
             .map(|tables| by_name(tables, |name| Ok(name.to_owned()), queues::of_file)),
         users: entries("user").map(|tables| by_name(tables, user_name, |one| user(one, dir))),
+        deleted_users: entries("deleted-user").map(|tables| by_name(tables, user_name, deletion)),
         acls: entries("acl").map(acls),
         quotas: entries("quota").map(quotas),
     };
@@ -151,6 +154,17 @@ fn user(fields: &mut Fields<'_>, dir: &Path) -> User {
         field.report("a password does not belong in this file; name its file with `password.file`");
     }
     User::new(administrator.unwrap_or(false), password)
+}
+
+/// A relative time would end further certificates with every run.
+fn deletion(fields: &mut Fields<'_>) -> Timestamp {
+    let at = fields.require("at").and_then(|field| {
+        field.parse(|text| match When::parse(text) {
+            Some(When::Absolute(at)) => Ok(at),
+            _ => Err("write a time such as \"2026-01-31T12:00Z\""),
+        })
+    });
+    at.unwrap_or_default()
 }
 
 fn acls(tables: Vec<Fields<'_>>) -> Vec<Acl> {

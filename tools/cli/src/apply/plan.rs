@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
-use highwater_client::{Acl, AclPermission, Quota};
+use highwater_client::{Acl, AclPermission, DeletedUser, Quota, Timestamp};
 use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 
 use super::caller::Caller;
@@ -59,6 +59,9 @@ impl Plan {
         }
         if let (Some(declared), Some(present)) = (&declared.users, &present.users) {
             plan.users(declared, present, caller);
+        }
+        if let (Some(declared), Some(present)) = (&declared.deleted_users, &present.deleted_users) {
+            plan.deleted_users(declared, present);
         }
         plan.check_rules_outlast_users(declared.acls.as_deref().unwrap_or_default());
         let mut users = present.users.iter().flatten();
@@ -238,6 +241,19 @@ impl Plan {
         }
     }
 
+    fn deleted_users(
+        &mut self,
+        declared: &BTreeMap<String, Timestamp>,
+        present: &BTreeMap<String, Timestamp>,
+    ) {
+        for (name, at) in declared {
+            if present.get(name).is_none_or(|known| known < at) {
+                let user = DeletedUser::new(name.clone(), *at);
+                self.changes.push(Change::EndCertificates(user));
+            }
+        }
+    }
+
     /// The deletion of a user would remove declared rules that allow it something.
     fn check_rules_outlast_users(&mut self, declared: &[Acl]) {
         let allowing = declared
@@ -316,6 +332,9 @@ fn rank(change: &Change, caller: &Caller) -> u8 {
         | Change::SetReplicas { .. }
         | Change::Configure(..) => 0,
         Change::SetQueue(..) | Change::DeleteQueue(_) | Change::DeleteTopic(_) => 1,
+        // The caller's own certificate may be among them.
+        Change::EndCertificates(user) if caller.is(&user.name) => 12,
+        Change::EndCertificates(_) => 2,
         Change::CreateAcl(acl) if denies(acl) => 2,
         Change::CreateAcl(_) => 3,
         Change::DeleteAcl(acl) if !denies(acl) => 4,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_client::{Acl, Quota, QuotaEntity, Secret};
+use highwater_client::{Acl, Quota, QuotaEntity, Secret, Timestamp};
 use highwater_config::units::format_size;
 
 use super::queues::Queues;
@@ -18,6 +18,8 @@ pub(super) struct State {
     pub(super) topics: Option<BTreeMap<String, Topic>>,
     pub(super) queues: Option<Queues>,
     pub(super) users: Option<BTreeMap<String, User>>,
+    /// When each of these names was last deleted, which has ended its certificates. Pruning leaves them alone.
+    pub(super) deleted_users: Option<BTreeMap<String, Timestamp>>,
     pub(super) acls: Option<Vec<Acl>>,
     pub(super) quotas: Option<Vec<Quota>>,
 }

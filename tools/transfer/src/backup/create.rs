@@ -1,5 +1,6 @@
 //! `highwater backup create`
 
+mod offsets;
 mod rounds;
 
 use std::cell::{Cell, RefCell};
@@ -14,6 +15,7 @@ use highwater_config::units::parse_duration;
 use highwater_config::{MIRROR_ID, RESTORE_ID, kafka};
 use highwater_objects::Store;
 use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::messages::AUTO_REPLICAS;
 use highwater_registry::Registry;
 use highwater_schemas::rest::Api as _;
 use highwater_schemas::transfer::dump;
@@ -21,8 +23,10 @@ use serde_json::Value;
 
 use super::capture::{Capture, Next};
 use super::ends::{self, Range};
+use super::late_offsets::{self, LogEnds};
 use super::manifest::{self, Manifest, Place, file_name, sha256};
 use super::queues::Queue;
+use super::retention::RETENTION;
 use super::sink::Sink;
 use super::{AT_ONCE, groups, point_in_time, show};
 use crate::connect::connect;
@@ -191,11 +195,12 @@ impl Readers<'_> {
         patience: Duration,
     ) -> Result<Vec<manifest::Topic>, Failure> {
         let described = self.describe(&args.topics).await?;
+        let log_start = self.log_ends(args).await?;
         // What is open now was open at any point in time or began after it, and is left out then.
         let have_ended =
             self.until.is_none() && self.await_transactions(&described, args, patience).await?;
         let mut sources = self.sources(&args.topics).await?;
-        let parts = self.read_in_rounds(&mut sources, have_ended, args, patience);
+        let parts = self.read_in_rounds(&mut sources, have_ended, log_start, args, patience);
         let parts = parts.await?;
         for ((topic, _), part) in parts {
             self.warn_of_gaps(&sources[topic], &part);
@@ -243,6 +248,14 @@ impl Readers<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The ends of the logs of the groups' coordinators, if the backup has groups that must fit its transactions.
+    async fn log_ends(&self, args: &CreateArgs) -> Result<LogEnds, Failure> {
+        if args.no_groups || self.until.is_some() {
+            return Ok(None);
+        }
+        late_offsets::log_ends(self.admin).await
     }
 
     fn has_waited_enough(&self) -> bool {
@@ -348,8 +361,12 @@ impl Readers<'_> {
         }
         let tombstone_retention =
             find("delete.retention.ms").and_then(|one| parse_duration(&one.value).ok());
-        let keys = Vec::from_iter(kafka::SETTINGS.iter().map(|setting| setting.text_key));
+        let inherits_retention =
+            find(RETENTION).is_some_and(|one| one.source == ConfigSource::Broker);
+        let mut keys = Vec::from_iter(kafka::SETTINGS.iter().map(|setting| setting.text_key));
+        keys.push(AUTO_REPLICAS);
         let texts = self.admin.describe_configs(&name, Some(&keys[..])).await?;
+        let grows = texts.iter().any(|one| one.key == AUTO_REPLICAS);
         let changed = settings
             .into_iter()
             .chain(texts)
@@ -357,6 +374,8 @@ impl Readers<'_> {
         let entry = manifest::Topic {
             name,
             replicas: description.replication_factor(),
+            grows,
+            inherits_retention,
             settings: changed.map(|one| (one.key, one.value)).collect(),
             groups: BTreeMap::new(),
             partitions: Vec::new(),

@@ -1,6 +1,6 @@
 //! The end of a partition in a backup: the point in time, and the transactions that are open there.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use highwater_client::{ProducerEpoch, ProducerId, RecordRef, Timestamp};
 use highwater_protocol::compacted_batch::{Remains, thin};
@@ -33,28 +33,57 @@ pub(super) struct Ledger {
     open: HashMap<ProducerId, Open>,
     /// The last committed transaction of each producer.
     committed: HashMap<ProducerId, Committed>,
+    /// The offset of the marker of the last committed transaction.
+    pub(super) last_marker: Option<u64>,
     /// Those of open transactions included.
     records: u64,
     /// What was written just after the end. Its transactions may have no record before it.
     pub(super) beyond: Beyond,
 }
 
-/// The first transaction of each producer in the batches after the end of a partition.
+/// The transactions in the batches after the end of a partition.
 #[derive(Debug, Default)]
-pub(super) struct Beyond(HashMap<ProducerId, Open>);
+pub(super) struct Beyond {
+    /// The first one of each producer.
+    first: HashMap<ProducerId, Open>,
+    /// The earliest time of each producer's markers.
+    decided: HashMap<ProducerId, Timestamp>,
+    /// The producers with records after their last marker.
+    open: HashSet<ProducerId>,
+    /// The offset after the last batch.
+    pub(super) end: u64,
+}
 
 impl Beyond {
     /// Takes the next batch into account.
     pub(super) fn add(&mut self, header: &BatchHeader) {
+        self.add_marker(header);
         let has_records = header.is_transactional && !header.is_control && header.record_count > 0;
         if let Some(producer) = header.producer.filter(|_| has_records) {
-            self.0.entry(producer.id).or_insert(Open {
+            self.open.insert(producer.id);
+            self.first.entry(producer.id).or_insert(Open {
                 first: header.base_offset.get(),
                 records: 0,
                 epoch: producer.epoch,
                 newest: header.max_timestamp,
             });
         }
+    }
+
+    /// Like [`Self::add`], for a batch that is too late to have records of a transaction in the backup.
+    pub(super) fn add_marker(&mut self, header: &BatchHeader) {
+        self.end = header.next_offset().get();
+        if let Some(producer) = header.producer.filter(|_| header.is_control) {
+            self.open.remove(&producer.id);
+            let time = header.max_timestamp;
+            let earliest = self.decided.entry(producer.id).or_insert(time);
+            *earliest = time.min(*earliest);
+        }
+    }
+
+    /// Whether all transactions of this producer have shown their markers.
+    pub(super) fn has_ended(&self, producer: ProducerId) -> bool {
+        self.decided.contains_key(&producer) && !self.open.contains(&producer)
     }
 }
 
@@ -66,48 +95,93 @@ struct Open {
     newest: Timestamp,
 }
 
-#[derive(Debug)]
-struct Committed {
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Committed {
     /// The epoch of its records.
-    epoch: ProducerEpoch,
-    /// The time of its marker, if later transactions can have the same epoch, as in Kafka's first protocol.
-    shared_until: Option<Timestamp>,
+    pub(super) epoch: ProducerEpoch,
+    /// The latest time of a marker in this epoch, if later transactions can have the same one, as in Kafka's first protocol.
+    pub(super) shared_until: Option<Timestamp>,
 }
 
-/// The markers of one transaction are taken to be at most this far apart, and those of the next one further.
+/// Brokers before release 0.5 give each marker their own time. The markers of one transaction are then taken to be at most this
+/// far apart, and those of the next one further.
 const MARKER_SPREAD_MS: i64 = 3;
 
 impl Committed {
-    /// Whether a transaction of the same producer that is open in another partition can be this one, or an earlier one, of which
-    /// the ledger knows no more. `previous` is the one before it there.
-    fn may_be(&self, open: &Open, previous: Option<&Self>) -> bool {
+    /// Whether a transaction of the same producer that another partition lacks can be this one, or an earlier one, of which the
+    /// ledger knows no more. `previous` is the one before it there, and `decided` the time of its marker.
+    fn may_be(&self, open: &Open, previous: Option<&Self>, decided: Option<Timestamp>) -> bool {
         let previous = previous.and_then(|previous| previous.shared_until);
         let is_later = |marker: Timestamp| {
             previous.is_none_or(|previous| {
                 marker.millis().saturating_sub(previous.millis()) > MARKER_SPREAD_MS
             })
         };
-        let is_its_marker = |marker: Timestamp| open.newest <= marker && is_later(marker);
+        // All markers of a transaction have one time, so the first condition misses none. The second is for older brokers.
+        let is_its_marker = |marker: Timestamp| {
+            decided.is_some_and(|decided| decided <= marker)
+                || open.newest <= marker && is_later(marker)
+        };
         open.epoch < self.epoch
             || open.epoch == self.epoch && self.shared_until.is_none_or(is_its_marker)
     }
 }
 
-/// Warnings for the partitions that end before the marker of a transaction which another partition has with its marker. Each
-/// partition has its name, its ledger, and the offset below which open transactions count.
-pub(super) fn torn(partitions: &[(String, &Ledger, u64)]) -> Vec<String> {
-    let mut committed = HashMap::<ProducerId, Vec<(&String, &Committed)>>::new();
+/// A partition: its name, its ledger, and the offset below which open transactions count.
+pub(super) type Ended<'a> = (String, &'a Ledger, u64);
+
+/// The last committed transactions of each producer, with the names of their partitions.
+fn commits<'a>(
+    partitions: &'a [Ended<'_>],
+) -> HashMap<ProducerId, Vec<(&'a String, &'a Committed)>> {
+    let mut committed = HashMap::<_, Vec<_>>::new();
     for (name, ledger, _) in partitions {
         for (producer, one) in &ledger.committed {
             committed.entry(*producer).or_default().push((name, one));
         }
     }
+    committed
+}
+
+/// The last transaction of each producer that any of the partitions has.
+pub(super) fn last_commits(partitions: &[Ended<'_>]) -> HashMap<ProducerId, Committed> {
+    let last = commits(partitions).into_iter().filter_map(|(id, all)| {
+        let all = all.into_iter().map(|(_, one)| *one);
+        Some((
+            id,
+            all.max_by_key(|one| (one.epoch, one.shared_until.is_none(), one.shared_until))?,
+        ))
+    });
+    last.collect()
+}
+
+/// For each partition, the producers whose next marker there must be known for [`torn`] to miss nothing. In Kafka's first protocol,
+/// only its time tells whether the transaction is one that another partition has.
+pub(super) fn unmarked(partitions: &[Ended<'_>]) -> Vec<Vec<ProducerId>> {
+    let committed = commits(partitions);
+    let mut all = Vec::new();
+    for (name, ledger, committed_below) in partitions {
+        let mut producers = Vec::new();
+        for (id, open) in ledger.lacking(*committed_below) {
+            let mut others = committed.get(id).into_iter().flatten();
+            let shares = others.any(|(other, one)| *other != name && one.epoch == open.epoch);
+            producers.extend((shares && !ledger.beyond.has_ended(*id)).then_some(*id));
+        }
+        all.push(producers);
+    }
+    all
+}
+
+/// Warnings for the partitions that end before the marker of a transaction which another partition has with its marker.
+pub(super) fn torn(partitions: &[Ended<'_>]) -> Vec<String> {
+    let committed = commits(partitions);
     let mut warnings = Vec::new();
     for (name, ledger, committed_below) in partitions {
-        let mut lacking = ledger.dropped(*committed_below).chain(&ledger.beyond.0);
-        let found = lacking.find_map(|(id, open)| {
+        let found = ledger.lacking(*committed_below).find_map(|(id, open)| {
+            let previous = ledger.committed.get(id);
+            let decided = ledger.beyond.decided.get(id).copied();
             let mut others = committed.get(id)?.iter();
-            others.find(|(other, one)| *other != name && one.may_be(open, ledger.committed.get(id)))
+            others.find(|(other, one)| *other != name && one.may_be(open, previous, decided))
         });
         warnings.extend(found.map(|(other, _)| {
             format!("{name} may lack its part of a transaction that {other} has")
@@ -125,12 +199,18 @@ impl Ledger {
             if let Some(producer) = producer
                 && let Some(Open { epoch, .. }) = self.open.remove(&producer.id)
             {
-                let shared_until = (producer.epoch == epoch).then_some(header.max_timestamp);
+                let before = self.committed.get(&producer.id);
+                let before = before.filter(|one| one.epoch == epoch);
+                // After a failover, the coordinator's clock may be behind that of its predecessor.
+                let latest =
+                    Some(header.max_timestamp).max(before.and_then(|one| one.shared_until));
+                let shared_until = latest.filter(|_| producer.epoch == epoch);
                 let committed = Committed {
                     epoch,
                     shared_until,
                 };
                 self.committed.insert(producer.id, committed);
+                self.last_marker = Some(header.base_offset.get());
             }
             return;
         }
@@ -148,7 +228,7 @@ impl Ledger {
     }
 
     pub(super) fn has_transactions(&self) -> bool {
-        !(self.open.is_empty() && self.committed.is_empty() && self.beyond.0.is_empty())
+        !(self.open.is_empty() && self.committed.is_empty() && self.beyond.first.is_empty())
     }
 
     pub(super) fn open_count(&self) -> usize {
@@ -171,6 +251,11 @@ impl Ledger {
         all.filter(move |(_, open)| open.first >= committed_below)
     }
 
+    /// The transactions that have records here which the backup lacks.
+    fn lacking(&self, committed_below: u64) -> impl Iterator<Item = (&ProducerId, &Open)> {
+        self.dropped(committed_below).chain(&self.beyond.first)
+    }
+
     /// Whether the records of a batch count if the partition ends here, by the same rule.
     pub(super) fn counts(&self, header: &BatchHeader, committed_below: u64) -> bool {
         let producer = header.producer.filter(|_| header.is_transactional);
@@ -183,10 +268,63 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use highwater_client::{Compression, LeaderEpoch, TransactionResult};
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::control_batch::Marker;
+    use highwater_protocol::ids::Sequence;
+    use highwater_protocol::record_batch::{ProducerStamp, set_transactional};
+
     use super::*;
 
+    const PRODUCER: ProducerId = ProducerId::new(1);
+
+    fn record(time: i64) -> BatchHeader {
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        builder.set_producer(Some(ProducerStamp {
+            id: PRODUCER,
+            epoch: ProducerEpoch::ZERO,
+            base_sequence: Some(Sequence::ZERO),
+        }));
+        builder.push(Timestamp::from_millis(time), None, Some(b"v"), &[]);
+        let mut batch = builder.build().to_vec();
+        set_transactional(&mut batch);
+        BatchHeader::parse(&batch).unwrap()
+    }
+
+    fn commit(time: i64) -> BatchHeader {
+        let marker = Marker {
+            producer: PRODUCER,
+            epoch: ProducerEpoch::ZERO,
+            result: TransactionResult::Commit,
+            coordinator_epoch: LeaderEpoch::ZERO,
+        };
+        BatchHeader::parse(&marker.to_batch(Timestamp::from_millis(time))).unwrap()
+    }
+
     #[test]
-    fn a_backup_uses_timestamps_to_match_commits_to_transactions_with_the_same_producer_epoch() {
+    fn in_the_first_protocol_the_markers_show_a_divided_transaction_whatever_time_its_records_have()
+    {
+        fn both<'a>(early: &'a Ledger, whole: &'a Ledger) -> [Ended<'a>; 2] {
+            [("a".to_owned(), early, 0), ("b".to_owned(), whole, 0)]
+        }
+        let mut whole = Ledger::default();
+        // The second coordinator's clock is behind.
+        for header in [record(900), commit(50), record(900), commit(40)] {
+            whole.add(&header);
+        }
+        for (decided, is_divided) in [(40, true), (50, true), (51, false)] {
+            let mut early = Ledger::default();
+            early.add(&record(900));
+            assert_eq!(unmarked(&both(&early, &whole)), [vec![PRODUCER], vec![]]);
+            early.beyond.add_marker(&commit(decided));
+            assert!(unmarked(&both(&early, &whole)).concat().is_empty());
+            let warnings = torn(&both(&early, &whole));
+            assert_eq!(warnings.len(), usize::from(is_divided), "{decided}");
+        }
+    }
+
+    #[test]
+    fn without_its_marker_a_transaction_is_matched_by_the_timestamps_of_its_records() {
         let (epoch, time) = (ProducerEpoch::ZERO, Timestamp::from_millis);
         let open = |epoch, newest| Open {
             first: 0,
@@ -199,12 +337,15 @@ mod tests {
             shared_until: marker.map(time),
         };
         let (shared, own) = (committed(Some(5)), committed(None));
-        assert!(shared.may_be(&open(epoch, 5), None) && !shared.may_be(&open(epoch, 6), None));
+        assert!(
+            shared.may_be(&open(epoch, 5), None, None)
+                && !shared.may_be(&open(epoch, 6), None, None)
+        );
         let previous = |at| committed(Some(at));
-        assert!(shared.may_be(&open(epoch, 5), Some(&previous(0))));
-        assert!(!shared.may_be(&open(epoch, 5), Some(&previous(4))));
-        assert!(own.may_be(&open(epoch, 6), None));
-        assert!(!own.may_be(&open(ProducerEpoch::new(1), 5), None));
+        assert!(shared.may_be(&open(epoch, 5), Some(&previous(0)), None));
+        assert!(!shared.may_be(&open(epoch, 5), Some(&previous(4)), None));
+        assert!(own.may_be(&open(epoch, 6), None, None));
+        assert!(!own.may_be(&open(ProducerEpoch::new(1), 5), None, None));
     }
 
     #[test]
@@ -224,7 +365,7 @@ mod tests {
                 newest: time,
             };
             let mut early = Ledger::default();
-            early.beyond.0.insert(id, open);
+            early.beyond.first.insert(id, open);
             let warnings = torn(&[("a".to_owned(), &early, 0), ("b".to_owned(), &whole, 0)]);
             assert_eq!(warnings.len(), usize::from(is_divided), "{epoch}");
         }

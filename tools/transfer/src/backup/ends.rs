@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use highwater_client::{Admin, ErrorCode, Offset, OffsetSpec, PartitionId, TopicDescription};
-use highwater_protocol::record_batch::verify_batch;
+use highwater_client::{
+    Admin, ErrorCode, Offset, OffsetSpec, PartitionId, ProducerId, TopicDescription,
+};
+use highwater_protocol::record_batch::{BatchHeader, verify_batch};
 
 use super::AT_ONCE;
 use super::cut::Beyond;
@@ -98,44 +101,92 @@ pub(super) async fn beyond(
     reads.buffer_unordered(AT_ONCE).try_collect().await
 }
 
-async fn transactions_in(
+/// The transactions in these offsets of a partition.
+pub(super) async fn transactions_in(
     admin: &Admin,
     topic: &TopicDescription,
     partition: PartitionId,
-    mut span: std::ops::Range<u64>,
+    span: std::ops::Range<u64>,
     patience: Duration,
 ) -> Result<Beyond, Failure> {
     let (mut found, mut advanced) = (Beyond::default(), Instant::now());
-    while !span.is_empty() {
-        let offset = Offset::new(span.start);
-        let unreadable = |problem: String| {
-            let name = &topic.name;
-            let message = format!(
-                "{name}/{partition}: cannot read the records after offset {offset}: {problem}"
-            );
-            Failure::new(Exit::Error, "UnreadableBatch", message)
+    found.end = span.start;
+    while found.end < span.end {
+        let offset = found.end;
+        // The records were deleted since, so the source lacks them too.
+        let Some(batches) = batches_at(admin, topic, partition, offset).await? else {
+            break;
         };
-        let read = admin.read_uncommitted_batches(topic, partition, offset);
-        let fetched = match read.await {
-            // The records were deleted since, so the source lacks them too.
-            Err(error) if error.broker_code() == Some(ErrorCode::OffsetOutOfRange) => break,
-            fetched => fetched?,
-        };
-        let mut rest = &fetched.records[..];
-        while !rest.is_empty() && !span.is_empty() {
-            let header = verify_batch(rest).map_err(|error| unreadable(error.to_string()))?;
-            rest = &rest[header.batch_bytes as usize..];
-            found.add(&header);
-            span.start = span.start.max(header.next_offset().get());
+        for (header, _) in &batches {
+            if found.end < span.end {
+                found.add(header);
+            }
         }
         // A response is empty until the high watermark of a new leader has caught up.
-        if span.start > offset.get() {
+        if found.end > offset {
             advanced = Instant::now();
         } else if advanced.elapsed() > patience {
-            return Err(unreadable("the leader sends none".to_owned()));
+            let problem = "the leader sends none";
+            return Err(unreadable(topic, partition, offset, problem));
         }
     }
     Ok(found)
+}
+
+/// Reads on until the transactions of these producers have shown their markers. Returns whether they have before the time was over.
+pub(super) async fn await_markers(
+    admin: &Admin,
+    topic: &TopicDescription,
+    partition: PartitionId,
+    beyond: &mut Beyond,
+    producers: &[ProducerId],
+    is_over: impl Fn() -> bool,
+) -> Result<bool, Failure> {
+    loop {
+        let Some(batches) = batches_at(admin, topic, partition, beyond.end).await? else {
+            return Ok(false);
+        };
+        for (header, _) in &batches {
+            beyond.add_marker(header);
+        }
+        let have_ended = producers.iter().all(|one| beyond.has_ended(*one));
+        if have_ended || is_over() {
+            return Ok(have_ended);
+        }
+    }
+}
+
+/// The batches of one fetch, committed or not. `None` if the offset is no longer in the log.
+pub(super) async fn batches_at(
+    admin: &Admin,
+    topic: &TopicDescription,
+    partition: PartitionId,
+    offset: u64,
+) -> Result<Option<Vec<(BatchHeader, Bytes)>>, Failure> {
+    let read = admin.read_uncommitted_batches(topic, partition, Offset::new(offset));
+    let fetched = match read.await {
+        Err(error) if error.broker_code() == Some(ErrorCode::OffsetOutOfRange) => return Ok(None),
+        fetched => fetched?,
+    };
+    let (mut rest, mut batches) = (fetched.records, Vec::new());
+    while !rest.is_empty() {
+        let header = verify_batch(&rest)
+            .map_err(|error| unreadable(topic, partition, offset, &error.to_string()))?;
+        batches.push((header, rest.split_to(header.batch_bytes as usize)));
+    }
+    Ok(Some(batches))
+}
+
+fn unreadable(
+    topic: &TopicDescription,
+    partition: PartitionId,
+    offset: u64,
+    problem: &str,
+) -> Failure {
+    let name = &topic.name;
+    let message =
+        format!("{name}/{partition}: cannot read the records after offset {offset}: {problem}");
+    Failure::new(Exit::Error, "UnreadableBatch", message)
 }
 
 /// Fails if a topic was deleted and created again: offsets are looked up by name, and would be those of the new one.

@@ -1,6 +1,6 @@
 //! The offsets of consumer groups, in both directions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -93,6 +93,37 @@ pub(super) async fn back_up(
         }
     }
     Ok(())
+}
+
+/// The groups whose offsets in these topics are no longer those of the backup, or are about to change.
+pub(super) async fn changed(
+    admin: &Admin,
+    topics: impl Iterator<Item = &manifest::Topic>,
+    pattern: &Pattern,
+    patience: Duration,
+) -> Result<BTreeSet<String>, Failure> {
+    let groups = ask_each(admin, pattern, patience, async |name| {
+        // In this order, because a pending offset becomes a committed one.
+        let pending = admin.pending_group_offsets(name).await?;
+        Ok((pending, admin.group_offsets(name).await?))
+    })
+    .await?;
+    let topics: HashMap<_, _> = topics.map(|topic| (&topic.name, topic)).collect();
+    let mut changed = BTreeSet::new();
+    for (group, (pending, offsets)) in groups {
+        let has_moved = offsets.iter().any(|(at, now)| {
+            topics.get(&at.topic).is_some_and(|topic| {
+                let mut saved = topic.groups.get(&group).into_iter().flatten();
+                !saved.any(|one| {
+                    (one.partition, one.offset) == (at.partition.get(), now.offset.get())
+                })
+            })
+        });
+        if has_moved || pending.iter().any(|at| topics.contains_key(&at.topic)) {
+            changed.insert(group);
+        }
+    }
+    Ok(changed)
 }
 
 /// The response to `ask` for each group that fits the pattern, with its name.

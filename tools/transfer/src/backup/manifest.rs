@@ -54,6 +54,12 @@ pub(super) struct Manifest {
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) replicas: u16,
+    /// It has named no number of replicas, and still gets more as brokers join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) grows: bool,
+    /// The `retention.ms` in `settings` is the default of its brokers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) inherits_retention: bool,
     /// The values that differ from the built-in defaults, whether the topic or its broker had them.
     pub(super) settings: BTreeMap<String, String>,
     /// The committed offsets of consumer groups, by the name of the group.

@@ -26,6 +26,7 @@ use serde_json::json;
 use super::archive::Archive;
 use super::queues::{Locked, Queue, existing};
 use super::refill::{Destination, Refill};
+use super::retention::{self, RETENTION};
 use super::scan::{Scanned, scan};
 use super::{AT_ONCE, cut, groups, live_letters, manifest, patiently, point_in_time, show};
 use crate::connect::connect;
@@ -378,10 +379,13 @@ impl<'a> Restore<'a> {
         settings.retain(|key, _| kafka::of_text_key(key).is_none_or(|of| !is_dropped(of.name)));
         settings.retain(|key, _| !(target.is_untiered && TIER_SETTINGS.contains(&key.as_str())));
         settings.extend(self.overrides.clone());
-        let topic = NewTopic::new(&target.name)
+        let mut topic = NewTopic::new(&target.name)
             .partitions(target.entry.partitions.len() as u32)
-            .replicas(self.args.replicas.unwrap_or(target.entry.replicas))
             .config(RESTORE_ID, target.restore_id.to_string());
+        let saved = (!target.entry.grows).then_some(target.entry.replicas);
+        if let Some(replicas) = self.args.replicas.or(saved) {
+            topic = topic.replicas(replicas);
+        }
         settings
             .into_iter()
             .fold(topic, |topic, (key, value)| topic.config(key, value))
@@ -463,6 +467,7 @@ impl<'a> Restore<'a> {
         let mut topics = Vec::new();
         for target in targets {
             topics.push(self.prepare(target).await?);
+            warnings.extend(self.restore_retention(target).await?);
         }
         // Before the records: consumers that join from now on find their offsets, and wait there.
         groups::commit(&self.admin, offsets, self.patience).await?;
@@ -535,6 +540,25 @@ impl<'a> Restore<'a> {
         }
         self.check_locked(&topic, target.restore_id).await?;
         Ok(topic)
+    }
+
+    /// Lets a locked topic inherit its retention if the original did, and if that deletes no more. Returns a warning.
+    async fn restore_retention(&self, target: &Target<'_>) -> Result<Option<String>, Failure> {
+        let (entry, name) = (target.entry, target.name.as_str());
+        let is_inherited = entry.inherits_retention && !self.overrides.contains_key(RETENTION);
+        let Some(before) = entry.settings.get(RETENTION).filter(|_| is_inherited) else {
+            return Ok(None);
+        };
+        let has_jobs = self.archive.manifest.queues.iter().any(|queue| {
+            queue.uses(&entry.name) || retention::has_letters_in(&queue.definition(), &entry.name)
+        });
+        let now = retention::inherit(&self.admin, name, self.patience).await?;
+        let (own, warning) = retention::choose(name, before, now.as_deref(), has_jobs);
+        if own.is_some() {
+            let set = || self.admin.alter_configs(name, [(RETENTION, own)]);
+            patiently(self.patience, set).await?;
+        }
+        Ok(warning)
     }
 
     /// Checks that this very topic still exists, and that no other run has unlocked it.

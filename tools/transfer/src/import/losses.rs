@@ -9,7 +9,8 @@ use highwater_kafka::error::codes;
 use super::reader::Source;
 use crate::client_failure::if_allowed;
 use crate::exit::{Exit, Failure};
-use crate::mirror::reader_of;
+use crate::mirror::{check_nothing_hidden, reader_of};
+use crate::pattern::Pattern;
 use crate::source::{DESCRIBE_CONFIGS_VERSION, Problem, settings_of};
 
 const POLICY: &str = "cleanup.policy";
@@ -75,11 +76,19 @@ pub(super) async fn check_retention(
     Ok(())
 }
 
-/// Fails if a group or a queue reads the source. Here it would have no position, and by default it would skip all records.
+/// Fails if a group or a queue reads the source, or if rules may hide one. Here it would have no position, and by default it would skip all records.
 pub(super) async fn check_readers(source: &Source) -> Result<(), Failure> {
     let find = async || reader_of(&source.cluster, &source.topic).await;
     let Some(name) = source.cluster.with_retries(Duration::ZERO, find).await? else {
-        return Ok(());
+        let all = "*".parse::<Pattern>().ok();
+        let check = async || check_nothing_hidden(&source.cluster, &[], all.as_ref()).await;
+        let checked = source.cluster.with_retries(Duration::ZERO, check).await;
+        return checked.map_err(|failure| match failure.exit {
+            Exit::Denied => {
+                failure.hint("give the user Describe on all groups there, or add --no-groups")
+            }
+            _ => failure,
+        });
     };
     let message = format!(
         "group {name:?} has a position in the source, which an import cannot copy because offsets change"

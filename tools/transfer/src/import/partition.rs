@@ -1,7 +1,7 @@
 //! Copies one partition. Each response of the source becomes a transaction, which also stores how far the copy got. So a
 //! copy that was interrupted continues where it stopped, and no record is missing or there twice.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,9 +13,11 @@ use highwater_kafka::messages::fetch::PartitionData;
 use highwater_protocol::batch_builder::HeaderPair;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record::{BatchRecords, RecordLimits, RecordRef};
+use highwater_protocol::record_batch::BatchHeader;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::reader::{Fetched, Source};
+use super::landmark::Landmark;
+use super::reader::{Fetched, PartitionReader, Source};
 use super::transactional_id;
 use crate::client_failure::if_allowed;
 use crate::exit::{Exit, Failure};
@@ -61,6 +63,8 @@ pub(super) struct PartitionCopy<'a> {
     /// The sums over all partitions.
     pub(super) total: &'a RefCell<Copied>,
     pub(super) interrupt: Interrupt,
+    /// That of the stored position.
+    pub(super) landmark: Cell<Option<Landmark>>,
 }
 
 impl PartitionCopy<'_> {
@@ -83,6 +87,7 @@ impl PartitionCopy<'_> {
                 first
             }
         };
+        self.confirm(&mut reader, None, position).await?;
         // Ahead of the position if compaction has removed the records between them.
         let mut reached = position;
         let (mut is_behind, mut stall) = (true, Stall::default());
@@ -98,6 +103,10 @@ impl PartitionCopy<'_> {
                         stable: fetched.last_stable_offset,
                         high_watermark: fetched.high_watermark,
                     };
+                    self.confirm(&mut reader, Some(&fetched), position).await?;
+                    if self.interrupt.is_set() {
+                        break;
+                    }
                     position = self
                         .copy(&mut producer, &mut codec, &fetched, position)
                         .await?;
@@ -130,7 +139,7 @@ impl PartitionCopy<'_> {
             let waited = stall.add(obstacle, FETCH_WAIT);
             match obstacle {
                 Some(Obstacle::NoRecords) if waited >= self.source.cluster.patience => {
-                    if reached >= ends.stable || !reader.is_compacted().await {
+                    if reached >= ends.stable || !reader.may_end_in_gap().await {
                         return Err(self.no_records(position, last.max(ends.stable)));
                     }
                     reached = ends.stable;
@@ -167,7 +176,64 @@ impl PartitionCopy<'_> {
         let producer = producer.transactional(id).build().await?;
         let admin = self.client.admin();
         let from = admin.stable_group_offset(self.group, &self.to).await?;
+        let stored = admin.group_offsets(self.group).await?.remove(&self.to);
+        let text = stored.and_then(|stored| stored.metadata);
+        self.landmark.set(text.as_deref().and_then(Landmark::parse));
         Ok((producer, from))
+    }
+
+    /// Checks that the source still has the log that was copied, if it may have changed: after a new connection, or if the response
+    /// is from another leader epoch.
+    async fn confirm(
+        &self,
+        reader: &mut PartitionReader<'_>,
+        fetched: Option<&PartitionData>,
+        position: i64,
+    ) -> Result<(), Failure> {
+        let has_connected = reader.take_connected();
+        let Some(landmark) = self.landmark.get() else {
+            return Ok(());
+        };
+        let first = fetched.and_then(|one| BatchHeader::parse(one.records.as_deref()?).ok());
+        if !has_connected && first.is_none_or(|first| first.leader_epoch == landmark.epoch) {
+            return Ok(());
+        }
+        if Box::pin(self.is_kept(reader, landmark, position)).await? {
+            return Ok(());
+        }
+        let message = format!(
+            "{}: the source has other records before offset {position} than those that were copied: it was truncated, or created again",
+            self.to
+        );
+        Err(Failure::new(Exit::Error, "SourceTruncated", message)
+            .hint("--as names another topic for its copy"))
+    }
+
+    async fn is_kept(
+        &self,
+        reader: &mut PartitionReader<'_>,
+        landmark: Landmark,
+        position: i64,
+    ) -> Result<bool, Failure> {
+        if let Some(epoch) = landmark.epoch
+            && let Some(end) = reader.end_of(epoch).await?
+            && end <= landmark.offset
+        {
+            return Ok(false);
+        }
+        let at = landmark.offset.cast_signed();
+        while !self.interrupt.is_set() {
+            match reader.fetch(at).await? {
+                Fetched::Records(fetched) => {
+                    let found = committed(&fetched, at);
+                    let (batches, _) = found.map_err(|reason| self.unreadable(at, &reason))?;
+                    return Ok(!landmark.is_contradicted_by(&batches, position.unsigned_abs()));
+                }
+                Fetched::OutOfRange => break,
+                Fetched::Throttled => self.on_throttled(),
+            }
+        }
+        Ok(true)
     }
 
     /// Writes the committed records of a response, and returns the position after them. `codec` is that of the producer.
@@ -279,6 +345,9 @@ impl PartitionCopy<'_> {
         next: i64,
     ) -> Result<Copied, Failure> {
         let began = Instant::now();
+        // After a failure, the copy of the partition ends.
+        self.landmark
+            .set(Landmark::of_last(batches).or(self.landmark.get()));
         loop {
             let error = match self.try_write(producer, batches, position, next).await {
                 Ok(written) => return Ok(written),
@@ -362,8 +431,12 @@ impl PartitionCopy<'_> {
             written.records += records.len() as u64;
             written.bytes += batch.data().len() as u64;
         }
-        let reached = BTreeMap::from([(self.to.clone(), Offset::new(next.unsigned_abs()))]);
-        transaction.commit_positions(self.group, &reached).await?;
+        let landmark = self.landmark.get().map(|landmark| landmark.to_string());
+        let reached = (Offset::new(next.unsigned_abs()), landmark);
+        let reached = BTreeMap::from([(self.to.clone(), reached)]);
+        transaction
+            .commit_positions_with_metadata(self.group, &reached)
+            .await?;
         transaction.commit().await?;
         Ok(written)
     }

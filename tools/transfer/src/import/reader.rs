@@ -9,14 +9,19 @@ use highwater_kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use highwater_kafka::messages::metadata::{MetadataResponse, MetadataResponseTopic};
+use highwater_kafka::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::partitioner::murmur2;
 
 use crate::exit::{Exit, Failure};
+use crate::mirror::SourceSettings;
 use crate::source::connection::Connection;
 use crate::source::quota::Quota;
 use crate::source::{
-    Cluster, DESCRIBE_CONFIGS_VERSION, End, FETCH_VERSION, FETCH_WAIT, LIST_OFFSETS_VERSION,
-    Problem, READ_COMMITTED, READ_UNCOMMITTED, address_of, settings_of,
+    Cluster, DESCRIBE_CONFIGS_VERSION, END_OF_EPOCH_VERSION, End, FETCH_VERSION, FETCH_WAIT,
+    LIST_OFFSETS_VERSION, Problem, READ_COMMITTED, READ_UNCOMMITTED, address_of, settings_of,
 };
 
 /// Most bytes of records in a response.
@@ -119,6 +124,7 @@ impl Source {
             source: self,
             partition,
             leader: None,
+            has_connected: false,
             quota: Quota::new(),
         }
     }
@@ -141,6 +147,7 @@ pub(super) struct PartitionReader<'a> {
     source: &'a Source,
     partition: i32,
     leader: Option<Connection>,
+    has_connected: bool,
     quota: Quota,
 }
 
@@ -158,7 +165,13 @@ impl PartitionReader<'_> {
             return Err(Problem::Passing(reason));
         };
         let connection = self.source.cluster.connect(&address).await?;
+        self.has_connected = true;
         Ok(self.leader.insert(connection))
+    }
+
+    /// Whether it has connected since the last call. The log may then be another one than before.
+    pub(super) fn take_connected(&mut self) -> bool {
+        std::mem::take(&mut self.has_connected)
     }
 
     async fn ask<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Problem> {
@@ -173,16 +186,44 @@ impl PartitionReader<'_> {
         answer
     }
 
-    /// Whether the topic is compacted; `false` if the broker does not tell.
-    pub(super) async fn is_compacted(&mut self) -> bool {
+    /// Whether a cleaner may have removed the last batches of the log; `false` if the broker does not tell. Only Kafka's does.
+    pub(super) async fn may_end_in_gap(&mut self) -> bool {
         let request = settings_of([self.source.topic.as_str()]);
         let Ok(answer) = self.ask(&request, DESCRIBE_CONFIGS_VERSION).await else {
             return false;
         };
-        let mut settings = answer.results.iter().flat_map(|result| &result.configs);
-        let policy = settings.find(|setting| setting.name == "cleanup.policy");
-        let policy = policy.and_then(|setting| setting.value.as_deref());
-        policy.is_some_and(|policy| policy.contains("compact"))
+        let mut results = answer.results.into_iter();
+        results.any(|result| SourceSettings::new(result.configs).may_end_in_gap())
+    }
+
+    /// The offset at which a leader epoch ends, if the leader knows it.
+    pub(super) async fn end_of(&mut self, epoch: LeaderEpoch) -> Result<Option<u64>, Failure> {
+        let cluster = &self.source.cluster;
+        cluster
+            .with_retries(cluster.patience, async || self.try_end_of(epoch).await)
+            .await
+    }
+
+    async fn try_end_of(&mut self, epoch: LeaderEpoch) -> Result<Option<u64>, Problem> {
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            topics: vec![OffsetForLeaderTopic {
+                topic: self.source.topic.clone(),
+                partitions: vec![OffsetForLeaderPartition {
+                    partition: self.partition,
+                    current_leader_epoch: -1,
+                    leader_epoch: epoch.get().cast_signed(),
+                }],
+            }],
+        };
+        let mut answer = self.ask(&request, END_OF_EPOCH_VERSION).await?;
+        let partition = answer.topics.pop().and_then(|mut one| one.partitions.pop());
+        match partition {
+            Some(found) if found.error_code == codes::NONE => {
+                Ok(u64::try_from(found.end_offset).ok())
+            }
+            found => Err(self.lost_leader(found.map_or(codes::NONE, |found| found.error_code))),
+        }
     }
 
     /// The first or last offset.

@@ -1,21 +1,22 @@
 //! Copies the ACLs of the source on request, and compares them. [`translate`] decides which are safe to copy.
 //!
-//! Denials are created before permissions, so an interrupted copy grants no more than a complete one. Rules do not say who made
-//! them, so a permission is deleted only by a process that has seen it in the source.
+//! A permission that the source has revoked is deleted, whenever that was, because [`marks`] tell it from this cluster's own.
 
+mod marks;
 mod translate;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_client::{
-    Acl, AclFilter, AclPermission, Admin, Listener, ListenerSecurity, ResourceKind,
+    Acl, AclFilter, Admin, AdminError, Listener, ListenerSecurity, ResourceKind,
 };
 use highwater_kafka::error::codes;
 use highwater_kafka::messages::describe_acls::DescribeAclsRequest;
 use tokio::time::sleep;
 
-use self::translate::{Rules, Scope, Translated, translate};
+use self::marks::{Marks, is_mark};
+use self::translate::{Rules, Scope, Translated, topic_of, translate};
 use super::compare::{Comparison, ask_if_known, check_code};
 use super::findings::Kind;
 use super::job::Job;
@@ -82,12 +83,44 @@ async fn read_source(
         is_highwater: settings.any(|one| SourceSettings::new(one.configs).is_of_highwater()),
         local_topics,
     };
-    Ok(Some(translate(&listed.resources, &scope)))
+    let mut translated = translate(&listed.resources, &scope);
+    translated.cluster_id = source.cluster_id.unwrap_or_default();
+    Ok(Some(translated))
 }
 
-async fn read_own(admin: &Admin) -> Result<Rules, Problem> {
-    let own = admin.describe_acls(AclFilter::ALL).await?.into_iter();
-    Ok(own.map(|acl| (acl.to_string(), acl)).collect())
+/// The rules of this cluster, and the marks of all sources.
+async fn read_own(admin: &Admin) -> Result<(Rules, Vec<Acl>), AdminError> {
+    let all = admin.describe_acls(AclFilter::ALL).await?;
+    let (marks, own): (Vec<Acl>, Vec<Acl>) = all.into_iter().partition(is_mark);
+    let own = own.into_iter().map(|acl| (acl.to_string(), acl));
+    Ok((own.collect(), marks))
+}
+
+async fn delete(admin: &Admin, rules: &[Acl]) -> Result<(), AdminError> {
+    for some in rules.chunks(RULES_PER_REQUEST) {
+        let filters = some.iter().cloned().map(AclFilter::from);
+        admin.delete_acls(filters).await?;
+    }
+    Ok(())
+}
+
+/// Makes the copied permissions this cluster's own once no mirror is left. Otherwise a later mirror would delete those of the
+/// applications that have moved, if their former cluster was tidied up.
+pub(super) async fn release(admin: &Admin) {
+    let released = async {
+        let (_, marks) = read_own(admin).await?;
+        if marks.is_empty() {
+            return Ok(());
+        }
+        let all = Vec::from_iter("*".parse::<Pattern>());
+        let topics = target::select(admin, &all).await?;
+        if topics.iter().any(|one| one.mirror_id.is_some()) {
+            return Ok(());
+        }
+        delete(admin, &marks).await
+    };
+    // The user need not have any right on rules, and a mark that stays grants nothing.
+    let _: Result<(), AdminError> = Box::pin(released).await;
 }
 
 /// Describes the rules here that the source does not account for, except those that are only about other topics.
@@ -108,8 +141,6 @@ pub(super) struct Copier<'a> {
     admin: &'a Admin,
     cluster: &'a Cluster,
     patterns: &'a [Pattern],
-    /// The permissions that this process has taken from the source.
-    granted: Rules,
 }
 
 /// What the user should know about a copy.
@@ -121,17 +152,20 @@ pub(super) struct Copied {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) fn new(admin: &'a Admin, cluster: &'a Cluster, patterns: &'a [Pattern]) -> Self {
+    pub(super) const fn new(
+        admin: &'a Admin,
+        cluster: &'a Cluster,
+        patterns: &'a [Pattern],
+    ) -> Self {
         Self {
             admin,
             cluster,
             patterns,
-            granted: Rules::new(),
         }
     }
 
     /// `topics` must be mirrors. The notes name the rules for them that only this cluster has.
-    pub(super) async fn copy(&mut self, topics: &BTreeSet<String>) -> Result<Copied, Failure> {
+    pub(super) async fn copy(&self, topics: &BTreeSet<String>) -> Result<Copied, Failure> {
         let cluster = self.cluster;
         let copied = cluster.with_retries(Duration::ZERO, async || self.attempt(topics).await);
         copied.await.map_err(|mut why| {
@@ -140,7 +174,9 @@ impl<'a> Copier<'a> {
         })
     }
 
-    async fn attempt(&mut self, topics: &BTreeSet<String>) -> Result<Copied, Problem> {
+    async fn attempt(&self, topics: &BTreeSet<String>) -> Result<Copied, Problem> {
+        // First, so that a permission which another process has just copied does not look revoked.
+        let (mut own, marks) = read_own(self.admin).await?;
         let Some(source) = read_source(self.admin, self.cluster, self.patterns, topics).await?
         else {
             return Ok(Copied {
@@ -148,28 +184,22 @@ impl<'a> Copier<'a> {
                 notes: vec![NO_AUTHORIZER.to_owned()],
             });
         };
-        let revoked = self.granted.iter().filter(|(text, _)| {
-            !source.rules.contains_key(*text) && !source.withheld.contains_key(*text)
-        });
-        let revoked: Vec<Acl> = revoked.map(|(_, acl)| acl.clone()).collect();
-        for some in revoked.chunks(RULES_PER_REQUEST) {
-            self.admin
-                .delete_acls(some.iter().cloned().map(AclFilter::from))
-                .await?;
+        let marks = Marks::new(&source.cluster_id, marks);
+        let (found, mut revoked) = (marks.revoked(&source, &own), Vec::new());
+        let permissions = found.iter().filter_map(|(_, acl)| acl.as_ref());
+        let promoted = self.ordinary(permissions.filter_map(topic_of).collect());
+        let promoted = promoted.await?;
+        for (mark, permission) in &found {
+            if let Some(acl) = permission
+                && topic_of(acl).is_none_or(|topic| !promoted.contains(topic))
+            {
+                own.remove(&acl.to_string());
+                revoked.push(acl.clone());
+            }
+            revoked.push(mark.clone());
         }
-        self.granted
-            .retain(|text, _| source.withheld.contains_key(text));
-        self.granted.extend(source.rules.clone());
-        self.granted
-            .retain(|_, acl| acl.permission == AclPermission::Allow);
-
-        let own = read_own(self.admin).await?;
-        let missing = source
-            .rules
-            .iter()
-            .filter(|(text, _)| !own.contains_key(*text));
-        let mut missing: Vec<Acl> = missing.map(|(_, acl)| acl.clone()).collect();
-        missing.sort_by_key(|acl| acl.permission == AclPermission::Allow);
+        delete(self.admin, &revoked).await?;
+        let missing = marks.missing(&source, &own);
         for some in missing.chunks(RULES_PER_REQUEST) {
             self.admin.create_acls(some.iter().cloned()).await?;
         }
@@ -178,6 +208,17 @@ impl<'a> Copier<'a> {
             notes: only_here(&own, &source, topics),
         })
     }
+
+    /// Those of the topics that are no mirrors here. The source has no say over a topic that was promoted.
+    async fn ordinary(&self, names: BTreeSet<&str>) -> Result<BTreeSet<String>, AdminError> {
+        if names.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let mut topics = self.admin.list_topics().await?;
+        topics.retain(|topic| names.contains(topic.name.as_str()) && !topic.name.starts_with("__"));
+        let ordinary = target::ordinary(self.admin, topics).await?;
+        Ok(ordinary.into_iter().collect())
+    }
 }
 
 /// Runs `work`, and copies ACLs before, during and after it.
@@ -185,20 +226,22 @@ pub(super) async fn around(
     job: &Job<'_>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let mut copier = Copier::new(&job.admin, job.cluster, job.plan.topics);
-    step(job, &mut copier).await;
+    let copier = Copier::new(&job.admin, job.cluster, job.plan.topics);
+    step(job, &copier).await;
     let follow = async {
         loop {
             sleep(job.plan.interval).await;
-            step(job, &mut copier).await;
+            step(job, &copier).await;
         }
     };
     tokio::select! { ended = work => ended?, () = follow => {} }
-    step(job, &mut copier).await;
+    step(job, &copier).await;
+    // A step after the last promotion has made marks again.
+    release(&job.admin).await;
     Ok(())
 }
 
-async fn step(job: &Job<'_>, copier: &mut Copier<'_>) {
+async fn step(job: &Job<'_>, copier: &Copier<'_>) {
     let topics: BTreeSet<String> = job.topics.borrow().keys().cloned().collect();
     match Box::pin(copier.copy(&topics)).await {
         Ok(copied) => {
@@ -243,7 +286,7 @@ pub(super) async fn compare(with: &Comparison<'_>) -> Result<(), Problem> {
     if is_open {
         report("the source has ACLs turned on, but this cluster enforces none until its security.mode is on".to_owned());
     }
-    let own = read_own(with.admin).await?;
+    let (own, _) = read_own(with.admin).await?;
     for message in source
         .inexact(&own)
         .into_iter()

@@ -1,7 +1,7 @@
 //! Turns the batches of the source into those of the copy, and notices if the source has changed under it. No I/O.
 //!
 //! A cursor begins at the copy's last batch with records. It appends nothing until it has seen that the source still has that
-//! batch, and no records between it and the end of the copy.
+//! batch, and no records between it and the end of the copy. If compaction may explain why that is not so, it reports a [`Doubt`].
 
 mod fingerprint;
 
@@ -11,7 +11,7 @@ use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch};
 use highwater_protocol::record_batch::{BatchHeader, clear_verified_producer};
 use highwater_protocol::restored_batch::RESTORED_END_MAX;
 
-pub(super) use self::fingerprint::Fingerprint;
+pub(super) use self::fingerprint::{Fingerprint, hash_of};
 use crate::source::batches::Batch;
 
 /// The most offsets that one filler covers.
@@ -44,6 +44,15 @@ pub(super) struct Chunk {
     pub(super) has_gaps: bool,
 }
 
+/// The source differs from the tail of the copy in a way that both compaction and a loss of records can cause.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Doubt {
+    /// Of the copy, before any chunk of this cursor.
+    pub(super) end: u64,
+    /// Whether the source sends nothing for its last offsets.
+    pub(super) ends_in_gap: bool,
+}
+
 /// Why a copy cannot continue.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
@@ -66,6 +75,9 @@ pub(super) struct Cursor {
     end: u64,
     /// The batch of the copy that the source has yet to show.
     expected: Option<Fingerprint>,
+    /// Whether the source has shown a record of that batch.
+    is_confirmed: bool,
+    doubt: Option<Doubt>,
     /// The log start of the source.
     start: u64,
     is_compacted: bool,
@@ -80,6 +92,8 @@ impl Cursor {
                 .last
                 .clone()
                 .filter(|last| last.header.next_offset().get() > start),
+            is_confirmed: false,
+            doubt: None,
             start,
             is_compacted,
         }
@@ -92,6 +106,12 @@ impl Cursor {
     /// Whether nothing was copied yet.
     pub(super) const fn is_empty(&self) -> bool {
         self.end == 0
+    }
+
+    /// It comes with the first chunk, which must not be appended until the doubt is resolved.
+    pub(super) fn take_doubt(&mut self) -> Option<Doubt> {
+        let has_chunk = self.position >= self.end;
+        self.doubt.take_if(|_| has_chunk)
     }
 
     /// Takes the batches of a response. `None` while the source has not confirmed the end of the copy. After an error, the cursor
@@ -138,8 +158,10 @@ impl Cursor {
             ..Chunk::default()
         };
         self.position = stable;
-        self.expected
-            .take_if(|last| last.header.next_offset().get() <= stable);
+        self.pass_expected(stable);
+        if let Some(doubt) = &mut self.doubt {
+            doubt.ends_in_gap = true;
+        }
         self.fill(stable, &mut chunk)?;
         chunk.end = self.end;
         Ok((self.position >= self.end).then_some(chunk))
@@ -155,20 +177,39 @@ impl Cursor {
         let is_emptied = batch.header.record_count == 0 && !batch.header.is_control;
         let agrees = match &self.expected {
             Some(last) if base < last.header.next_offset() => {
-                is_emptied || (batch.is_visible && is_same(last, batch))
+                let found = original_of(last, batch);
+                self.is_confirmed |= found.as_ref().is_some_and(|one| last.shares_record(one));
+                is_emptied || found.is_some()
             }
             // The copy has fillers here. It may have been made from a replica whose cleaner was further ahead.
             _ if batch.is_visible && base.get() < self.end => {
+                self.raise_doubt();
                 self.is_compacted && next.get() <= self.end
             }
             _ => true,
         };
-        self.expected
-            .take_if(|last| last.header.next_offset() <= next);
+        self.pass_expected(next.get());
         match agrees {
             true => Ok(()),
             false => Err(Refusal::Differs(next.get().min(self.end).saturating_sub(1))),
         }
+    }
+
+    /// The source has shown all that it has before `next`.
+    fn pass_expected(&mut self, next: u64) {
+        let passed = self
+            .expected
+            .take_if(|last| last.header.next_offset().get() <= next);
+        if passed.is_some() && !self.is_confirmed {
+            self.raise_doubt();
+        }
+    }
+
+    const fn raise_doubt(&mut self) {
+        self.doubt = Some(Doubt {
+            end: self.end,
+            ends_in_gap: false,
+        });
     }
 
     fn push(&mut self, batch: &Batch, chunk: &mut Chunk) -> Result<(), Refusal> {
@@ -221,16 +262,17 @@ fn strip(header: &BatchHeader, batch: &mut [u8]) {
     }
 }
 
-/// Whether a batch of the copy was made from this one.
-fn is_same(copied: &Fingerprint, batch: &Batch) -> bool {
+/// The fingerprint of a batch of the source, if the batch of the copy was made from it.
+fn original_of(copied: &Fingerprint, batch: &Batch) -> Option<Fingerprint> {
+    if !batch.is_visible {
+        return None;
+    }
     let mut bytes = batch.bytes.to_vec();
     strip(&batch.header, &mut bytes);
-    BatchHeader::parse(&bytes).is_ok_and(|header| {
-        let found = Fingerprint::new(header, &bytes);
-        // Old messages have no leader epoch, and get none when they are converted.
-        let is_old = batch.header.leader_epoch.is_none();
-        copied.matches(&found) || (is_old && copied.matches_regrouped(&found))
-    })
+    let found = Fingerprint::new(BatchHeader::parse(&bytes).ok()?, &bytes);
+    // Old messages have no leader epoch, and get none when they are converted.
+    let is_old = batch.header.leader_epoch.is_none();
+    (copied.matches(&found) || (is_old && copied.matches_regrouped(&found))).then_some(found)
 }
 
 #[cfg(test)]
@@ -380,6 +422,25 @@ mod tests {
                 let chunk = cursor.take(&[batch(6, b"c")], 7).unwrap().unwrap();
                 assert_eq!(shape(&chunk), [(6, 1)]);
             }
+        }
+    }
+
+    #[test]
+    fn a_resumed_mirror_is_in_doubt_unless_the_source_shows_its_last_record_and_no_later_one() {
+        let copied = || batch(2, b"ab");
+        for (left, is_in_doubt) in [
+            (vec![copied()], false),
+            (vec![without(3, &copied())], false),
+            (vec![], true),
+            (vec![stored(emptied(&copied().bytes).to_vec())], true),
+            (vec![copied(), batch(4, b"x")], true),
+        ] {
+            let mut cursor = resumed(true);
+            cursor.take(&left, 7).unwrap();
+            assert!(cursor.take_doubt().is_none());
+            cursor.take(&[batch(6, b"c")], 7).unwrap();
+            let end = cursor.take_doubt().map(|doubt| doubt.end);
+            assert_eq!(end, is_in_doubt.then_some(6), "{left:?}");
         }
     }
 

@@ -14,7 +14,7 @@ pub(super) const METADATA_WITH_RIGHTS: i16 = 9;
 /// Kafka reports rights as one bit for each operation, and a negative number if it does not tell them.
 pub(super) const NO_RIGHTS: i32 = 0;
 
-pub(super) async fn check(
+pub(crate) async fn check(
     cluster: &Cluster,
     topics: &[Pattern],
     groups: Option<&Pattern>,

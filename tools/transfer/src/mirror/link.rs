@@ -20,13 +20,12 @@ use crate::exit::{Exit, Failure};
 use crate::source::connection::Connection;
 use crate::source::quota::Quota;
 use crate::source::{
-    Cluster, End, FETCH_VERSION, LIST_OFFSETS_VERSION, Problem, READ_COMMITTED, READ_UNCOMMITTED,
-    explain,
+    Cluster, END_OF_EPOCH_VERSION, End, FETCH_VERSION, LIST_OFFSETS_VERSION, Problem,
+    READ_COMMITTED, READ_UNCOMMITTED, explain,
 };
 
 /// The first version that names topics by their ids (Kafka 3.1), so that one that was created again is never read.
 const FETCH_WITH_IDS: i16 = 13;
-const END_OF_EPOCH_VERSION: i16 = 3;
 /// Most bytes of one partition in a response, and so in an append.
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// Time without a response to a fetch, after which another connection tests whether the broker is alive.

@@ -27,13 +27,13 @@ pub(super) async fn connect(addresses: &[String], cluster: &Cluster) -> Result<A
     let (_, source) = cluster.with_retries(cluster.patience, describe).await?;
     let id = BASE64_URL_SAFE_NO_PAD.encode(client.cluster_id().into_bytes());
     if source.cluster_id != Some(id) {
-        let message = "--from-highwater and --from name different clusters";
+        let message = format!("{} and --from name different clusters", addresses.join(","));
         return Err(Failure::usage(message));
     }
     Ok(client.admin())
 }
 
-/// Connects to the port that the source tells with the settings of a queue.
+/// Connects to the port that the source tells with the settings of a queue, or else to the default one.
 pub(super) async fn find(cluster: &Cluster, queue: &str) -> Result<Admin, Failure> {
     let ask = async || share_groups::native_address(cluster, queue).await;
     let found = match cluster.with_retries(Duration::ZERO, ask).await {

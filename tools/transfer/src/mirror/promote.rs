@@ -193,6 +193,7 @@ pub(super) async fn run(args: &PromoteArgs, connect_args: &ConnectArgs, json: bo
         unlocked.map_err(|failure| after_promoting(&names, failure))?;
         names.push(mirror.0.name.as_str());
     }
+    acls::release(&admin).await;
     let result = json!({
         "promoted": names,
         "not_mirrors": others,
@@ -273,7 +274,7 @@ async fn copy_acls(args: &PromoteArgs, admin: &Admin, cluster: &Cluster) -> Resu
     if !args.groups.acls {
         return Ok(true);
     }
-    let mut copier = acls::Copier::new(admin, cluster, &args.topics);
+    let copier = acls::Copier::new(admin, cluster, &args.topics);
     let copied = Box::pin(copier.copy(&BTreeSet::new())).await;
     Ok(copied
         .map_err(|why| after_promoting(&[], why))?

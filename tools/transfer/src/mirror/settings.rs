@@ -58,13 +58,19 @@ pub(super) const REFUSED_HINT: &str =
 
 /// The settings of a topic in the source, each with its value and where that comes from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct SourceSettings(BTreeMap<String, (String, i8)>);
+pub(crate) struct SourceSettings(BTreeMap<String, (String, i8)>);
 
 impl SourceSettings {
-    pub(super) fn new(described: Vec<DescribeConfigsResourceResult>) -> Self {
+    pub(crate) fn new(described: Vec<DescribeConfigsResourceResult>) -> Self {
         let described = described.into_iter();
         let valued = described.filter_map(|one| Some((one.name, (one.value?, one.config_source))));
         Self(valued.collect())
+    }
+
+    /// Whether responses without records can mean that there are none. Kafka's cleaner can remove the last batches of a log, and
+    /// their other lasting cause, tiered storage, excludes compaction. Highwater's cleaner leaves an empty batch.
+    pub(crate) fn may_end_in_gap(&self) -> bool {
+        self.tombstone_retention().is_some() && !self.is_of_highwater()
     }
 
     pub(super) fn digest(&self) -> u64 {

@@ -16,6 +16,7 @@ use highwater_kafka::messages::describe_share_group_offsets::{
 use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
 use highwater_kafka::messages::share_group_describe::ShareGroupDescribeRequest;
+use highwater_protocol::limits::PORT_DEFAULT;
 use highwater_protocol::messages::{ConfigEntry, QueueDefinition, QueueKind};
 use highwater_protocol::queue_settings::{check_key, kafka};
 
@@ -27,6 +28,9 @@ use crate::source::{Cluster, DESCRIBE_CONFIGS_VERSION, Problem, explain};
 
 /// The protocol type of a share group in a list of groups.
 pub(super) const PROTOCOL: &str = "share";
+
+/// What a Highwater shows in place of a queue's settings, if it is asked for nothing else.
+const NATIVE_PORT: &str = "highwater.port";
 
 const FIND_COORDINATOR_VERSION: i16 = 2;
 const DESCRIBE_VERSION: i16 = 1;
@@ -119,18 +123,23 @@ pub(super) async fn definition(
     Ok((translate(&configs), is_highwater))
 }
 
-/// The address of a broker for Highwater's own clients. Brokers before release 0.5.0 do not tell it.
+/// The address of a broker for Highwater's own clients. Brokers before release 0.5.0 do not tell their port, so the default is
+/// tried, and the caller must check that it belongs to the same cluster.
 pub(super) async fn native_address(cluster: &Cluster, name: &str) -> Result<String, Problem> {
     let (_, source) = cluster.describe(Some(&[])).await?;
     let broker = source.brokers.first();
     let broker = broker.ok_or_else(|| Problem::Passing("it names no broker".to_owned()))?;
     let address = format!("{}:{}", broker.host, broker.port);
     let mut connection = cluster.connect(&address).await?;
-    let keys = vec!["highwater.port".to_owned()];
-    let found = settings(&mut connection, name, Some(keys)).await?.pop();
-    let port = found.and_then(|one| one.value?.parse::<u16>().ok());
-    let port = port.ok_or_else(|| Failure::error("the source does not tell its port"))?;
-    Ok(format!("{}:{port}", broker.host))
+    let keys = vec![NATIVE_PORT.to_owned()];
+    let told = settings(&mut connection, name, Some(keys)).await?;
+    Ok(format!("{}:{}", broker.host, native_port(&told)))
+}
+
+fn native_port(told: &[DescribeConfigsResourceResult]) -> u16 {
+    let found = told.iter().find(|one| one.name == NATIVE_PORT);
+    let port = found.and_then(|one| one.value.as_deref()?.parse().ok());
+    port.unwrap_or(PORT_DEFAULT)
 }
 
 async fn settings(
@@ -199,6 +208,17 @@ fn native(name: &str, text: &str) -> Option<ConfigEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_source_that_does_not_tell_its_port_is_tried_at_the_default() {
+        let told = DescribeConfigsResourceResult {
+            name: NATIVE_PORT.to_owned(),
+            value: Some("17171".to_owned()),
+            ..DescribeConfigsResourceResult::default()
+        };
+        assert_eq!(native_port(&[told]), 17171);
+        assert_eq!(native_port(&[]), PORT_DEFAULT);
+    }
 
     #[test]
     fn a_share_group_of_kafka_keeps_its_own_settings_and_the_defaults_that_differ() {

@@ -168,6 +168,22 @@ pub(super) async fn has_records(
     partition: PartitionId,
     offsets: Range<Offset>,
 ) -> Result<bool, AdminError> {
+    // Records that cannot be read may be at any offset of their batch.
+    let has_some = |batch: &[u8]| {
+        !UnpackedBatch::open(batch, RecordLimits::default())
+            .is_ok_and(|records| records.all(|record| !offsets.contains(&record.offset)))
+    };
+    any_batch(admin, topic, partition, offsets.clone(), has_some).await
+}
+
+/// Whether a batch of a copy at these offsets, all of which must be committed, meets the condition.
+pub(super) async fn any_batch(
+    admin: &Admin,
+    topic: &TopicDescription,
+    partition: PartitionId,
+    offsets: Range<Offset>,
+    mut condition: impl FnMut(&[u8]) -> bool,
+) -> Result<bool, AdminError> {
     let mut next = offsets.start;
     while next < offsets.end {
         let from = next;
@@ -181,10 +197,7 @@ pub(super) async fn has_records(
             if header.base_offset >= offsets.end {
                 return Ok(false);
             }
-            // Records that cannot be read may be at any offset of their batch.
-            let has_none = UnpackedBatch::open(batch, RecordLimits::default())
-                .is_ok_and(|records| records.all(|record| !offsets.contains(&record.offset)));
-            if !has_none {
+            if condition(batch) {
                 return Ok(true);
             }
             next = header.next_offset();

@@ -5,6 +5,7 @@
 
 mod appends;
 mod formats;
+mod lineage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::appends::{Append, Pipeline};
 use super::checkpoint::{self, Checkpoint, Stop};
-use super::cursor::{Chunk, Cursor, Refusal, Tail};
+use super::cursor::{Chunk, Cursor, Fingerprint, Refusal, Tail};
 use super::job::{Job, OPEN_TRANSACTION, TICK};
 use super::link::{Asked, Bounds, Link, Results};
 use super::partition::Partition;
@@ -138,13 +139,31 @@ impl Worker<'_> {
             }
         }
         match fetched {
-            Ok(Some((asked, results))) => self.take(&asked, &results, asked_at, appends),
+            Ok(Some((asked, results))) => {
+                let has_advanced = self.take(&asked, &results, asked_at, appends);
+                self.resolve_doubts(appends).await;
+                has_advanced
+            }
             Ok(None) => false,
             Err(problem) => {
                 for lane in self.lanes.values_mut() {
                     lane.fail(self.job, problem.clone());
                 }
                 false
+            }
+        }
+    }
+
+    /// Withdraws the appends of the partitions whose sources may have lost records.
+    async fn resolve_doubts(&mut self, appends: &mut Vec<Append>) {
+        for (name, lane) in &mut self.lanes {
+            let Some(doubt) = lane.cursor.as_mut().and_then(Cursor::take_doubt) else {
+                continue;
+            };
+            let checked = Box::pin(lineage::check(self.job, &mut self.link, lane, doubt)).await;
+            if let Err(problem) = checked {
+                appends.retain(|append| append.name() != name);
+                lane.fail(self.job, problem);
             }
         }
     }
@@ -376,6 +395,14 @@ async fn resume(
         let finding = format!("the source has other records from offset {epoch_end} on");
         return Err(truncated(name, &finding).into());
     }
+    // A loss must not be forgotten just because the source has deleted the records that showed it.
+    let can_compare = |last: &Fingerprint| last.header.next_offset().get() > start;
+    if stored.is_some_and(|stored| stored.stop == Some(Stop::SourceTruncated))
+        && !(job.plan.follows_deletions || tail.last.as_ref().is_some_and(can_compare))
+    {
+        let finding = "an earlier run has found other records in the source";
+        return Err(truncated(name, finding).into());
+    }
     let needed = match tail.end {
         0 => stored.map_or(start, |stored| stored.offset),
         end => end,
@@ -428,8 +455,7 @@ fn is_empty(fetched: &PartitionData) -> bool {
     fetched.records.as_ref().is_none_or(Bytes::is_empty)
 }
 
-/// Whether compaction has removed everything from `position` to the last stable offset. Kafka's cleaner can remove the last batches
-/// of a log, and then no response ever has records. Its other lasting cause, tiered storage, excludes compaction.
+/// Whether compaction has removed everything from `position` to the last stable offset.
 fn ends_in_gap(
     job: &Job<'_>,
     partition: &Partition,
@@ -437,20 +463,12 @@ fn ends_in_gap(
     fetched: &PartitionData,
 ) -> bool {
     let standing = partition.standing.borrow();
-    let is_compacted = || {
-        partition
-            .topic
-            .settings
-            .borrow()
-            .tombstone_retention()
-            .is_some()
-    };
     // Before a job that ends gives up.
     let has_lasted = standing.obstacle.as_ref().is_some_and(|(failure, since)| {
         failure.code == STALLED && since.elapsed() >= job.cluster.patience / 2
     });
     has_lasted
-        && is_compacted()
+        && partition.topic.settings.borrow().may_end_in_gap()
         && is_empty(fetched)
         && fetched.preferred_read_replica < 0
         && position.cast_signed() < fetched.last_stable_offset
@@ -486,12 +504,7 @@ fn next_chunk(
             let finding = format!("the source has other records up to offset {offset}");
             return Err(truncated(name, &finding));
         }
-        Err(Refusal::Unreadable(reason)) => {
-            let message =
-                format!("{name}: the records from offset {position} on cannot be read: {reason}");
-            let failure = Failure::new(Exit::Error, Stop::UnreadableBatch.code(), message);
-            return Err(failure.hint(SKIP_BATCH));
-        }
+        Err(Refusal::Unreadable(reason)) => return Err(unreadable(name, position, &reason)),
     };
     let retention = partition.topic.settings.borrow().tombstone_retention();
     // A copy without records cannot keep a deleted key.
@@ -538,6 +551,11 @@ fn of_copy(job: &Job<'_>, partition: &Partition, error: AdminError) -> Problem {
         job.on_promoted(&partition.name.topic);
     }
     error.into()
+}
+
+fn unreadable(name: &PartitionName, position: u64, reason: &str) -> Failure {
+    let message = format!("{name}: the records from offset {position} on cannot be read: {reason}");
+    Failure::new(Exit::Error, Stop::UnreadableBatch.code(), message).hint(SKIP_BATCH)
 }
 
 fn tombstones_expired(name: &PartitionName) -> Failure {

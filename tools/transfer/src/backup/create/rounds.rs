@@ -11,8 +11,9 @@ use highwater_client::{TopicDescription, TopicName};
 
 use super::{CreateArgs, Part, Readers, Source};
 use crate::backup::capture::{Capture, Next};
-use crate::backup::cut::torn;
+use crate::backup::cut::{Ended, Ledger, torn, unmarked};
 use crate::backup::ends::{self, Range};
+use crate::backup::late_offsets::{LogEnds, Window};
 use crate::backup::manifest::Place;
 use crate::backup::{AT_ONCE, groups, queues};
 use crate::exit::Failure;
@@ -20,14 +21,16 @@ use crate::exit::Failure;
 /// After this many rounds, the reasons for another one become warnings.
 const ROUNDS_MAX: u32 = 20;
 
-type Parts = BTreeMap<Place, Part>;
+pub(super) type Parts = BTreeMap<Place, Part>;
 
 impl Readers<'_> {
-    /// `have_ended`: whether the transactions that were open at the start have ended. New topics are appended to `sources`.
+    /// `have_ended`: whether the transactions that were open at the start have ended. `log_start` is from before the wait
+    /// for them. New topics are appended to `sources`.
     pub(super) async fn read_in_rounds(
         &self,
         sources: &mut Vec<Source>,
         mut have_ended: bool,
+        mut log_start: LogEnds,
         args: &CreateArgs,
         patience: Duration,
     ) -> Result<Parts, Failure> {
@@ -35,9 +38,11 @@ impl Readers<'_> {
         for round in 1..=ROUNDS_MAX {
             let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
             if round > 1 {
+                log_start = self.log_ends(args).await?;
                 self.waiting_since.set(Instant::now());
                 have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
             }
+            let log_read = self.log_ends(args).await?;
             // Groups and queues are read before the ends, so that none is ahead of the records in the backup.
             if !args.no_groups {
                 let entries = sources.iter_mut().map(|source| &mut source.entry);
@@ -53,19 +58,36 @@ impl Readers<'_> {
                 self.align(&topics, &parts, &mut ranges).await?;
                 beyond = ends::beyond(self.admin, &topics, &ranges, patience).await?;
             }
+            let window = Window {
+                start: log_start.take(),
+                read: log_read,
+                end: self.log_ends(args).await?,
+            };
             // A transaction before these ends may have written to a partition that is not known yet.
             let grown = self.grown(&topics, &args.topics).await?;
             if !grown.is_empty() && round < ROUNDS_MAX {
                 self.add(sources, grown).await?;
                 continue;
             }
+            let markers = last_markers(&parts);
             self.read_round(sources, &ranges, &mut parts).await?;
             for (place, part) in &mut parts {
                 part.capture.ledger.beyond = beyond.remove(place).unwrap_or_default();
             }
+            self.read_after_cuts(&topics, &ranges, &mut parts, patience)
+                .await?;
+            let mut torn = torn(&ended(&parts));
+            if torn.is_empty() && (have_ended || self.until.is_some()) {
+                torn = self.divided_by_markers(&topics, &mut parts).await?;
+            }
+
+            // The transactions of earlier rounds had ended before the groups were read.
+            if have_ended && !args.no_groups && markers != last_markers(&parts) {
+                let fitted = self.fit_offsets(sources, &parts, &window, args, patience);
+                torn.extend(fitted.await?);
+            }
 
             let overtaken = self.overtaken(&topics, &parts).await?;
-            let torn = divided(&parts);
             // Later ends help only if transactions are awaited.
             if round < ROUNDS_MAX && (!overtaken.is_empty() || have_ended && !torn.is_empty()) {
                 continue;
@@ -173,6 +195,56 @@ impl Readers<'_> {
         reads.buffer_unordered(AT_ONCE).try_collect().await
     }
 
+    /// A record from a clock that is ahead ends its partition early, before transactions that the other partitions have.
+    async fn read_after_cuts(
+        &self,
+        topics: &[TopicDescription],
+        ranges: &[Vec<Range>],
+        parts: &mut Parts,
+        patience: Duration,
+    ) -> Result<(), Failure> {
+        let mut ledgers = parts.values().map(|part| &part.capture.ledger);
+        if !ledgers.any(Ledger::has_transactions) {
+            return Ok(());
+        }
+        for (&(topic, at), part) in parts.iter_mut().filter(|(_, part)| part.capture.is_cut) {
+            let span = part.capture.position()..ranges[topic][at].end;
+            let (topic, partition) = (&topics[topic], topics[topic].partitions[at].partition);
+            let found = ends::transactions_in(self.admin, topic, partition, span, patience);
+            part.capture.ledger.beyond = found.await?;
+        }
+        Ok(())
+    }
+
+    /// Warnings for the divided transactions that only their markers reveal. Waits for those markers.
+    async fn divided_by_markers(
+        &self,
+        topics: &[TopicDescription],
+        parts: &mut Parts,
+    ) -> Result<Vec<String>, Failure> {
+        let (awaited, mut warnings) = (unmarked(&ended(parts)), Vec::new());
+        self.waiting_since.set(Instant::now());
+        for ((&(topic, at), part), producers) in parts.iter_mut().zip(awaited) {
+            if producers.is_empty() || part.is_stuck {
+                continue;
+            }
+            let (topic, partition) = (&topics[topic], topics[topic].partitions[at].partition);
+            let (position, beyond) = (part.capture.position(), &mut part.capture.ledger.beyond);
+            beyond.end = beyond.end.max(position);
+            let is_over = || self.has_waited_enough();
+            if !ends::await_markers(self.admin, topic, partition, beyond, &producers, is_over)
+                .await?
+            {
+                let name = &part.name;
+                warnings.push(format!(
+                    "{name} may lack its part of a transaction, whose marker did not come in time; see `highwater txn list`"
+                ));
+            }
+        }
+        warnings.extend(torn(&ended(parts)));
+        Ok(warnings)
+    }
+
     /// The partitions that have grown, and whose new records may have replaced some that the backup lacks.
     async fn overtaken(
         &self,
@@ -192,11 +264,17 @@ impl Readers<'_> {
     }
 }
 
-/// Warnings for the transactions that the ends divide.
-fn divided(parts: &Parts) -> Vec<String> {
+pub(super) fn ended(parts: &Parts) -> Vec<Ended<'_>> {
     let ledgers = parts.values().map(|Part { name, capture, .. }| {
         let committed_below = capture.summary().committed_below;
         (name.clone(), &capture.ledger, committed_below)
     });
-    torn(&ledgers.collect::<Vec<_>>())
+    ledgers.collect()
+}
+
+fn last_markers(parts: &Parts) -> Vec<(Place, u64)> {
+    let parts = parts.iter();
+    let markers =
+        parts.filter_map(|(place, part)| Some((*place, part.capture.ledger.last_marker?)));
+    markers.collect()
 }

@@ -10,6 +10,7 @@ use highwater_coordination::controller::acls::check_acl;
 use highwater_kafka::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use highwater_protocol::internal_topics::InternalTopic;
 
+use super::marks::is_mark;
 use crate::mirror::selects;
 use crate::pattern::Pattern;
 
@@ -49,6 +50,8 @@ pub(super) struct Scope<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Translated {
+    /// Of the source.
+    pub(super) cluster_id: String,
     pub(super) rules: Rules,
     /// Permissions that would reach beyond the copy, with the reasons. An administrator can create them as they are.
     pub(super) withheld: BTreeMap<String, String>,
@@ -91,6 +94,10 @@ pub(super) fn translate(resources: &[DescribeAclsResource], scope: &Scope<'_>) -
                 ));
                 continue;
             };
+            // The source is a standby itself.
+            if is_mark(&acl) {
+                continue;
+            }
             let is_denial = acl.permission == AclPermission::Deny;
             if let Some(why) = obstacle(&acl, resource, entry, scope) {
                 result.leave(&acl, &why);
@@ -115,10 +122,7 @@ pub(super) fn translate(resources: &[DescribeAclsResource], scope: &Scope<'_>) -
         }
     }
     for acl in permissions {
-        let is_of_one_topic = acl.resource == ResourceKind::Topic
-            && acl.pattern == AclPattern::Literal
-            && acl.name != Acl::ANY;
-        if is_of_one_topic && !selects(scope.patterns, &acl.name) {
+        if topic_of(&acl).is_some_and(|topic| !selects(scope.patterns, topic)) {
             result.unselected.insert(acl.to_string());
         } else if let Some(denial) = lost_denials.iter().find(|denial| limits(denial, &acl)) {
             result.leave(&acl, &format!("it would allow too much without `{denial}`"));
@@ -129,6 +133,14 @@ pub(super) fn translate(resources: &[DescribeAclsResource], scope: &Scope<'_>) -
         }
     }
     result
+}
+
+/// The topic of a rule that is about only one.
+pub(super) fn topic_of(acl: &Acl) -> Option<&str> {
+    let is_of_one_topic = acl.resource == ResourceKind::Topic
+        && acl.pattern == AclPattern::Literal
+        && acl.name != Acl::ANY;
+    is_of_one_topic.then_some(acl.name.as_str())
 }
 
 /// `None` for a rule about something that nobody can do here. An unknown effect counts as a denial, and an unknown pattern as `*`.

@@ -66,6 +66,15 @@ impl Fingerprint {
             && ours.agrees_with(theirs)
     }
 
+    /// Whether a match has compared any record. Compaction may have left different records of one batch.
+    pub(super) fn shares_record(&self, other: &Self) -> bool {
+        let (Some(ours), Some(theirs)) = (&self.hashes, &other.hashes) else {
+            return true;
+        };
+        let mut offsets = ours.by_offset.keys();
+        offsets.any(|offset| theirs.by_offset.contains_key(offset))
+    }
+
     const fn has_delete_horizon(&self) -> bool {
         self.header.attributes & DELETE_HORIZON_BIT != 0
     }
@@ -101,7 +110,7 @@ impl Hashes {
     }
 }
 
-fn hash_of(record: &RecordRef<'_>) -> u64 {
+pub(in crate::mirror) fn hash_of(record: &RecordRef<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (record.timestamp.millis(), record.key, record.value).hash(&mut hasher);
     for header in record.headers {

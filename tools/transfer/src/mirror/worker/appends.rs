@@ -80,6 +80,10 @@ pub(super) struct Append {
 }
 
 impl Append {
+    pub(super) fn name(&self) -> &PartitionName {
+        &self.partition.name
+    }
+
     pub(super) fn has_batches(&self) -> bool {
         !self.chunk.batches.is_empty()
     }

@@ -1,5 +1,6 @@
 //! What a recovery brings back, and what it lacks.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -27,6 +28,8 @@ pub(super) struct Plan {
     /// The earlier catalogs of the same cluster, oldest first.
     older: Vec<Listed>,
     brokers: u16,
+    /// The number of replicas of each topic that gets this cluster's default.
+    pub(super) grown: RefCell<BTreeMap<TopicId, u16>>,
     pub(super) found: BTreeMap<(TopicId, PartitionId), Found>,
     pub(super) positions: Positions,
     pub(super) warnings: Vec<String>,
@@ -109,6 +112,7 @@ impl Plan {
             catalog,
             older,
             brokers: u16::try_from(lasting.count()).unwrap_or(u16::MAX),
+            grown: RefCell::default(),
             found: BTreeMap::new(),
             positions: Positions::default(),
             warnings,
@@ -116,7 +120,8 @@ impl Plan {
     }
 
     pub(super) fn replicas(&self, topic: &CatalogTopic) -> u16 {
-        topic.replicas.min(self.brokers)
+        let grown = self.grown.borrow().get(&topic.id).copied();
+        grown.unwrap_or(topic.replicas.min(self.brokers))
     }
 
     /// Finds the pointers, and the offsets of groups.

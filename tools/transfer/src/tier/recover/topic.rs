@@ -180,6 +180,10 @@ impl Recovery<'_> {
             name,
             ..self.source.topic.clone()
         };
+        let growing = &mut self.plan.catalog.growing;
+        if growing.contains(&self.source.topic.id) {
+            growing.push(id);
+        }
         topic.configs.retain(|one| one.key != MIRROR_ID);
         topic.configs.push(ConfigEntry {
             key: RESTORE_ID.to_owned(),
@@ -374,7 +378,8 @@ impl Recovery<'_> {
             patiently(patience, append_nothing).await
         };
         check_lock().await?;
-        plan.keep_defaults(remote, &target.topic).await?;
+        let warning = plan.keep_defaults(remote, &self.source.topic, name).await?;
+        plan.warnings.extend(warning);
         let locked = BTreeMap::from([(self.source.topic.id, topic.clone())]);
         plan.restore_readers(remote, &locked).await?;
         if let Some(lacking) = &plan.schemas {

@@ -17,8 +17,10 @@ use highwater_tier::recover::Refill;
 
 use super::plan::{AT_ONCE, Plan};
 use super::remote::Remote;
+use super::source::former_name;
 use super::{check_owner, is_locked, of_store};
 use crate::backup::queues::{Locked, Queue};
+use crate::backup::retention::{self, RETENTION};
 use crate::backup::{groups, patiently};
 use crate::exit::Failure;
 use crate::queue_starts::QueueStarts;
@@ -101,7 +103,7 @@ impl Plan {
                     .filter(|one| one.round > 0 || one.end > Offset::ZERO),
             }
         });
-        let request = RecoverTopicRequest {
+        let mut request = RecoverTopicRequest {
             topic_id: topic.id,
             topic: NewTopic {
                 name: topic.name.to_string(),
@@ -114,6 +116,19 @@ impl Plan {
             producer_id_next: self.catalog.producer_id_next,
             validate_only,
         };
+        // A topic grows only if it names no number. This cluster's default may be a fixed one, which is too high or too low.
+        if self.catalog.growing.contains(&topic.id) {
+            let mut open = request.clone();
+            (open.topic.replicas, open.validate_only) = (None, true);
+            match patiently(remote.patience, || remote.admin.ask_any_broker(&open)).await {
+                Ok(default) if default.replicas >= replicas => {
+                    request.topic.replicas = None;
+                    self.grown.borrow_mut().insert(topic.id, default.replicas);
+                }
+                Err(error) if error.is_retriable() => return Err(error.into()),
+                _ => {}
+            }
+        }
         patiently(remote.patience, || remote.admin.ask_any_broker(&request)).await?;
         Ok(())
     }
@@ -131,7 +146,8 @@ impl Plan {
             }
             let name = topic.name.as_str();
             if is_locked(admin, name, patience).await? {
-                self.keep_defaults(remote, topic).await?;
+                let warning = self.keep_defaults(remote, topic, name).await?;
+                self.warnings.extend(warning);
                 locked.insert(
                     topic.id,
                     patiently(patience, || admin.describe_topic(name)).await?,
@@ -234,28 +250,42 @@ impl Plan {
         Ok(())
     }
 
-    /// Gives a topic the lost cluster's defaults, where this cluster has others.
+    /// Gives a topic the lost cluster's defaults, where this cluster has others. `name` is its name here. Returns a warning.
     pub(super) async fn keep_defaults(
         &self,
         remote: &Remote,
-        topic: &CatalogTopic,
-    ) -> Result<(), Failure> {
-        let (admin, name) = (&remote.admin, topic.name.as_str());
+        saved: &CatalogTopic,
+        name: &str,
+    ) -> Result<Option<String>, Failure> {
+        let admin = &remote.admin;
         let now = patiently(remote.patience, || admin.describe_configs(name, None)).await?;
         let differing = self.catalog.defaults.iter().filter(|old| {
             now.iter().any(|one| {
                 one.key == old.key && one.value != old.value && one.source != ConfigSource::Topic
             })
         });
+        let has_jobs = self.catalog.queues.iter().any(|queue| {
+            queue.topics.contains(&saved.name)
+                || retention::has_letters_in(&queue.definition, former_name(saved))
+        });
+        let default = now.iter().find(|one| one.key == RETENTION);
+        let default = default.map(|one| one.value.as_str());
         // In one change, because some settings limit each other.
-        let changes: Vec<_> = differing.map(|old| (&old.key, Some(&old.value))).collect();
+        let (mut changes, mut warning) = (Vec::new(), None);
+        for old in differing {
+            let mut own = Some(old.value.as_str());
+            if old.key == RETENTION {
+                (own, warning) = retention::choose(name, &old.value, default, has_jobs);
+            }
+            changes.extend(own.map(|own| (&old.key, Some(own))));
+        }
         if !changes.is_empty() {
             patiently(remote.patience, || {
                 admin.alter_configs(name, changes.clone())
             })
             .await?;
         }
-        Ok(())
+        Ok(warning)
     }
 
     /// Waits until a partition is ready, and appends the stored records that it cannot read in place. Returns what those lack.
