@@ -8,7 +8,9 @@ use std::thread;
 
 use highwater_tests::broker_process::binary;
 use highwater_tests::cluster_process::free_addresses;
-use highwater_tests::command_line::{Broker, run, run_args};
+use highwater_tests::command_line::{Broker, command, run, run_args, signal, wait};
+use highwater_tests::waiting::until;
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::output::{Outcome as _, len};
@@ -181,6 +183,38 @@ fn bench_produce_with_replication_uses_a_single_broker_as_its_baseline() {
 fn bench_produce_counts_all_records_with_acks_0() {
     let report = bench("produce --records 5000 --acks 0 -z lz4");
     assert_eq!(report["records"], 5000);
+}
+
+#[test]
+fn a_benchmark_leaves_the_topics_of_a_cluster_as_they_were() {
+    let broker = crate::shell::with_topic("orders -p 1");
+    let dir = tempfile::tempdir().unwrap();
+    let (address, scratch) = (&broker.address, dir.path().display());
+    let options = format!("-b {address} --repeat 1 --warm=false --data-dir {scratch}");
+    let topics = || len(&broker.run("topic list -o json").json());
+
+    run(&format!(
+        "bench consume --topic orders --records 5 {options}"
+    ))
+    .fails_with(1, "would write to it");
+    assert_eq!(
+        broker.run("topic offsets orders -o json").json()[0]["end_offset"],
+        0
+    );
+
+    run(&format!("bench consume --size 30MiB --records 1 {options}")).fails_with(1, "the limit is");
+    assert_eq!(topics(), 1);
+
+    let line = format!("bench consume --duration 10m --rate 10 {options}");
+    let mut child = command(&line).spawn().unwrap();
+    until("the benchmark writes", || {
+        let offsets = broker.run("topic offsets highwater-bench -o json").stdout;
+        let offsets = offsets.parse::<Value>().unwrap_or_default();
+        offsets[0]["end_offset"].as_u64() > Some(0)
+    });
+    signal(&child, Signal::TERM);
+    wait(&mut child);
+    assert_eq!(topics(), 1);
 }
 
 #[test]

@@ -9,6 +9,19 @@ use crate::output::{Text as _, len};
 use crate::shell::{Cli as _, with_topic};
 
 #[test]
+fn the_length_of_a_log_with_a_transaction_marker_is_not_called_records() {
+    let broker = with_topic("t -p 1");
+    broker.feed("produce t --transaction one", "only\n");
+    for line in ["describe t", "offsets t", "trim t --before end --dry-run"] {
+        let table = broker.ok(&format!("topic {line}"));
+        assert!(
+            table.contains("OFFSETS") && !table.contains("RECORDS"),
+            "{table}"
+        );
+    }
+}
+
+#[test]
 fn a_topic_is_created_listed_described_expanded_and_deleted() {
     let broker = Broker::start();
     let created = broker.ok("topic create orders -p 3 -c retention.ms=3d");

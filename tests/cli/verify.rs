@@ -158,6 +158,61 @@ fn the_verify_command_deletes_the_topics_it_created_unless_told_to_keep_them() {
 }
 
 #[test]
+fn verify_refuses_a_name_that_is_in_use_and_leaves_nothing_behind() {
+    let broker = crate::shell::with_topic("a-copy -p 1");
+    broker.feed("produce a-copy", "one\n");
+    broker.ok("consume a-copy -g b -o start -n 1");
+    broker.ok("queue create c-jobs-by-key --topic a-copy -c dead.letters=none");
+    for name in ["a", "b", "c"] {
+        let run = verify(&format!("run -b {} -d 1s --topic {name}", broker.address));
+        run.fails_with(1, "choose another name");
+        for kind in ["topic", "queue"] {
+            let listed = broker.json(&format!("{kind} list -o json"));
+            assert_eq!(len(&listed), 1, "{listed}");
+        }
+    }
+    broker.ok("group describe b");
+}
+
+#[test]
+fn the_brokers_of_verify_leave_kafkas_default_port_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut line = command("verify run --spawn 1 -d 100ms --rate 10 --with nothing --keep");
+    let said = run_command_within(line.env("TMPDIR", dir.path()), b"", DEADLINE).stderr;
+    let (_, rest) = said.split_once("files are in ").unwrap();
+    let kept = Path::new(rest.lines().next().unwrap());
+    let log = std::fs::read_to_string(kept.join("broker-1.log")).unwrap();
+    assert!(!log.contains(":9092"), "{log}");
+}
+
+#[test]
+fn verify_removes_its_brokers_when_its_terminal_is_closed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut line = command("verify run --spawn 1 -d 10m --rate 10 --with nothing");
+    line.env("TMPDIR", dir.path());
+    let mut child = line
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = child.stderr.take().unwrap();
+    said.read_exact(&mut [0]).unwrap();
+    signal(&child, Signal::HUP);
+    // Under `nohup`, only this signal ends the run.
+    if std::fs::read_to_string("/proc/self/status")
+        .unwrap()
+        .lines()
+        .any(|line| {
+            line.starts_with("SigIgn:") && line.ends_with(['1', '3', '5', '7', '9', 'b', 'd', 'f'])
+        })
+    {
+        signal(&child, Signal::TERM);
+    }
+    assert_eq!(wait(&mut child).code(), Some(6));
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn verify_does_not_pass_a_run_with_too_few_operations_or_injected_faults() {
     let broker = Broker::start();
     let address = broker.address.as_str();

@@ -6,9 +6,6 @@ use std::time::Duration;
 use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{clean, command, run_command_within};
 
-/// Each takes about half a minute, so they take turns.
-const FAULTS: [&str; 3] = ["deaf", "hung-disk", "lost-zone"];
-
 /// Longer than each wait of the benchmark, whose error says what it has waited for.
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -20,21 +17,26 @@ const SETTINGS: [&str; 4] = [
     "storage.journal.bytes=1MiB",
 ];
 
-/// The fault in `HIGHWATER_TEST_FAULT`, or else the one whose turn CI names.
-fn chosen_fault() -> String {
-    std::env::var("HIGHWATER_TEST_FAULT").unwrap_or_else(|_| {
-        let turn = std::env::var("HIGHWATER_TEST_TURN").map_or(0, |turn| turn.parse().unwrap());
-        FAULTS[turn % FAULTS.len()].to_owned()
-    })
+#[test]
+fn bench_failover_reports_the_downtime_of_a_deaf_broker() {
+    assert_downtime_is_reported("deaf");
 }
 
 #[test]
-fn bench_failover_reports_downtime_for_controller_and_non_controller_faults() {
-    let fault = chosen_fault();
-    println!("HIGHWATER_TEST_FAULT={fault}");
+fn bench_failover_reports_the_downtime_of_a_hung_disk() {
+    assert_downtime_is_reported("hung-disk");
+}
+
+#[test]
+fn bench_failover_reports_the_downtime_of_a_lost_zone() {
+    assert_downtime_is_reported("lost-zone");
+}
+
+/// The report has a row for the fault at the controller, and one for the fault at another broker.
+fn assert_downtime_is_reported(fault: &str) {
     let dir = tempfile::tempdir().unwrap();
     let mut bench = command("bench failover --repeat 1 -o json");
-    bench.arg("--fault").arg(&fault);
+    bench.arg("--fault").arg(fault);
     bench.arg("--data-dir").arg(dir.path());
     bench.args(SETTINGS.map(|setting| format!("--set={setting}")));
     // The command fails if the topic lacks an acknowledged record.

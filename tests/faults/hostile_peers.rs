@@ -157,11 +157,12 @@ async fn a_peer_with_a_wrong_cluster_id_or_another_nodes_id_is_refused() {
     let target = Target::start().await;
     let (one, two, three) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
     let address = target.address(one);
+    // A new cluster without topics would take the call of another cluster for a sign of a missing volume.
+    let (topic, leader, ..) = target.topic("t", 3);
     for cluster in [None, Some(ClusterId::random())] {
         let answer = RawClient::hello_as(address, two, cluster);
         assert_refused(answer, ErrorCode::WrongCluster);
     }
-    let (topic, leader, ..) = target.topic("t", 3);
     let epoch = target.epochs[&three];
     let beat = heartbeat(three, epoch);
     let register = registration(three, DirectoryId::from_bytes([1; 16]));

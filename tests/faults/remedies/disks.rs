@@ -83,6 +83,10 @@ async fn a_broker_whose_metadata_log_fails_starts_again_until_its_disk_works() {
     repair_disk(&broker);
     strace.wait().unwrap();
 
+    // Its port is closed until the next attempt.
+    until("it has started again", || {
+        run("topic list", b"").status == 0
+    });
     run("produce orders --timeout 50s", b"after\n").ok();
     assert_eq!(
         run("consume orders -o start -e", b"").ok(),

@@ -25,6 +25,7 @@ use crate::racks::RacksArgs;
 use crate::scale::ScaleArgs;
 use crate::schema::SchemaArgs;
 use crate::suite::SuiteArgs;
+use crate::target::TOPIC_PREFIX;
 use crate::tier::TierArgs;
 use crate::transactions::TransactionsArgs;
 
@@ -138,8 +139,9 @@ pub(crate) struct WorkloadArgs {
         value_delimiter = ','
     )]
     pub(crate) bootstrap: Vec<String>,
-    /// Topic to use; if it does not exist, it is created, and deleted afterwards
-    #[arg(long, default_value = "highwater-bench")]
+    /// Topic to write to, which is created and deleted again. One that exists is used only if its
+    /// name begins with highwater-bench
+    #[arg(long, default_value = TOPIC_PREFIX)]
     pub(crate) topic: String,
     /// Bytes of the value of each record
     #[arg(long, default_value = "1KiB", value_name = "BYTES", value_parser = parse_bytes)]

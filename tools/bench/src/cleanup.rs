@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM during a long run: all processes and files of the run are removed.
+//! A signal during a long run: all processes, files and topics of the run are removed.
 
 use std::thread;
 
@@ -35,6 +35,8 @@ pub(crate) async fn run_until_interrupted<T: Send + 'static>(
             if ends_itself {
                 let _ = outcome.await;
             }
+            let undoing = cleanup.clone();
+            let _ = tokio::task::spawn_blocking(move || undoing.undo_all()).await;
             cleanup.run();
             Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted before the work was complete").into())
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use highwater_client::NodeId;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch, node_of};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch, NO_KAFKA_PORT, node_of};
 use highwater_transport::free_loopback_addresses;
 
 use crate::gates::Gates;
@@ -93,10 +93,15 @@ pub(crate) fn add(
         program: &program,
         dir: &dir,
         seeds,
-        settings,
+        settings: &with_defaults(settings),
     };
     cluster.add(plan.launch(node_of(number).get(), &free_addresses(1)?[0]))?;
     Ok(())
+}
+
+/// Later settings override earlier ones.
+fn with_defaults(settings: &[String]) -> Vec<String> {
+    [&[NO_KAFKA_PORT.to_owned()][..], settings].concat()
 }
 
 fn free_addresses(count: u16) -> Result<Vec<String>> {
@@ -135,7 +140,7 @@ fn launches_at(
             program,
             dir: &scratch.new_directory(number)?,
             seeds,
-            settings,
+            settings: &with_defaults(settings),
         };
         Ok(plan.launch(node_of(number).get(), listen))
     };

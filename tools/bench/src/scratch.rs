@@ -1,6 +1,7 @@
 //! The benchmark's directory, which is removed at the end. It has the brokers' data too, unless they have disks of their own.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -103,7 +104,10 @@ impl Scratch {
 }
 
 fn directory_in(parent: &Path, prefix: &str) -> Result<TempDir> {
-    let made = tempfile::Builder::new().prefix(prefix).tempdir_in(parent);
+    let made = tempfile::Builder::new()
+        .prefix(prefix)
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent);
     made.with_context(|| format!("making a directory in {}", parent.display()))
 }
 

@@ -7,7 +7,8 @@ use highwater_client::{Admin, NewTopic};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::PROTECTED;
 use highwater_protocol::metadata_version::OPERATIONS;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, Observer};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, Observer, Undo};
+use highwater_terminal::output::note;
 use tokio::runtime::Runtime;
 
 use crate::args::WorkloadArgs;
@@ -15,6 +16,9 @@ use crate::clients::{connect, local_runtime, records_in};
 use crate::own_brokers;
 use crate::restricted::restrict;
 use crate::scratch::Scratch;
+
+/// Marks a topic as one that benchmarks may fill. Their records would reach the readers of any other, and push out its records.
+pub(crate) const TOPIC_PREFIX: &str = "highwater-bench";
 
 /// Time limit for the arrival of unacknowledged records.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,6 +33,7 @@ pub(crate) struct Target {
     seeds: Vec<String>,
     runtime: Runtime,
     admin: Admin,
+    cleanup: Cleanup,
 }
 
 impl Target {
@@ -50,6 +55,7 @@ impl Target {
             seeds,
             runtime,
             admin: client.admin(),
+            cleanup: cleanup.clone(),
         })
     }
 
@@ -80,6 +86,15 @@ impl Target {
             Err(error) if error.broker_code() == Some(ErrorCode::TopicAlreadyExists) => false,
             Err(error) => return Err(error).context("creating the topic"),
         };
+        ensure!(
+            created || args.topic.starts_with(TOPIC_PREFIX),
+            "topic {} exists, and the benchmark would write to it; name a new topic, or one that begins with {TOPIC_PREFIX}",
+            args.topic
+        );
+        let deletion = (created && self.own.is_none()).then(|| {
+            let (seeds, name) = (self.seeds.clone(), args.topic.clone());
+            self.cleanup.add_undo(move || delete_or_note(&seeds, &name))
+        });
         let observer = Observer::new(self.admin.clone(), SETTLE_TIMEOUT);
         let in_sync = observer.topic(&args.topic, "all replicas are in sync", |topic| {
             let mut partitions = topic.partitions.iter();
@@ -91,6 +106,7 @@ impl Target {
             name: args.topic.clone(),
             partitions: u32::try_from(partitions)?,
             created,
+            deletion,
             records_before: 0,
         };
         if !created {
@@ -109,6 +125,18 @@ impl Target {
     }
 }
 
+/// Uses a client of its own, because the benchmark's runs only while its thread waits for it.
+fn delete_or_note(seeds: &[String], topic: &str) {
+    let deletion = async {
+        let client = connect(seeds).await?;
+        client.admin().delete_topic(topic).await?;
+        anyhow::Ok(())
+    };
+    if let Err(error) = local_runtime().and_then(|runtime| runtime.block_on(deletion)) {
+        note(format!("Topic {topic} may be left: {error}"));
+    }
+}
+
 /// A topic to measure; deleted at the end if the benchmark created it.
 #[derive(Debug)]
 pub(crate) struct Topic<'a> {
@@ -117,6 +145,8 @@ pub(crate) struct Topic<'a> {
     /// A topic that existed before may have another number than the options say.
     pub(crate) partitions: u32,
     created: bool,
+    /// Deletes it from the user's cluster after an error or a signal.
+    deletion: Option<Undo>,
     /// Records of an existing topic when it was opened.
     records_before: u64,
 }
@@ -156,6 +186,9 @@ impl Topic<'_> {
         if self.created {
             let deletion = self.target.admin.delete_topic(&self.name);
             self.target.runtime.block_on(deletion)?;
+        }
+        if let Some(deletion) = self.deletion {
+            deletion.cancel();
         }
         Ok(())
     }

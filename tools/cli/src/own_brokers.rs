@@ -1,9 +1,11 @@
 //! Brokers for `verify` and `demo` to break: processes of this binary in a temporary directory.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use highwater_broker::free_loopback_addresses;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch, NO_KAFKA_PORT};
 use tempfile::TempDir;
 use tokio::task::block_in_place;
 
@@ -70,6 +72,7 @@ impl Brokers {
         let failed = |what: &str, error: std::io::Error| Failure::error(format!("{what}: {error}"));
         let dir = tempfile::Builder::new()
             .prefix(&format!("highwater-{verb}-"))
+            .permissions(Permissions::from_mode(0o700))
             .tempdir()
             .map_err(|error| failed("no temporary directory", error))?;
         cleanup.add_directory(dir.path().to_owned());
@@ -79,7 +82,12 @@ impl Brokers {
         let listen = listen.map_err(|error| failed("no free port", error))?;
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
         let store = format!("tier.store=file://{}", dir.path().join("store").display());
-        let settings = [&SHORT_TIMEOUTS.map(str::to_owned)[..], &[store], settings].concat();
+        let settings = [
+            &SHORT_TIMEOUTS.map(str::to_owned)[..],
+            &[store, NO_KAFKA_PORT.to_owned()],
+            settings,
+        ]
+        .concat();
         // After Ctrl-C the run ends cleanly, which needs the brokers.
         let plan = ClusterPlan {
             program: &program,

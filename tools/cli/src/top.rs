@@ -37,8 +37,7 @@ const CTRL_C: u8 = 3;
 Keys: q quits, s changes the order, Tab or o, t, g, f show the overview, topics, groups, findings.
 
 Rates are averages over the last 10 to 20 seconds; each bar of a graph is 10 seconds. Without a terminal,
-and with -o json, one frame is printed. RECORDS counts offsets, including those of transaction
-markers, aborted records and compacted records. ≥ marks a sum that lacks some partitions.
+and with -o json, one frame is printed. ≥ marks a sum that lacks some partitions.
 
 Examples:
   highwater top

@@ -8,6 +8,9 @@ use highwater_client::NodeId;
 use crate::broker_process::{BrokerError, BrokerProcess, Launch};
 use crate::cleanup::Cleanup;
 
+/// The setting that keeps a temporary broker off Kafka's default port, where it would take the records of the user's applications.
+pub const NO_KAFKA_PORT: &str = "kafka.listeners=off";
+
 /// How the brokers of a cluster are started.
 #[derive(Debug, Clone, Copy)]
 pub struct ClusterPlan<'a> {

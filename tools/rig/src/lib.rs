@@ -16,6 +16,6 @@ mod cluster;
 mod observer;
 
 pub use broker_process::{BrokerError, BrokerProcess, Launch};
-pub use cleanup::Cleanup;
-pub use cluster::{Cluster, ClusterPlan, node_of, number_of};
+pub use cleanup::{Cleanup, Undo};
+pub use cluster::{Cluster, ClusterPlan, NO_KAFKA_PORT, node_of, number_of};
 pub use observer::{NotReached, Observer};

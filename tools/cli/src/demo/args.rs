@@ -28,7 +28,7 @@ Examples:
   highwater demo                              # one broker: kill and recovery
   highwater demo --nodes 3                    # three brokers: kill a leader, watch the failover
   highwater demo --nodes 3 --duration 1m
-  highwater demo --nodes 5 --keep --files ~/src
+  highwater demo --nodes 5 --keep --files /usr/share/doc
   highwater demo --nodes 3 2>/dev/null        # only the verdict
 
 The brokers have short time-outs. If they keep electing leaders on a slow machine, give them less

@@ -300,7 +300,7 @@ fn topics(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
             one.produced_records_per_second.to_string()
         })
         .number("SIZE", |topic| sum(topic, bytes(topic.size_bytes)))
-        .number("RECORDS", |topic| sum(topic, topic.records.to_string()));
+        .number("OFFSETS", |topic| sum(topic, topic.records.to_string()));
     styled(&table)
 }
 

@@ -142,7 +142,7 @@ fn partition_rows(described: &Described) -> Table<'_, PartitionDescription> {
         .text("MOVING", replicas::moving)
         .number("START", |one| or_dash(bounds(one).map(|log| log.start)))
         .number("END", |one| or_dash(bounds(one).map(|log| log.end)))
-        .number("RECORDS", |one| {
+        .number("OFFSETS", |one| {
             or_dash(bounds(one).map(|log| log.end.records_since(log.start)))
         })
         .text("STATE", |one| match replicas::is_offline(one) {

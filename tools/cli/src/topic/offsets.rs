@@ -15,7 +15,7 @@ use crate::output::{Table, or_dash, text_or};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --at: first offset, end and number of records of every partition.
+Without --at: the start and the end of every partition, and the number of offsets between them.
 
 Examples:
   highwater topic offsets orders
@@ -73,7 +73,7 @@ async fn run_bounds(args: &OffsetsArgs, partitions: &[PartitionId], session: &Se
         .number("PARTITION", |(partition, _)| partition.to_string())
         .number("START", |(_, bounds)| bounds.start.to_string())
         .number("END", |(_, bounds)| bounds.end.to_string())
-        .number("RECORDS", |(_, bounds)| {
+        .number("OFFSETS", |(_, bounds)| {
             bounds.end.records_since(bounds.start).to_string()
         });
     session.reply(&objects.collect::<Value>(), &rows)

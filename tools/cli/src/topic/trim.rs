@@ -72,7 +72,7 @@ pub(super) async fn run(args: &TrimArgs, session: &Session) -> Outcome {
     }
     if records > 0 {
         let counted = output::count(records, "record");
-        let question = format!("Delete {counted} of {} permanently?", args.name);
+        let question = format!("Delete up to {counted} of {} permanently?", args.name);
         confirm(&question, args.yes)?;
     }
     // Also where the leader has nothing left to delete: an earlier attempt may not have reached its followers.
@@ -123,8 +123,8 @@ fn show(cuts: &[Cut], done: bool, session: &Session) -> Outcome {
         })
     });
     let records = match done {
-        true => "RECORDS DELETED",
-        false => "RECORDS TO DELETE",
+        true => "OFFSETS DELETED",
+        false => "OFFSETS TO DELETE",
     };
     let rows = Table::of(cuts)
         .number("PARTITION", |cut| cut.partition.to_string())

@@ -74,7 +74,7 @@ record once, each transfer counts as a whole or not at all, queues skip no recor
 accepted one, and the cluster recovers.
 
 Ctrl-C and SIGTERM end the run early; it still gets a verdict. Exit status: 0 valid, 2 invalid (with
-evidence, and the topic is kept), 6 insufficient: too little happened to prove anything.
+evidence; the topics are kept), 6 insufficient: too little happened to prove anything.
 
 Examples:
   highwater verify run -b b1:7171 -d 10m                     # you cause the faults
@@ -86,7 +86,8 @@ pub(super) struct RunArgs {
     /// Duration of the run; it lasts longer until each requested fault has happened
     #[arg(short, long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     duration: Duration,
-    /// Name of the topic, which must not exist [default: verify- and a number]
+    /// Name of the topic and of the group, which must not exist. The names of the run's other topics,
+    /// groups and queues begin with it [default: verify- and a number]
     #[arg(long, value_name = "NAME")]
     pub(super) topic: Option<String>,
     /// Partitions of the topic
@@ -98,7 +99,7 @@ pub(super) struct RunArgs {
     /// A setting of the topic; can be repeated
     #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = parse_assignment)]
     pub(super) configs: Vec<(String, String)>,
-    /// Keep the topic after the run
+    /// Keep the topics, groups and queues after the run
     #[arg(long)]
     keep: bool,
     /// Number of producers
@@ -293,7 +294,10 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
     .await;
     let is_evidence = !matches!(&verdict, Ok(verdict) if verdict.outcome != Judged::Invalid);
     if is_evidence || args.keep {
-        output::note(format_args!("topic {} is kept", topics.stream));
+        output::note(format_args!(
+            "topic {} is kept, and so are the other topics, groups and queues that begin with its name",
+            topics.stream
+        ));
         if let Some(brokers) = brokers {
             let dir = brokers.keep();
             output::note(format_args!("the brokers' files are in {}", dir.display()));

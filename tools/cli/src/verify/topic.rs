@@ -18,6 +18,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
+const OTHER_NAME: &str = "choose another name with --topic";
+
 /// Partitions of the table.
 pub(super) const TABLE_PARTITIONS: u32 = 2;
 
@@ -56,10 +58,42 @@ pub(super) struct Topics {
 }
 
 /// Creates the topics. They must not exist yet: the checks would report the records of others as
-/// damage.
+/// damage. After an error, none of them is left.
 pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<Topics, Failure> {
     let numbered = || format!("verify-{seed:016x}");
     let name = args.topic.clone().unwrap_or_else(numbered);
+    if args.spawn.is_none() {
+        refuse_group(admin, &name).await?;
+        refuse_group(admin, &format!("{name}-copy")).await?;
+    }
+    let mut created = Vec::new();
+    let topics = create_all(admin, args, name, &mut created).await;
+    if topics.is_err() {
+        for topic in &created {
+            if let Err(error) = admin.delete_topic(topic).await {
+                output::note(format_args!("topic {topic} may be left: {error}"));
+            }
+        }
+    }
+    topics
+}
+
+/// The run would join a group of this name, and delete it with its offsets.
+async fn refuse_group(admin: &Admin, name: &str) -> Result<(), Failure> {
+    match admin.describe_group(name).await {
+        Ok(_) => Err(Failure::error(format!("group {name} already exists")).hint(OTHER_NAME)),
+        Err(error) if error.is_retriable() => Err(error.into()),
+        // It does not exist, or the user has no right on it.
+        Err(_) => Ok(()),
+    }
+}
+
+async fn create_all(
+    admin: &Admin,
+    args: &RunArgs,
+    name: String,
+    created: &mut Vec<String>,
+) -> Result<Topics, Failure> {
     let cluster = admin.describe_cluster().await?;
     let (brokers, version) = (cluster.brokers.len(), cluster.metadata_version);
     let has_queues = version >= QUEUES;
@@ -70,7 +104,7 @@ pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<T
     }
     let most = args.spawn.unwrap_or(brokers.try_into().unwrap_or(u16::MAX));
     let replicas = args.replicas.unwrap_or_else(|| most.clamp(1, 3));
-    let new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
+    let mut new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
         let chosen = args.configs.iter();
         let chosen = chosen.map(|(key, value)| (key.as_str(), value.as_str()));
         // The run deletes its topics, also where the brokers protect new ones.
@@ -81,6 +115,7 @@ pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<T
             topic = topic.config(key, value);
         }
         create_one(admin, args, topic.replicas(replicas)).await?;
+        created.push(name.clone());
         Ok::<_, Failure>(name)
     };
     let stream = new(name.clone(), args.partitions, &[]).await?;
@@ -131,18 +166,21 @@ async fn create_queues(
     args: &RunArgs,
     plan: QueuesPlan,
 ) -> Result<Option<QueuesPlan>, Failure> {
-    for queue in plan.new_queues() {
-        match admin.create_queue(queue).await {
-            Ok(_) => {}
-            // No other part needs the right to configure a group.
-            Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => {
-                leave_out_queues(args, error.to_string())?;
-                admin.delete_topic(&plan.topic).await?;
-                admin.delete_topic(&plan.dead_letters).await?;
-                return Ok(None);
-            }
-            Err(error) => return Err(error.into()),
+    for (created, queue) in plan.new_queues().into_iter().enumerate() {
+        let Err(error) = admin.create_queue(queue).await else {
+            continue;
+        };
+        for queue in plan.queues().into_iter().take(created) {
+            admin.delete_queue(&queue.name).await?;
         }
+        // No other part needs the right to configure a group.
+        if error.broker_code() != Some(ErrorCode::NotAuthorized) {
+            return Err(not_created(error));
+        }
+        leave_out_queues(args, error.to_string())?;
+        admin.delete_topic(&plan.topic).await?;
+        admin.delete_topic(&plan.dead_letters).await?;
+        return Ok(None);
     }
     Ok(Some(plan))
 }
@@ -156,8 +194,18 @@ async fn create_one(admin: &Admin, args: &RunArgs, topic: NewTopic) -> Result<()
             Err(_) if args.spawn.is_some() && began.elapsed() < PATIENCE => {
                 tokio::time::sleep(PAUSE).await;
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(not_created(error)),
         }
+    }
+}
+
+/// The usual hint for a name that is taken has an option that this command lacks.
+fn not_created(error: AdminError) -> Failure {
+    match error.broker_code() {
+        Some(ErrorCode::TopicAlreadyExists | ErrorCode::QueueExists) => {
+            Failure::from(error).hint(OTHER_NAME)
+        }
+        _ => error.into(),
     }
 }
 

@@ -145,7 +145,7 @@ async fn the_console_can_show_and_modify_topics_groups_and_transactions() {
     assert_eq!(committed(&client, "billing").await, Some(1_300));
 
     let address = "/topics/orders/trim?before=1000&partitions=0";
-    let preview = "1,000 records will be deleted";
+    let preview = "Up to 1,000 records will be deleted";
     browser.confirms(address, preview, "orders").await;
     let address = "/topics/orders/partitions";
     browser.sees(address, "1,0001,310").await;

@@ -104,7 +104,7 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
     let effect = html! {
         p {
             "This deletes " b { (look::count(topic.partitions.len(), "partition")) }
-            @if let Some(total) = total { " with " b { (look::count(total.records, "record")) } " (" (look::bytes(total.led_bytes)) ")" }
+            @if let Some(total) = total { " with up to " b { (look::count(total.records, "record")) } " (" (look::bytes(total.led_bytes)) ")" }
             "."
         }
         @if total.is_some_and(|total| total.produced_records_per_second > 0) {
@@ -242,9 +242,9 @@ async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Probl
         }
     };
     let effect = html! {
-        p { b { (look::count(cuts.iter().map(records).sum::<u64>(), "record")) } " will be deleted." }
+        p { "Up to " b { (look::count(cuts.iter().map(records).sum::<u64>(), "record")) } " will be deleted." }
         (losses)
-        (look::table(&["#Partition", "#Start", "#New start", "#Deleted", "First record then"], rows))
+        (look::table(&["#Partition", "#Start", "#New start", "#Offsets deleted", "First record then"], rows))
         (places::more(cuts.len()))
     };
     let list = look::joined(&partitions, ",");
