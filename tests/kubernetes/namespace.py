@@ -112,6 +112,18 @@ class Namespace(unittest.TestCase):
     def highwater(self, *arguments: object, pod: int = 0) -> str:
         return self.kubectl("exec", f"highwater-{pod}", "--", "highwater", *arguments)
 
+    def keys_in(self, pod: int) -> list[str]:
+        """The keys of the chart's Secret that this broker's container can read. It has no shell, so it produces the files."""
+        names = [name for name in self.get("secret", "highwater-certificates")["data"] if name.endswith(".key")]
+        (broker,) = self.get("pod", f"highwater-{pod}")["spec"]["containers"]
+        mounts = {Path(mount["mountPath"]) for mount in broker["volumeMounts"]}
+        folders = {path.parent if path.suffix else path for path in mounts}
+        self.highwater("topic", "create", "files", "--partitions=1")
+        for path in mounts | {folder / name for folder in folders for name in names}:
+            attempt("kubectl", "exec", "--namespace", self.name, f"highwater-{pod}", "--", "highwater", "produce", "files", path)
+        read = self.highwater("consume", "files", "--exit-at-end")
+        return [name for name in names if self.secret("highwater-certificates", name).splitlines()[1] in read]
+
     def node_ids(self) -> list[int]:
         return sorted(node["node_id"] for node in json.loads(self.highwater("node", "list", "--output=json")))
 

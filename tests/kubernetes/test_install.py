@@ -19,6 +19,7 @@ class Defaults(Namespace):
         self.assertEqual(len(self.ready()), 3)
         self.helm("test")
         self.highwater("security", "check")
+        self.assertEqual(self.keys_in(1), ["highwater-1.key"])
 
         def secrets() -> list[object]:
             return [self.get("secret", f"highwater-{name}")["data"] for name in ["authority", "certificates", "admin"]]

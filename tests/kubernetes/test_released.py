@@ -19,6 +19,7 @@ class ChartsCertificates(Released):
             with traffic.during("upgrade from the previous release"):
                 self.helm("upgrade", "--wait")
             self.assertEqual((self.replaced(before), self.secret("highwater-certificates", "highwater-0.key")), (sorted(before), key))
+            self.assertEqual(self.keys_in(0), ["highwater-0.key"])
             self.helm("rollback", "--wait")
             self.wait_for_brokers()
 

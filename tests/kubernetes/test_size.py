@@ -1,6 +1,8 @@
 """Changes of the number of brokers."""
 
-from namespace import Namespace
+import json
+
+from namespace import CHART, Namespace, run, wait_until
 from traffic import counted
 
 
@@ -16,6 +18,9 @@ class Size(Namespace):
                     self.assertEqual(self.node_ids(), ids)
                     self.wait_for_brokers(len(ids))
             self.assertEqual(self.replaced(before), [])
+            # The Secret has changed under the pods that stayed, and the last one has returned with a new key.
+            self.highwater("security", "reload")
+            self.assertEqual(self.keys_in(3), ["highwater-3.key"])
             self.assert_refused("node 5, which has left", "upgrade", "--set=replicas=5,nodeIds.highwater-4=5")
             self.assert_refused("rollback-must-keep-the-brokers", "rollback", 1)
             self.helm("rollback", 5, "--wait")
@@ -40,3 +45,22 @@ class TooLarge(Namespace):
             self.helm("upgrade", "--wait", "--set=replicas=3")
             self.assertEqual(self.node_ids(), [1, 2, 3])
             self.wait_for_brokers(3)
+
+
+class ArgoCd(Namespace):
+    def sync(self, replicas: int) -> bool:
+        """Runs the hook, and applies the ConfigMap if it succeeds, as Argo CD would. Neither needs a broker."""
+        rendered = run("helm", "template", CHART, "--namespace", self.name, "--values=-", f"--set=replicas={replicas}",
+                       "--show-only=templates/nodes.yaml", given=json.dumps(self.values)).split("---\n")
+        (hook,), (size,) = ([one for one in rendered if f"\nkind: {kind}\n" in one] for kind in ["Job", "ConfigMap"])
+        self.kubectl("delete", "--ignore-not-found", "--cascade=foreground", "--filename=-", given=hook)
+        job = self.kubectl("create", "--filename=-", "--output=name", given=hook).strip()
+        wait_until("the hook has ended", lambda: self.get(job)["status"].keys() & {"succeeded", "failed"})
+        if "failed" in self.get(job)["status"]:
+            self.assertIn(f"set update.drainedTo={replicas}", self.kubectl("logs", job))
+            return False
+        self.kubectl("apply", "--filename=-", given=size)
+        return True
+
+    def test_a_hook_refuses_only_a_lower_number_of_brokers(self) -> None:
+        self.assertEqual([self.sync(replicas) for replicas in [3, 5, 4, 5]], [True, True, False, True])

@@ -74,6 +74,15 @@ class Helm(Case):
             self.assertNotEqual(after[CERTIFICATES]["data"]["highwater-1.pem"], running[CERTIFICATES]["data"]["highwater-1.pem"])
             self.assertNotEqual(pod_of(after), pod_of(running))
 
+    def test_a_pod_that_was_started_without_a_key_must_go_before_it_gets_one(self) -> None:
+        running = install({})
+        running["StatefulSet/highwater"]["spec"]["replicas"] = 5
+        with serving(NAMESPACE, running) as options:
+            self.assertIn("statefulset/highwater --replicas=3`", template({"replicas": 4}, *options, "--is-upgrade").stderr)
+        upgrade(running, {"update": {"force": True}})
+        running["StatefulSet/highwater"]["spec"]["replicas"] = 3
+        self.assertIn("highwater-4.key", upgrade(running, {"replicas": 5})[CERTIFICATES]["data"])
+
     def test_brokers_whose_node_ids_are_unknown_do_not_leave_by_themselves(self) -> None:
         values: dict[str, Any] = {"security": {"certificates": "none"}}
         running = install(values)

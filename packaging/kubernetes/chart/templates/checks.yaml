@@ -122,6 +122,15 @@
 {{- $names := list $.cluster.running $source | join " to " | replace "chart" "auto" }}
 {{- fail (printf "security.certificates cannot change from %s: restarted brokers and the others would refuse each other" $names) }}
 {{- end }}
+{{- /* For a subPath that does not exist, the kubelet makes a directory, which hides the file for as long as the pod lives. */}}
+{{- with and (eq $source "chart") (lookup "v1" "Secret" $.Release.Namespace "highwater-certificates").data }}
+{{- $issued := . }}
+{{- range until (min $.cluster.set.spec.replicas $replicas | int) }}
+{{- if not (hasKey $issued (printf "highwater-%d.key" .)) }}
+{{- fail (printf "replicas: highwater-%d was started without a key, and would never see one. First run `kubectl scale -n %s statefulset/highwater --replicas=%d`, and wait until that pod is gone" . $.Release.Namespace .) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- /* A rolling update begins with the last pod. If that is down itself, the upgrade may be its repair. */}}
 {{- $first := printf "highwater-%d" (sub (min .spec.replicas $replicas) 1) }}
 {{- $restarts := ne (dig "annotations" "highwater/pod-digest" "" .metadata) (include "highwater.pod" $ | sha256sum) }}
