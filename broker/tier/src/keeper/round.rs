@@ -17,8 +17,6 @@ use crate::names::{FIRST_PAGE, HEAD};
 const PIECES_MAX: usize = 16;
 /// A round with little to do waits this many intervals: requests cost more than the bytes that they store.
 const SLOW_INTERVALS: u64 = 12;
-/// Segments share a piece only if their ages differ by less than this, and by less than a hundredth of `retention.ms`.
-const SPAN_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, Copy)]
 struct Plan {
@@ -46,11 +44,15 @@ impl Keeper {
         self.limits.piece_bytes.min(fitting.unwrap_or(u64::MAX))
     }
 
-    /// A piece expires with the newest of its segments. The span is short also without a retention, which may be set later.
+    /// A piece expires with the newest of its segments. It spans no more than one slow round needs to make a single PUT, also
+    /// without a retention, which may be set later.
     pub(super) fn piece_limits(&self) -> PieceLimits {
         let config = self.partition.config();
-        let fitting = config.retention_ms.map(|kept| millis(kept) / 100);
-        let span_ms = SPAN_MS_MAX.min(fitting.unwrap_or(u64::MAX));
+        let slow_round_ms = millis(config.tier_upload_interval).saturating_mul(SLOW_INTERVALS);
+        let fitting = config.retention_ms.map(|kept| millis(kept) / 4);
+        let span_ms = slow_round_ms
+            .min(millis(config.segment_age()))
+            .min(fitting.unwrap_or(u64::MAX));
         let may_expire = !self.is_copy() || config.cleanup_policy.deletes();
         PieceLimits {
             bytes: self.piece_bytes(),

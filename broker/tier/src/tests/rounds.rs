@@ -60,6 +60,33 @@ fn an_upload_is_triggered_by_size_by_age_or_by_a_partition_reassignment() {
 #[test]
 fn a_low_traffic_partition_makes_at_most_fifty_object_store_puts_a_day() {
     let it = Fixture::with(Arc::default(), Limits::default());
+    it.configure(|config| config.retention_ms = Some(6 * HOUR));
+    for _ in 0..24 * 12 {
+        it.append(1);
+        it.wait(5 * MINUTE);
+    }
+    assert!(
+        it.pointer().start.get() > 15 * 12 && it.end() >= 23 * 12,
+        "{:?}",
+        it.pointer()
+    );
+    let world = it.host.world();
+    println!(
+        "{} PUTs, {} GETs, {} LISTs",
+        world.puts, world.gets, world.lists
+    );
+    // A listing costs as much as a PUT.
+    assert!(
+        (world.puts + world.lists) * 10_000 <= 500_000,
+        "{}",
+        world.puts
+    );
+    assert!(world.objects.len() <= 10);
+}
+
+#[test]
+fn a_low_traffic_partition_with_a_long_retention_makes_at_most_fifty_puts_on_every_day() {
+    let it = Fixture::with(Arc::default(), Limits::default());
     it.configure(|config| config.retention_ms = Some(7 * 24 * HOUR));
     // A listing costs as much as a PUT.
     let requests = || {
