@@ -27,10 +27,11 @@ pub mod workload;
 pub use highwater_repository::{cargo, is_in_docker_context, read, workspace_root};
 
 /// The manual's pages with procedures. No heading occurs twice in them.
-pub const PROCEDURE_PAGES: [&str; 7] = [
+pub const PROCEDURE_PAGES: [&str; 8] = [
     "docs/operating/OPERATIONS.md",
     "docs/operating/FORMING.md",
     "docs/operating/CHANGING.md",
+    "docs/operating/UPGRADING.md",
     "docs/operating/TOPICS.md",
     "docs/operating/FAILURES.md",
     "docs/operating/REPAIRS.md",

@@ -94,7 +94,7 @@ groups:
           description: "An upgrade has not reached all brokers."
           remedy: "Finish the rolling restart."
           command: "highwater node list"
-          documentation: "docs/operating/CHANGING.md#versions-and-upgrades"
+          documentation: "docs/operating/UPGRADING.md#versions-and-upgrades"
       - alert: HighwaterDnsFailing
         expr: "highwater_dns_failing_names > 0"
         for: 5m

@@ -205,7 +205,7 @@ fn tests_mentioned_in_the_docs_exist() {
     assert!(checked > 500, "only {checked} names are found");
 }
 
-/// The documents describe the present. Only the changelog and its upgrade notes name commits, and only those of releases.
+/// The documents describe the present. Only the changelog names commits, and only those of releases.
 #[test]
 fn documents_mention_no_commit_hashes_or_dates() {
     let is_release = |word: &str| {
@@ -229,9 +229,7 @@ fn documents_mention_no_commit_hashes_or_dates() {
     for (document, text) in documents() {
         let text = prose(&text);
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '/');
-        let is_about_releases =
-            ["CHANGELOG.md", "docs/operating/UPGRADING.md"].contains(&document.as_str());
-        let may = |word: &str| is_about_releases && is_release(word);
+        let may = |word: &str| document == "CHANGELOG.md" && is_release(word);
         let commits = words.filter(|word| is_commit(word) && !may(word));
         // A date in backquotes is an example of a value.
         let unquoted = text.split('`').step_by(2);

@@ -134,7 +134,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "An upgrade has not reached all brokers.",
         remedy: "Finish the rolling restart.",
         command: Some("highwater node list"),
-        see: Some("operating/CHANGING.md#versions-and-upgrades"),
+        see: Some("operating/UPGRADING.md#versions-and-upgrades"),
         alert: alert(
             "count by (job) (count by (job, version) (highwater_build_info)) > 1",
             360,
@@ -147,7 +147,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The cluster still uses the formats of an earlier release",
         meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off: below version 12, one broker with a wrong retention deletes records on all replicas.",
         remedy: "When you want to keep this build, run `highwater cluster upgrade`. There is no way back afterwards.",
-        see: Some("operating/CHANGING.md#versions-and-upgrades"),
+        see: Some("operating/UPGRADING.md#versions-and-upgrades"),
         judge: Judge::Survey(unfinished_upgrade),
         ..NOTE
     },
