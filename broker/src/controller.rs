@@ -170,7 +170,7 @@ fn policy_settings(agreed: &Agreed) -> PolicySettings {
             disk_percent_max: healing.disk_percent_max,
         },
         balance_on_add: healing.balance_on_add == Switch::On,
-        balance_disk_percent: agreed.config.balance_disk_percent,
+        balance_disk_percent: agreed.config.healing.balance_disk_percent,
         leader_balance_ms: healing.leader_balance_interval.map(millis),
         isr_min_default: agreed.topics.isr_min_default(),
     }

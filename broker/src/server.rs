@@ -28,7 +28,6 @@
 //! and finally releases the lock.
 
 mod cluster_tasks;
-mod compat;
 pub(crate) mod embedded;
 pub(crate) mod embedded_builder;
 pub(crate) mod embedded_cluster;
@@ -47,7 +46,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_config::{BrokerConfig, ExtendedBrokerConfig, Origins, SecurityMode};
+use highwater_config::{BrokerConfig, Origins, SecurityMode};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::pinned::PinnedDir;
@@ -199,7 +198,7 @@ pub struct Broker;
 /// The inputs of a start.
 #[derive(Debug, Clone)]
 struct Launch {
-    config: ExtendedBrokerConfig,
+    config: BrokerConfig,
     origins: Origins,
     /// The versions of the metadata that the build supports. Tests of upgrades choose others.
     known: MetadataVersions,
@@ -213,7 +212,7 @@ struct Launch {
 }
 
 impl Launch {
-    fn new(config: ExtendedBrokerConfig, known: MetadataVersions) -> Self {
+    fn new(config: BrokerConfig, known: MetadataVersions) -> Self {
         Self {
             config,
             origins: Origins::default(),
@@ -284,15 +283,6 @@ impl Broker {
     /// Dropping the future aborts the start.
     pub async fn start_with(
         config: BrokerConfig,
-        origins: Origins,
-        progress: StartProgress,
-    ) -> Result<RunningBroker, StartError> {
-        Self::start_extended(config.into(), origins, progress).await
-    }
-
-    /// Like [`Self::start_with`], also in its errors, with the settings that a [`BrokerConfig`] has no fields for.
-    pub async fn start_extended(
-        config: ExtendedBrokerConfig,
         origins: Origins,
         progress: StartProgress,
     ) -> Result<RunningBroker, StartError> {

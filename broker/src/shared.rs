@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use highwater_config::{ExtendedBrokerConfig, Origins};
+use highwater_config::{BrokerConfig, Origins};
 use highwater_coordination::health::Stance;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
@@ -71,7 +71,7 @@ use crate::telemetry::metrics::Metrics;
 /// The state of a running broker.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) config: ExtendedBrokerConfig,
+    pub(crate) config: BrokerConfig,
     /// The sources of the settings.
     pub(crate) origins: Origins,
     pub(crate) cluster_id: ClusterId,

@@ -107,7 +107,6 @@ pub mod address;
 mod admin;
 mod brokers;
 mod client;
-mod compat;
 mod config;
 mod consumer;
 mod coordinators;

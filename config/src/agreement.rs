@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::ExtendedBrokerConfig;
+use crate::broker::BrokerConfig;
 use crate::setting::{Setting, Value};
 use crate::table::SETTINGS;
 
@@ -97,7 +97,7 @@ fn compared() -> impl Iterator<Item = &'static Setting> {
 #[non_exhaustive]
 pub struct Agreement {
     /// The settings in force on this broker.
-    pub config: ExtendedBrokerConfig,
+    pub config: BrokerConfig,
     /// The compared settings of which the brokers have different values.
     pub differing: Vec<&'static str>,
     /// Whether most brokers that name a store name another one than this broker. Records that it uploaded would be evicted by
@@ -105,7 +105,7 @@ pub struct Agreement {
     pub is_store_outvoted: bool,
 }
 
-impl ExtendedBrokerConfig {
+impl BrokerConfig {
     /// The values that this broker publishes for [`Self::agree_with`], by the names of their settings.
     #[doc(hidden)]
     #[must_use]

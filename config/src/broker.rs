@@ -1,6 +1,5 @@
 //! The broker's settings, typed.
 
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,8 +17,7 @@ use crate::table::{Place, SETTINGS, find};
 use crate::tier::TierConfig;
 use crate::topic::TopicConfig;
 
-/// The settings of a broker, apart from those that [`ExtendedBrokerConfig`] adds. [`BrokerConfig::default`] holds the
-/// documented defaults.
+/// Everything a broker can be told. [`BrokerConfig::default`] holds the documented defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// `node.id`; `None`: the one kept in the data directory, chosen at the first start.
@@ -30,7 +28,7 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// `cluster.*`
     pub cluster: ClusterConfig,
-    /// `replica.*`, `replication.*`
+    /// `replica.*`, `replication.*`, `follower.reads`
     pub replication: ReplicationConfig,
     /// `heal.*`, `balance.*`, `leader.balance.interval`
     pub healing: HealingConfig,
@@ -46,6 +44,8 @@ pub struct BrokerConfig {
     pub login: LoginConfig,
     /// `admin.*`
     pub admin: AdminConfig,
+    /// `http.*`
+    pub http: HttpConfig,
     /// `console.*`
     pub console: ConsoleConfig,
     /// `schemas.*`
@@ -70,6 +70,8 @@ pub struct BrokerConfig {
     pub tier: TierConfig,
     /// What topics are created with when their creator does not say.
     pub new_topics: NewTopicConfig,
+    /// `delete.topic.enable`: whether a topic without its own value of `protected` can be deleted.
+    pub deletes_topics: bool,
     /// Coordinators of consumer groups and of transactions.
     pub coordinators: CoordinatorConfig,
     /// Values of the topic settings where a topic has none of its own.
@@ -91,6 +93,15 @@ pub struct AdminConfig {
     pub request_bytes_max: u64,
     /// `admin.request.timeout`
     pub request_timeout: Duration,
+}
+
+/// The listener for producers over HTTP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HttpConfig {
+    /// `http.listen`; `None`: there is none.
+    pub listen: Option<String>,
+    /// `http.request.bytes.max`
+    pub request_bytes_max: u64,
 }
 
 /// The schema registry.
@@ -207,6 +218,8 @@ pub struct StorageConfig {
     pub prefault_ahead_bytes: u64,
     /// `storage.journal.bytes`; `None`: no journal.
     pub journal_bytes: Option<u64>,
+    /// `storage.journal.linger.max`
+    pub journal_linger_max: Duration,
     /// `storage.min.free.bytes`
     pub min_free_bytes: u64,
     /// `storage.checkpoint.interval`
@@ -267,6 +280,8 @@ pub struct ReplicationConfig {
     pub fetch_bytes_max: u32,
     /// `replication.catchup.rate`, in bytes a second; `None`: no limit.
     pub catchup_rate: Option<u64>,
+    /// `follower.reads`
+    pub follower_reads: bool,
 }
 
 /// What the cluster repairs and balances by itself.
@@ -280,6 +295,8 @@ pub struct HealingConfig {
     pub disk_percent_max: u32,
     /// `balance.on.node.add`
     pub balance_on_add: Switch,
+    /// `balance.disk.percent`; `None`: no replica moves because of its disk.
+    pub balance_disk_percent: Option<u32>,
     /// `leader.balance.interval`; `None`: never.
     pub leader_balance_interval: Option<Duration>,
 }
@@ -338,12 +355,14 @@ impl Default for BrokerConfig {
                 fetch_wait_max: Duration::ZERO,
                 fetch_bytes_max: 0,
                 catchup_rate: None,
+                follower_reads: false,
             },
             healing: HealingConfig {
                 after: None,
                 moves_max: 0,
                 disk_percent_max: 0,
                 balance_on_add: Switch::Off,
+                balance_disk_percent: None,
                 leader_balance_interval: None,
             },
             data_dir: PathBuf::new(),
@@ -358,6 +377,10 @@ impl Default for BrokerConfig {
                 connections_max: 0,
                 request_bytes_max: 0,
                 request_timeout: Duration::ZERO,
+            },
+            http: HttpConfig {
+                listen: None,
+                request_bytes_max: 0,
             },
             console: ConsoleConfig::default(),
             schemas: SchemasConfig {
@@ -395,6 +418,7 @@ impl Default for BrokerConfig {
                 mapped_segments_max: 0,
                 prefault_ahead_bytes: 0,
                 journal_bytes: None,
+                journal_linger_max: Duration::ZERO,
                 min_free_bytes: 0,
                 checkpoint_interval: Duration::ZERO,
                 scrub_interval: None,
@@ -410,6 +434,7 @@ impl Default for BrokerConfig {
                 partitions: 0,
                 replicas: None,
             },
+            deletes_topics: false,
             coordinators: CoordinatorConfig {
                 group_partitions: 0,
                 assignment_interval: Duration::ZERO,
@@ -430,37 +455,6 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
-    /// Checks every value against its range and against the others: for configurations that were
-    /// put together in code. [`load`](crate::load) has done it already.
-    ///
-    /// # Errors
-    /// All faults there are, not only the first.
-    pub fn validate(&self) -> Result<(), ConfigErrors> {
-        ExtendedBrokerConfig::from(self.clone()).validate()
-    }
-}
-
-/// Everything a broker can be told: a [`BrokerConfig`], and the settings that it has no fields for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ExtendedBrokerConfig {
-    /// The other settings.
-    pub base: BrokerConfig,
-    /// `follower.reads`
-    pub follower_reads: bool,
-    /// `delete.topic.enable`: whether a topic without its own value of `protected` can be deleted.
-    pub deletes_topics: bool,
-    /// `balance.disk.percent`; `None`: no replica moves because of its disk.
-    pub balance_disk_percent: Option<u32>,
-    /// `http.listen`; `None`: records cannot be produced over HTTP.
-    pub http_listen: Option<String>,
-    /// `http.request.bytes.max`
-    pub http_request_bytes_max: u64,
-    /// `storage.journal.linger.max`
-    pub journal_linger_max: Duration,
-}
-
-impl ExtendedBrokerConfig {
     /// Changes a setting by its name, like `--set`. Only [`Self::validate`] checks it against other settings.
     ///
     /// # Errors
@@ -483,52 +477,12 @@ impl ExtendedBrokerConfig {
         Ok(())
     }
 
-    /// As [`BrokerConfig::validate`], for all settings.
+    /// Checks every value against its range and against the others: for configurations that were
+    /// put together in code. [`load`](crate::load()) has done it already.
     ///
     /// # Errors
     /// All faults there are, not only the first.
     pub fn validate(&self) -> Result<(), ConfigErrors> {
         crate::relations::check_all(self)
-    }
-}
-
-impl From<BrokerConfig> for ExtendedBrokerConfig {
-    fn from(base: BrokerConfig) -> Self {
-        // Placeholders, as in `BrokerConfig::default`.
-        let mut config = Self {
-            base,
-            follower_reads: false,
-            deletes_topics: false,
-            balance_disk_percent: None,
-            http_listen: None,
-            http_request_bytes_max: 0,
-            journal_linger_max: Duration::ZERO,
-        };
-        for setting in SETTINGS {
-            if let Place::Extended { put, .. } = setting.place {
-                put(&mut config, setting.default_value());
-            }
-        }
-        config
-    }
-}
-
-impl Default for ExtendedBrokerConfig {
-    fn default() -> Self {
-        BrokerConfig::default().into()
-    }
-}
-
-impl Deref for ExtendedBrokerConfig {
-    type Target = BrokerConfig;
-
-    fn deref(&self) -> &BrokerConfig {
-        &self.base
-    }
-}
-
-impl DerefMut for ExtendedBrokerConfig {
-    fn deref_mut(&mut self) -> &mut BrokerConfig {
-        &mut self.base
     }
 }

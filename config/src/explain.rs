@@ -1,9 +1,9 @@
 //! One setting in words: for `config explain`, and with its value for `config check`.
 
-use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
+use crate::broker::BrokerConfig;
 use crate::environment;
 use crate::error::{ConfigErrors, Fault};
-use crate::load::{ExtendedLoaded, Origins};
+use crate::load::Loaded;
 use crate::origin::Origin;
 use crate::setting::Setting;
 use crate::table::{SETTINGS, find};
@@ -55,37 +55,22 @@ pub fn explain(name: &str) -> Result<Explanation, ConfigErrors> {
 }
 
 impl BrokerConfig {
-    /// As [`ExtendedBrokerConfig::value`]. The settings of the extension have their defaults.
-    #[must_use]
-    pub fn value(&self, name: &str) -> Option<String> {
-        ExtendedBrokerConfig::from(self.clone()).value(name)
-    }
-}
-
-impl ExtendedBrokerConfig {
     /// The value of a setting as it would be written, or `None` if there is no such setting.
     #[must_use]
     pub fn value(&self, name: &str) -> Option<String> {
         let setting = find(name)?;
         Some(setting.render(&setting.place.get(self)))
     }
-
-    pub(crate) fn values<'a>(
-        &self,
-        origins: &'a Origins,
-    ) -> Vec<(&'static Setting, String, &'a Origin)> {
-        let value = |setting: &Setting| setting.render(&setting.place.get(self));
-        SETTINGS
-            .iter()
-            .map(|setting| (setting, value(setting), origins.of(setting.key)))
-            .collect()
-    }
 }
 
-impl ExtendedLoaded {
+impl Loaded {
     /// Every setting with its value and where that comes from, in the order of the documentation.
     #[must_use]
     pub fn values(&self) -> Vec<(&'static Setting, String, &Origin)> {
-        self.config.values(&self.origins)
+        let value = |setting: &Setting| setting.render(&setting.place.get(&self.config));
+        SETTINGS
+            .iter()
+            .map(|setting| (setting, value(setting), self.origins.of(setting.key)))
+            .collect()
     }
 }

@@ -3,7 +3,7 @@
 //! One table ([`SETTINGS`]) says which there are, with kind, bounds, default and meaning. Reading,
 //! checking, [`explain`]ing and the documented `config/highwater.toml` derive from it.
 //!
-//! [`load_extended`] puts an [`ExtendedBrokerConfig`] together from the defaults, a file (TOML, or Kafka's
+//! [`load()`] puts a [`BrokerConfig`] together from the defaults, a file (TOML, or Kafka's
 //! `server.properties`), the environment, `--set` and dedicated flags, each overriding those before
 //! it, and remembers where each value came from.
 //! It reports everything that is wrong at once: unknown names with a suggestion, bad values, values
@@ -21,7 +21,6 @@ mod address;
 mod agreement;
 mod audit;
 mod broker;
-mod compat;
 mod console;
 mod environment;
 mod error;
@@ -58,17 +57,15 @@ pub use address::AddressError;
 pub use agreement::Agreement;
 pub use audit::AuditConfig;
 pub use broker::{
-    AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig,
-    ExtendedBrokerConfig, HealingConfig, KafkaConfig, LogConfig, LogFormat, NetworkConfig,
-    NewTopicConfig, ReplicationConfig, SchemasConfig, StorageConfig, Switch,
+    AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig, HealingConfig,
+    HttpConfig, KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig,
+    ReplicationConfig, SchemasConfig, StorageConfig, Switch,
 };
-#[allow(deprecated)]
-pub use compat::{Loaded, load, load_text};
 pub use console::{ConsoleAllow, ConsoleConfig};
 pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};
-pub use load::{ConfigFile, ExtendedLoaded, Flag, LoadOptions, Origins, load_extended};
+pub use load::{ConfigFile, Flag, LoadOptions, Loaded, Origins, load, load_text};
 pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
@@ -83,8 +80,8 @@ pub use syntax::syntax_problem;
 pub use table::{SETTINGS, find};
 pub use tier::{TierConfig, Tiered};
 pub use topic::{
-    CleanupPolicy, CompressionPolicy, Durability, ExtendedTopicConfig, MIRROR_ID, Protection,
-    RESTORE_ID, SchemaValidation, TimestampPolicy, TopicConfig, TopicOverrides, TopicSetting,
+    CleanupPolicy, CompressionPolicy, Durability, MIRROR_ID, Protection, RESTORE_ID,
+    SchemaValidation, TimestampPolicy, TopicConfig, TopicOverrides, TopicSetting,
     TopicSettingSource, topic_settings,
 };
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::variable::meant;
 
-use crate::broker::{ExtendedBrokerConfig, KafkaConfig};
+use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::environment::{self, ENVIRONMENT_PREFIX, FILE_VARIABLE};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Contents, Raw};
@@ -71,10 +71,9 @@ impl LoadOptions {
 
 /// A configuration that was put together.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ExtendedLoaded {
+pub struct Loaded {
     /// The values.
-    pub config: ExtendedBrokerConfig,
+    pub config: BrokerConfig,
     /// Where each comes from.
     pub origins: Origins,
     /// What is allowed but probably not meant, one sentence each.
@@ -112,8 +111,16 @@ impl Origins {
 ///
 /// # Errors
 /// All faults of all layers, and those between values.
-pub fn load_extended(options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
-    ConfigFile::read(options).load_extended(options)
+pub fn load(options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
+    ConfigFile::read(options).load(options)
+}
+
+/// As [`load`], with the text of a file as the only layer.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_text(name: &Path, text: &str) -> Result<Loaded, ConfigErrors> {
+    ConfigFile::of_text(name, text).load(&LoadOptions::default())
 }
 
 /// The file of a configuration, already read. It can be loaded several times, even if it came from a pipe.
@@ -125,7 +132,7 @@ pub struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the file of the options, if they have one. [`Self::load_extended`] reports what is wrong with it.
+    /// Reads the file of the options, if they have one. [`Self::load`] reports what is wrong with it.
     #[must_use]
     pub fn read(options: &LoadOptions) -> Self {
         let Some(mut path) = options.file.as_deref() else {
@@ -175,11 +182,11 @@ impl ConfigFile {
         self
     }
 
-    /// As [`load_extended`], with this file in place of that of the options.
+    /// As [`load`], with this file in place of that of the options.
     ///
     /// # Errors
-    /// As [`load_extended`].
-    pub fn load_extended(&self, options: &LoadOptions) -> Result<ExtendedLoaded, ConfigErrors> {
+    /// As [`load`].
+    pub fn load(&self, options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
         let mut builder = Builder::default();
         builder.contents(&self.path, &self.contents);
         builder.environment(&options.environment);
@@ -199,7 +206,7 @@ impl ConfigFile {
 
 #[derive(Default)]
 struct Builder {
-    config: ExtendedBrokerConfig,
+    config: BrokerConfig,
     origins: Origins,
     faults: Vec<Fault>,
     warnings: Vec<String>,
@@ -261,7 +268,7 @@ impl Builder {
 
     /// Listeners in plain text are the operator's decision to run open, unless one of our own settings says otherwise.
     fn open_as_declared(&mut self, image: &KafkaImage) {
-        let config = &mut self.config.base;
+        let config = &mut self.config;
         let has_certificate =
             config.tls.node_certificate.is_some() || config.tls.certificate.is_some();
         let is_decided = mutate!(
@@ -281,7 +288,7 @@ impl Builder {
 
     /// Our image's further ports have no login either, so they must not open a network on which Kafka's listeners are closed.
     fn follow_kafkas_host(&mut self) {
-        let config = &mut self.config.base;
+        let config = &mut self.config;
         let listeners = config.kafka.listeners.iter().flatten();
         let listeners: Vec<_> = listeners.map(|one| KafkaConfig::split(one).1).collect();
         if config.security_mode() != SecurityMode::Off
@@ -435,7 +442,7 @@ impl Builder {
         }
     }
 
-    fn finish(mut self) -> Result<ExtendedLoaded, ConfigErrors> {
+    fn finish(mut self) -> Result<Loaded, ConfigErrors> {
         if *self.origins.of("cluster.seeds") == Origin::Default {
             self.faults.append(&mut self.without_seeds);
         }
@@ -464,7 +471,7 @@ impl Builder {
         ConfigErrors::check(self.faults)?;
         let mut warnings = self.warnings;
         warnings.extend(relations::warnings(&self.config));
-        Ok(ExtendedLoaded {
+        Ok(Loaded {
             config: self.config,
             origins: self.origins,
             warnings,

@@ -1,8 +1,7 @@
 //! Loading configurations as a broker's start does, with everything that can be wrong with them.
-#![allow(deprecated, reason = "the released `load` must keep working")]
 
-mod extension;
 mod forms;
+mod http;
 mod kafka_image;
 mod layers;
 mod refusals;

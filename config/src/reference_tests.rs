@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::{
-    BrokerConfig, ExtendedBrokerConfig, SETTINGS, Setting, TopicConfig, explain, load_text,
-    reference_document, reference_file, topic_settings, variable,
+    BrokerConfig, SETTINGS, Setting, TopicConfig, explain, load_text, reference_document,
+    reference_file, topic_settings, variable,
 };
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/highwater.toml");
@@ -85,7 +85,7 @@ fn every_setting_in_the_reference_file_is_preceded_by_a_comment() {
 
 #[test]
 fn every_default_value_round_trips_through_text_and_the_config_struct() {
-    let mut config = ExtendedBrokerConfig::default();
+    let mut config = BrokerConfig::default();
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
         assert_eq!(
@@ -97,7 +97,7 @@ fn every_default_value_round_trips_through_text_and_the_config_struct() {
         setting.place.put(&mut config, value.clone());
         assert_eq!(setting.place.get(&config), value, "{}", setting.key);
     }
-    assert_eq!(config, ExtendedBrokerConfig::default());
+    assert_eq!(config, BrokerConfig::default());
     assert_eq!(config.topic_defaults, TopicConfig::default());
     config.validate().unwrap();
 }
@@ -129,7 +129,7 @@ fn assigning_a_value_to_one_setting_changes_no_other_setting() {
             Kind::Hosts => vec![Value::List(vec!["odd.example".to_owned()])],
         };
         for value in bounds {
-            let mut config = ExtendedBrokerConfig::default();
+            let mut config = BrokerConfig::default();
             setting.place.put(&mut config, value.clone());
             for other in SETTINGS {
                 let now = config.value(other.key).unwrap();
@@ -266,7 +266,7 @@ fn every_accepted_value_round_trips_through_its_text() {
                 let what = format!("{name} = {text:?} was written {written:?}");
                 assert_eq!(again, Ok(value.clone()), "{what}");
                 setting.check_range(&value).unwrap();
-                let mut config = ExtendedBrokerConfig::default();
+                let mut config = BrokerConfig::default();
                 setting.place.put(&mut config, value);
                 let _ = config.validate();
             }

@@ -6,7 +6,7 @@ use std::path::Path;
 use highwater_protocol::messages::Listener;
 
 use crate::address;
-use crate::broker::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig};
+use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::console::ConsoleAllow;
 use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
@@ -20,7 +20,7 @@ use crate::units::{format_duration, format_size};
 pub(crate) const FRAME_OVERHEAD_BYTES: u32 = 64 << 10;
 
 /// Ranges and relations of a configuration that was put together in code.
-pub(crate) fn check_all(config: &ExtendedBrokerConfig) -> Result<(), ConfigErrors> {
+pub(crate) fn check_all(config: &BrokerConfig) -> Result<(), ConfigErrors> {
     let mut faults = Vec::new();
     for setting in SETTINGS {
         let value = setting.place.get(config);
@@ -48,7 +48,7 @@ fn check_value(setting: &Setting, value: &Value) -> Result<(), ValueError> {
 }
 
 /// Relations of the whole configuration.
-pub(crate) fn broker(config: &ExtendedBrokerConfig, faults: &mut Vec<Fault>) {
+pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     let network = &config.network;
     let frame_max = u64::from(network.frame_bytes_max);
     topic(&config.topic_defaults, network.frame_bytes_max, faults);
@@ -162,9 +162,10 @@ pub(crate) fn broker(config: &ExtendedBrokerConfig, faults: &mut Vec<Fault>) {
 }
 
 /// The listener for producers over HTTP needs an address of its own.
-fn http(config: &ExtendedBrokerConfig, faults: &mut Vec<Fault>) {
+fn http(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     for (key, address) in config.listeners() {
-        if config.http_listen.as_deref() == Some(address) && !address.ends_with(":0") {
+        let is_shared = key != "http.listen" && config.http.listen.as_deref() == Some(address);
+        if is_shared && !address.ends_with(":0") {
             faults.push(Fault::Relation {
                 keys: &["http.listen"],
                 problem: format!("{address} is also the address of `{key}`"),
@@ -259,7 +260,7 @@ pub(crate) fn topic(config: &TopicConfig, frame_max: u32, faults: &mut Vec<Fault
 }
 
 /// What is allowed but probably not meant, one sentence each.
-pub(crate) fn warnings(config: &ExtendedBrokerConfig) -> Vec<String> {
+pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let mut warnings = Vec::from_iter(security::unused_without_mode(config));
     let topic = &config.topic_defaults;
     let is_open = config.security_mode() != SecurityMode::On;
@@ -277,7 +278,7 @@ pub(crate) fn warnings(config: &ExtendedBrokerConfig) -> Vec<String> {
             "`admin.listen` is {admin}: it has no authentication unless `security.mode` is on, everyone who can reach the port can delete topics"
         ));
     }
-    if let Some(http) = &config.http_listen
+    if let Some(http) = &config.http.listen
         && is_open
         && !is_loopback(http)
     {

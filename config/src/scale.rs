@@ -31,7 +31,7 @@ fn scale_of(cores: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BrokerConfig, LoadOptions, SETTINGS, find, load_extended};
+    use crate::{BrokerConfig, LoadOptions, SETTINGS, find, load};
 
     /// Each setting with its default on two cores and on 32.
     const DEFAULTS: [(&str, &str, &str); 5] = [
@@ -75,7 +75,7 @@ mod tests {
                         .collect(),
                     ..LoadOptions::default()
                 };
-                load_extended(&options).unwrap().config.value(key).unwrap()
+                load(&options).unwrap().config.value(key).unwrap()
             };
             assert_eq!(value_after(&[small]), small);
             assert_eq!(value_after(&[explicit]), explicit);

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address;
-use crate::broker::{BrokerConfig, ExtendedBrokerConfig, KafkaConfig};
+use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::error::{ConfigErrors, Fault};
 use crate::relations::{is_loopback, is_wildcard};
 
@@ -158,12 +158,14 @@ impl BrokerConfig {
         let admin = self.admin.listen.as_deref();
         let console = self.console.listen.as_deref();
         let schemas = self.schemas.listen.as_deref();
+        let http = self.http.listen.as_deref();
         let all = [("listen", self.listen.as_str())].into_iter();
         let all = all
             .chain(admin.map(|admin| ("admin.listen", admin)))
             .chain(console.map(|console| ("console.listen", console)))
             .chain(kafka)
-            .chain(schemas.map(|schemas| ("schemas.listen", schemas)));
+            .chain(schemas.map(|schemas| ("schemas.listen", schemas)))
+            .chain(http.map(|http| ("http.listen", http)));
         all.collect()
     }
 
@@ -179,43 +181,6 @@ impl BrokerConfig {
         hosts.sort_unstable();
         hosts.dedup();
         hosts
-    }
-}
-
-impl ExtendedBrokerConfig {
-    /// As [`BrokerConfig::beyond_loopback`], with `http.listen`.
-    #[must_use]
-    pub fn beyond_loopback(&self) -> Vec<(&'static str, &str)> {
-        let mut all = self.base.beyond_loopback();
-        all.extend(
-            self.http_beyond_loopback()
-                .map(|address| ("http.listen", address)),
-        );
-        all
-    }
-
-    /// As [`BrokerConfig::check_mode_is_chosen`], for `http.listen`. A [`BrokerConfig`] lacks that setting.
-    ///
-    /// # Errors
-    /// There is no `security.mode`, and other machines can reach `http.listen`.
-    pub fn check_http_mode_is_chosen(&self) -> Result<(), ConfigErrors> {
-        match self.http_beyond_loopback() {
-            Some(address) if self.security.mode.is_none() => {
-                Err(ConfigErrors::one(Fault::Relation {
-                    keys: &["security.mode"],
-                    problem: format!(
-                        "`http.listen` is {address}, so other machines could write to every topic. {CHOOSE_MODE}"
-                    ),
-                }))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn http_beyond_loopback(&self) -> Option<&str> {
-        self.http_listen
-            .as_deref()
-            .filter(|address| !is_loopback(address))
     }
 }
 

@@ -251,7 +251,7 @@ impl Setting {
     #[must_use]
     pub const fn takes_effect(&self) -> &'static str {
         match self.place {
-            Place::Broker { .. } | Place::Extended { .. } => "at the next start of the broker",
+            Place::Broker { .. } => "at the next start of the broker",
             Place::TopicOnly { .. } => {
                 "at once; only a topic can have it, not a broker or its environment"
             }

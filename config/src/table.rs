@@ -12,10 +12,10 @@ use highwater_protocol::metadata_version::{
 use crate::agreement::IfDifferent::{
     Harmless, Highest, Lowest, MajorityOr, Median, MedianWithAutoAbove, Prefer, Reported, Store,
 };
-use crate::broker::{BrokerConfig, ExtendedBrokerConfig};
+use crate::broker::BrokerConfig;
 use crate::field::Field;
 use crate::setting::{Choice, Kind, Setting, Value};
-use crate::topic::{ExtendedTopicConfig, TopicConfig};
+use crate::topic::TopicConfig;
 
 /// The struct that stores a setting's value.
 #[derive(Debug, Clone, Copy)]
@@ -25,11 +25,6 @@ pub(crate) enum Place {
         put: fn(&mut BrokerConfig, Value),
         get: fn(&BrokerConfig) -> Value,
     },
-    /// The extension of the broker's configuration.
-    Extended {
-        put: fn(&mut ExtendedBrokerConfig, Value),
-        get: fn(&ExtendedBrokerConfig) -> Value,
-    },
     /// The configuration of a topic; the broker has the default of all topics.
     Topic {
         put: fn(&mut TopicConfig, Value),
@@ -37,27 +32,24 @@ pub(crate) enum Place {
     },
     /// The configuration of a topic; the broker has no default.
     TopicOnly {
-        put: fn(&mut ExtendedTopicConfig, Value),
-        get: fn(&ExtendedTopicConfig) -> Value,
+        put: fn(&mut TopicConfig, Value),
+        get: fn(&TopicConfig) -> Value,
     },
 }
 
 impl Place {
     /// The value in a broker's configuration. For a setting of topics it is the broker's default.
-    pub(crate) fn get(self, config: &ExtendedBrokerConfig) -> Value {
+    pub(crate) fn get(self, config: &BrokerConfig) -> Value {
         match self {
-            Self::Broker { get, .. } => get(&config.base),
-            Self::Extended { get, .. } => get(config),
-            Self::Topic { get, .. } => get(&config.topic_defaults),
-            Self::TopicOnly { get, .. } => get(&ExtendedTopicConfig::default()),
+            Self::Broker { get, .. } => get(config),
+            Self::Topic { get, .. } | Self::TopicOnly { get, .. } => get(&config.topic_defaults),
         }
     }
 
     /// Stores a value where [`Self::get`] finds it.
-    pub(crate) fn put(self, config: &mut ExtendedBrokerConfig, value: Value) {
+    pub(crate) fn put(self, config: &mut BrokerConfig, value: Value) {
         match self {
-            Self::Broker { put, .. } => put(&mut config.base, value),
-            Self::Extended { put, .. } => put(config, value),
+            Self::Broker { put, .. } => put(config, value),
             Self::Topic { put, .. } => put(&mut config.topic_defaults, value),
             // Loading refuses these settings.
             Self::TopicOnly { .. } => {}
@@ -276,10 +268,10 @@ pub static SETTINGS: &[Setting] = settings! {
     "rack" => Broker rack, Harmless, Kind::Text, "none", none "none", aliases ["broker.rack"];
     "Location of this broker, such as a rack or an availability zone. The replicas of a partition are spread over as many racks as possible."
 
-    "follower.reads" => Extended follower_reads, Harmless, Kind::Choice(SWITCH), "off";
+    "follower.reads" => Broker replication.follower_reads, Harmless, Kind::Choice(SWITCH), "off";
     "Lets a consumer that names its rack read from an in-sync follower in that rack instead of the leader. Set it on every broker, together with `rack`. It takes effect from `metadata.version` 11 on."
 
-    "delete.topic.enable" => Extended deletes_topics, Prefer("off"), Kind::Choice(SWITCH), "on";
+    "delete.topic.enable" => Broker deletes_topics, Prefer("off"), Kind::Choice(SWITCH), "on";
     "Whether topics can be deleted without a further step. With off, every topic is protected unless it has `protected = off`, and new topics get `protected = on`."
 
     "data.dir" => Broker data_dir, Harmless, Kind::Path, "./highwater-data", aliases ["log.dirs", "log.dir"];
@@ -346,10 +338,10 @@ pub static SETTINGS: &[Setting] = settings! {
     "schemas.compatibility" => Broker schemas.compatibility, MajorityOr("full-transitive"), Kind::Choice(COMPATIBILITIES), "backward";
     "The compatibility level, unless the registry or the subject has its own."
 
-    "http.listen" => Extended http_listen, Harmless, Kind::Address { port_zero: true }, "off", none "off";
+    "http.listen" => Broker http.listen, Harmless, Kind::Address { port_zero: true }, "off", none "off";
     "Address at which producers can send records over HTTP, with the routes of Confluent's REST Proxy, whose port is 8082. Unless `security.mode` is on, everybody who reaches it may write to every topic. `admin.hosts` and `admin.request.timeout` also apply to it. With off there is no such listener."
 
-    "http.request.bytes.max" => Extended http_request_bytes_max, Harmless, size(KIB, 64 * MIB), "8MiB";
+    "http.request.bytes.max" => Broker http.request_bytes_max, Harmless, size(KIB, 64 * MIB), "8MiB";
     "Maximum size of the body of a request to `http.listen`."
 
     "oidc.issuer" => Broker login.oidc.issuer, Harmless, Kind::Text, "none", none "none";
@@ -491,7 +483,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "storage.journal.bytes" => Broker storage.journal_bytes, Harmless, size(64 * KIB, 4 * GIB), "64MiB", none "off";
     "Size of the journal, in which one sync makes small appends to all `synced` partitions durable. It is created on ext4 and XFS when such appends are frequent, and takes at most a sixteenth of the free space above `storage.min.free.bytes`. While it is full or off, each partition is synced by itself, which is slower and just as safe."
 
-    "storage.journal.linger.max" => Extended journal_linger_max, Harmless, time(0, 100), "2ms";
+    "storage.journal.linger.max" => Broker storage.journal_linger_max, Harmless, time(0, 100), "2ms";
     "Maximum time for which the journal waits so that more records share a sync. It waits only while many producers each send a little, and never for a request that arrives within 10 ms after the last response to its producer. A longer time saves writes to the disk, and delays acknowledgements. With 0 it never waits."
 
     "storage.min.free.bytes" => Broker storage.min_free_bytes, Harmless, size(0, 1024 * TIB), "1GiB",
@@ -579,7 +571,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "balance.on.node.add" => Broker healing.balance_on_add, Harmless, Kind::Choice(SWITCH), "on";
     "Whether a new broker gets its share of replicas automatically. With off, use `highwater balance run`."
 
-    "balance.disk.percent" => Extended balance_disk_percent, Harmless, number(10, 99), "80", none "off";
+    "balance.disk.percent" => Broker healing.balance_disk_percent, Harmless, number(10, 99), "80", none "off";
     "Replicas move by themselves off a disk that is fuller than this, to disks that stay below it. The space of `storage.min.free.bytes` does not count as part of the disk. Needs `metadata.version` 11."
 
     "leader.balance.interval" => Broker healing.leader_balance_interval, Harmless, time(100, YEAR), "1m", none "off",

@@ -1,7 +1,6 @@
 //! The settings of a topic: one name each, for the broker's default and for a topic's own value.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::time::Duration;
 
 use highwater_protocol::ids::MetadataVersion;
@@ -97,7 +96,6 @@ pub enum TimestampPolicy {
 
 /// What a topic demands of the keys, or of the values, that producers send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum SchemaValidation {
     /// Nothing.
     None,
@@ -109,7 +107,6 @@ pub enum SchemaValidation {
 
 /// What the setting `protected` prevents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Protection {
     /// Nothing.
     Off,
@@ -117,51 +114,6 @@ pub enum Protection {
     On,
     /// That, and the early removal of its records.
     Records,
-}
-
-/// A [`TopicConfig`] with the settings that it has no fields for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ExtendedTopicConfig {
-    /// The other settings.
-    pub base: TopicConfig,
-    /// `key.schema.validation`
-    pub key_validation: SchemaValidation,
-    /// `value.schema.validation`
-    pub value_validation: SchemaValidation,
-    /// The topic's own value of `protected`. Without one, `delete.topic.enable` can protect the topic too.
-    pub protection: Protection,
-    /// Whether [`Self::protection`] prevents the deletion of the topic.
-    pub is_protected: bool,
-    /// Whether `retention.ms` is the brokers' default, which keeps what queues still need.
-    pub waits_for_queues: bool,
-}
-
-impl From<TopicConfig> for ExtendedTopicConfig {
-    fn from(base: TopicConfig) -> Self {
-        Self {
-            base,
-            key_validation: SchemaValidation::None,
-            value_validation: SchemaValidation::None,
-            protection: Protection::Off,
-            is_protected: false,
-            waits_for_queues: false,
-        }
-    }
-}
-
-impl Default for ExtendedTopicConfig {
-    fn default() -> Self {
-        TopicConfig::default().into()
-    }
-}
-
-impl Deref for ExtendedTopicConfig {
-    type Target = TopicConfig;
-
-    fn deref(&self) -> &TopicConfig {
-        &self.base
-    }
 }
 
 /// The settings of a topic, all resolved.
@@ -215,6 +167,14 @@ pub struct TopicConfig {
     pub index_interval_bytes: u32,
     /// `verify.compressed.batches`
     pub verify_compressed: Switch,
+    /// `key.schema.validation`
+    pub key_validation: SchemaValidation,
+    /// `value.schema.validation`
+    pub value_validation: SchemaValidation,
+    /// The topic's own value of `protected`. Without one, `delete.topic.enable` can protect the topic too.
+    pub protection: Protection,
+    /// Whether the topic follows the brokers' default of `retention.ms`, which keeps what queues still need.
+    pub waits_for_queues: bool,
     /// [`RESTORE_ID`]; `None`: the topic is live.
     pub restore_id: Option<u64>,
     /// [`MIRROR_ID`]; `None`: the topic is not a mirror.
@@ -249,11 +209,15 @@ impl Default for TopicConfig {
             timestamp_after_max: None,
             index_interval_bytes: 0,
             verify_compressed: Switch::On,
+            key_validation: SchemaValidation::None,
+            value_validation: SchemaValidation::None,
+            protection: Protection::Off,
+            waits_for_queues: false,
             restore_id: None,
             mirror_id: None,
         };
         for setting in topic_settings() {
-            if let Place::Topic { put, .. } = setting.place {
+            if let Place::Topic { put, .. } | Place::TopicOnly { put, .. } = setting.place {
                 put(&mut config, setting.default_value());
             }
         }
@@ -295,13 +259,13 @@ impl TopicConfig {
         })
     }
 
-    /// The value of a setting as it is written, or `None` if none of its settings has this name or alias.
+    /// The value of a setting as it is written, or `None` unless it is a setting of topics for which brokers have a default.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<String> {
         let setting = find(key)?;
         match setting.place {
             Place::Topic { get, .. } => Some(setting.render(&get(self))),
-            Place::Broker { .. } | Place::Extended { .. } | Place::TopicOnly { .. } => None,
+            Place::Broker { .. } | Place::TopicOnly { .. } => None,
         }
     }
 }
@@ -543,26 +507,15 @@ impl TopicOverrides {
             config.timestamp_before_max = Some(limit);
             config.timestamp_after_max = Some(limit);
         }
-        for (key, value) in self.implied().iter().chain(&self.values) {
-            if let Some(Place::Topic { put, .. }) = find(key).map(|setting| setting.place) {
+        let implied = self.implied();
+        for (key, value) in implied.iter().chain(&self.values) {
+            let place = find(key).map(|setting| setting.place);
+            if let Some(Place::Topic { put, .. } | Place::TopicOnly { put, .. }) = place {
                 put(&mut config, value.clone());
             }
         }
-        config
-    }
-
-    /// Adds the values that only a topic can have to the result of [`Self::apply`].
-    #[must_use]
-    pub fn extend(&self, base: TopicConfig) -> ExtendedTopicConfig {
-        let mut config = ExtendedTopicConfig::from(base);
-        for (key, value) in &self.values {
-            if let Some(Place::TopicOnly { put, .. }) = find(key).map(|setting| setting.place) {
-                put(&mut config, value.clone());
-            }
-        }
-        config.is_protected = config.protection != Protection::Off;
         let is_own = |(key, _): (&&str, _)| *key == "retention.ms";
-        config.waits_for_queues = !self.implied().iter().chain(&self.values).any(is_own);
+        config.waits_for_queues = !implied.iter().chain(&self.values).any(is_own);
         config
     }
 
@@ -577,14 +530,13 @@ impl TopicOverrides {
     /// Every topic setting with the value in force and where it comes from.
     #[must_use]
     pub fn describe(&self, defaults: &TopicConfig) -> Vec<TopicSetting> {
-        let config = self.extend(self.apply(defaults));
+        let config = self.apply(defaults);
         let implied = self.implied();
         let mut described = Vec::new();
         for setting in topic_settings() {
             let value = match setting.place {
-                Place::Topic { get, .. } => get(&config.base),
-                Place::TopicOnly { get, .. } => get(&config),
-                Place::Broker { .. } | Place::Extended { .. } => continue,
+                Place::Topic { get, .. } | Place::TopicOnly { get, .. } => get(&config),
+                Place::Broker { .. } => continue,
             };
             // A limit that stands in for another is not the topic's own value of that one, which tools would try to remove.
             let source =

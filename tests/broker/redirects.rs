@@ -8,7 +8,7 @@ use highwater_kafka::messages::fetch as k;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
-use highwater_tests::embedded::start_extended_cluster;
+use highwater_tests::embedded::start_cluster;
 use highwater_tests::http::metric;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
@@ -26,9 +26,9 @@ const WAIT: Duration = Duration::from_millis(WAIT_MS as u64);
 
 /// Three brokers in three racks, and a partition with a record, which the first one leads. Only that one redirects.
 async fn start() -> (EmbeddedCluster, RawClient, TopicId) {
-    let started = start_extended_cluster(3, |index, config| {
+    let started = start_cluster(3, |index, config| {
         config.rack = Some(format!("rack{}", index + 1));
-        config.follower_reads = index == 0;
+        config.replication.follower_reads = index == 0;
         config.replication.fetch_wait_max = 2 * WAIT;
         config.replication.lag_time_max = 8 * WAIT;
         // A busy machine must neither move the leader nor end a lease.

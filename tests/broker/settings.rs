@@ -6,16 +6,16 @@ use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Election, ErrorCode, NewTopic, OffsetSpec, PartitionId, PartitionName, ProducerRecord,
 };
-use highwater_config::{CleanupPolicy, Durability, ExtendedBrokerConfig};
-use highwater_tests::embedded::{client, quick, read_texts, start_extended_cluster};
+use highwater_config::{BrokerConfig, CleanupPolicy, Durability};
+use highwater_tests::embedded::{client, quick, read_texts, start_cluster};
 use highwater_tests::health::{Health, node};
 use highwater_tests::waiting::{DEADLINE, eventually, until_topic};
 
 const BRIEF: Duration = Duration::from_millis(100);
 
 /// The first broker forms the cluster, and so is its controller. It alone gets `slip`.
-async fn start(slip: fn(&mut ExtendedBrokerConfig)) -> EmbeddedCluster {
-    let started = start_extended_cluster(3, |index, config| {
+async fn start(slip: fn(&mut BrokerConfig)) -> EmbeddedCluster {
+    let started = start_cluster(3, |index, config| {
         quick(index, config);
         config.storage.retention_check_interval = Duration::from_millis(100);
         config.healing.leader_balance_interval = None;
@@ -55,8 +55,7 @@ async fn lead(health: &Health, topic: &str, broker: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_default_retention_deletes_nothing_until_the_last_broker_has_it() {
-    let shorten =
-        |config: &mut ExtendedBrokerConfig| config.topic_defaults.retention_ms = Some(BRIEF);
+    let shorten = |config: &mut BrokerConfig| config.topic_defaults.retention_ms = Some(BRIEF);
     let mut cluster = start(shorten).await;
     let client = client(&cluster).await;
     let health = Health::of(cluster.addresses(), DEADLINE).await;
@@ -66,7 +65,7 @@ async fn a_shorter_default_retention_deletes_nothing_until_the_last_broker_has_i
         .await;
     send_old(&client, "ledger").await;
 
-    cluster.broker_mut(1).configure_extended(shorten);
+    cluster.broker_mut(1).configure(shorten);
     cluster.restart(1).await.unwrap();
     health.whole("ledger").await;
     health.whole("canary").await;
@@ -83,7 +82,7 @@ async fn a_shorter_default_retention_deletes_nothing_until_the_last_broker_has_i
         assert_eq!(read_texts(&client, "ledger").await, ["old"]);
     }
 
-    cluster.broker_mut(2).configure_extended(shorten);
+    cluster.broker_mut(2).configure(shorten);
     cluster.restart(2).await.unwrap();
     until_expired(&client, "ledger").await;
 }

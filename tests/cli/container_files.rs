@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use highwater_config::{BROKER_PORT, LoadOptions, SETTINGS, SecurityMode, load_extended};
+use highwater_config::{BROKER_PORT, LoadOptions, SETTINGS, SecurityMode, load};
 use highwater_tests::command_line::run;
 use highwater_tests::{is_in_docker_context, read, workspace_root};
 
@@ -115,10 +115,9 @@ fn check_services(env_file: &str) {
                 .into(),
             ..LoadOptions::default()
         };
-        let config = load_extended(&options)
+        let config = load(&options)
             .unwrap_or_else(|errors| panic!("{name}: {errors}"))
-            .config
-            .base;
+            .config;
         assert_eq!(config.security_mode(), SecurityMode::On);
         assert_eq!(config.node_id.unwrap().get() as usize, number + 1);
         let advertised = config.advertised_listen.unwrap();

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use highwater_config::ExtendedBrokerConfig;
+use highwater_config::BrokerConfig;
 use highwater_coordination::broker_settings::{
     BrokerSettings, LOGS_MAX, REPLICAS_MAX, Values, to_report,
 };
@@ -20,7 +20,7 @@ use crate::topic_settings::TopicSettings;
 #[derive(Debug)]
 pub struct AgreedSettings {
     node: NodeId,
-    own: ExtendedBrokerConfig,
+    own: BrokerConfig,
     compared: Values,
     /// The last result, which holds until a broker starts with other settings.
     last: ArcSwap<Agreed>,
@@ -30,7 +30,7 @@ pub struct AgreedSettings {
 #[derive(Debug)]
 pub struct Agreed {
     /// The broker's configuration, with the common value of each setting that has one.
-    pub config: ExtendedBrokerConfig,
+    pub config: BrokerConfig,
     /// The defaults of topics in that configuration.
     pub topics: Arc<TopicSettings>,
     /// The compared settings of which the brokers have different values.
@@ -41,13 +41,13 @@ pub struct Agreed {
 }
 
 impl Agreed {
-    fn of(node: NodeId, own: &ExtendedBrokerConfig, source: BrokerSettings) -> Self {
+    fn of(node: NodeId, own: &BrokerConfig, source: BrokerSettings) -> Self {
         // What the metadata has of this broker may be from its last start.
         let others = source.all().filter(|(other, _)| *other != node);
         let others: Vec<_> = others.map(|(_, values)| values).collect();
         let agreement = own.agree_with(mutate!(&others, OwnSettingsInForce => &[]));
         Self {
-            topics: Arc::new(TopicSettings::of_extended(&agreement.config)),
+            topics: Arc::new(TopicSettings::new(&agreement.config)),
             config: agreement.config,
             differing: agreement.differing,
             is_store_outvoted: agreement.is_store_outvoted,
@@ -58,7 +58,7 @@ impl Agreed {
 
 impl AgreedSettings {
     /// For the broker `node`, which has the configuration `own`.
-    pub fn new(node: NodeId, own: ExtendedBrokerConfig) -> Self {
+    pub fn new(node: NodeId, own: BrokerConfig) -> Self {
         Self {
             node,
             compared: own.compared_values(),
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_topic_keeps_its_records_for_as_long_as_any_other_broker_wants() {
-        let settings = AgreedSettings::new(NodeId::new(1), ExtendedBrokerConfig::default());
+        let settings = AgreedSettings::new(NodeId::new(1), BrokerConfig::default());
         let mut image = ClusterImage::default();
         let mut retention_after = |node: u32, value: &str| {
             let (key, value) = ("retention.ms".to_owned(), value.to_owned());

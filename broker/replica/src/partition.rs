@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use highwater_config::ExtendedTopicConfig;
+use highwater_config::TopicConfig;
 use highwater_coordination::partition_follower::PartitionFollower;
 use highwater_coordination::partition_leader::{AckWhen, PartitionLeader, WrittenMeans};
 use highwater_protocol::error_code::ErrorCode;
@@ -82,7 +82,7 @@ pub struct Partition {
     topic_id: TopicId,
     partition: PartitionId,
     log: Arc<Log>,
-    config: ArcSwap<ExtendedTopicConfig>,
+    config: ArcSwap<TopicConfig>,
     tier: tier::Tier,
     readers: readers::Readers,
     transition: Mutex<()>,
@@ -157,7 +157,7 @@ pub struct Opened {
     /// The name of its topic.
     pub topic: TopicName,
     /// The topic's settings in force.
-    pub config: Arc<ExtendedTopicConfig>,
+    pub config: Arc<TopicConfig>,
     /// The open log.
     pub log: Arc<Log>,
     /// Where leaders announce that they propose other in-sync replicas.
@@ -366,7 +366,7 @@ impl Partition {
     // ---- both ----
 
     /// The topic's settings in force.
-    pub fn config(&self) -> Guard<Arc<ExtendedTopicConfig>> {
+    pub fn config(&self) -> Guard<Arc<TopicConfig>> {
         self.config.load()
     }
 
@@ -374,7 +374,7 @@ impl Partition {
     /// [`Self::become_leader`], together with the in-sync replicas.
     ///
     /// Returns whether the topic becomes `synced`.
-    pub fn configure(&self, config: Arc<ExtendedTopicConfig>, options: LogOptions) -> bool {
+    pub fn configure(&self, config: Arc<TopicConfig>, options: LogOptions) -> bool {
         let is_synced = options.durability == Durability::Synced;
         let becomes_synced = is_synced && self.log.options().durability != Durability::Synced;
         self.log.set_options(options);

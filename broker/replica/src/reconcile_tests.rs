@@ -44,7 +44,7 @@ fn deps(engine: &Arc<Engine>, incarnation: IncarnationId) -> ReconcileDeps {
         engine: Arc::clone(engine),
         partitions: Arc::new(Partitions::default()),
         following: Arc::new(Following::default()),
-        settings: Arc::new(AgreedSettings::new(ME, BrokerConfig::default().into())),
+        settings: Arc::new(AgreedSettings::new(ME, BrokerConfig::default())),
         lag_time_max: Duration::from_secs(10),
         threads: 4,
         is_newcomer: false,

@@ -275,6 +275,9 @@ mod tests {
             highwater_protocol::metadata_version::AGREED_SETTINGS,
         );
         assert_eq!(own.newer_than(OPERATIONS), Some(needed));
-        assert!(own.extend(TopicConfig::default()).is_protected);
+        assert_eq!(
+            own.apply(&TopicConfig::default()).protection,
+            Protection::Records
+        );
     }
 }

@@ -318,7 +318,7 @@ impl Replica {
             ..TopicConfig::default()
         };
         let options = TopicSettings::new(&BrokerConfig::default()).log_options(&config);
-        self.partition.configure(Arc::new(config.into()), options);
+        self.partition.configure(Arc::new(config), options);
     }
 
     /// The log of the replica.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
-    BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability,
-    ExtendedBrokerConfig, ExtendedTopicConfig, MIRROR_ID, Protection, RESTORE_ID, Tiered,
-    TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
+    BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, MIRROR_ID,
+    Protection, RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource,
+    topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
@@ -147,13 +147,8 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// As [`Self::of_extended`], with the built-in values for the settings of the extension.
-    pub fn new(config: &BrokerConfig) -> Self {
-        Self::of_extended(&ExtendedBrokerConfig::from(config.clone()))
-    }
-
     /// Takes the defaults from a configuration. A broker uses [the agreed one](crate::agreed_settings).
-    pub fn of_extended(config: &ExtendedBrokerConfig) -> Self {
+    pub fn new(config: &BrokerConfig) -> Self {
         Self {
             defaults: TopicConfig {
                 cleanup_policy: CleanupPolicy::Delete,
@@ -232,8 +227,8 @@ impl TopicSettings {
         }
         if in_force < OPERATIONS {
             // No value can be stored yet. One that repeats the default, as in a backup of this cluster, need not be.
-            let own = overrides.extend(self.defaults.clone());
-            if own.is_protected != self.deletes_topics && own.protection != Protection::Records {
+            let own = overrides.apply(&self.defaults).protection;
+            if (own == Protection::Off) == self.deletes_topics && own != Protection::Records {
                 overrides.change(PROTECTED, None)?;
                 entries.retain(|entry| entry.key != PROTECTED);
             }
@@ -476,7 +471,7 @@ impl TopicSettings {
 /// The settings in force for one topic.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    pub(crate) config: Arc<ExtendedTopicConfig>,
+    pub(crate) config: Arc<TopicConfig>,
     /// The resulting options of the topic's logs.
     pub(crate) log_options: LogOptions,
 }
@@ -501,11 +496,10 @@ impl InForce {
     pub(crate) fn of(&mut self, topic: &TopicImage) -> Settings {
         let found = self.topics.entry(topic.id).or_insert_with(|| {
             let config = match TopicOverrides::parse(&topic.configs) {
-                Ok(accepted) => accepted.extend(accepted.apply(&self.settings.defaults)),
+                Ok(accepted) => accepted.apply(&self.settings.defaults),
                 Err(error) => {
                     error!(topic = %topic.name, %error, "topic settings are ignored");
-                    let (accepted, _) = readable(&topic.configs);
-                    accepted.extend(self.settings.in_force(&topic.configs))
+                    self.settings.in_force(&topic.configs)
                 }
             };
             Settings {
@@ -594,11 +588,12 @@ mod tests {
     #[test]
     fn protection_is_stored_only_once_every_controller_knows_it() {
         let stored = |deletes_topics: bool, asked: Option<&str>, in_force: MetadataVersion| {
-            let mut config = ExtendedBrokerConfig::default();
-            config.deletes_topics = deletes_topics;
+            let config = BrokerConfig {
+                deletes_topics,
+                ..BrokerConfig::default()
+            };
             let mut entries = Vec::from_iter(asked.map(|value| entry(PROTECTED, value)));
-            let completed =
-                TopicSettings::of_extended(&config).complete_new(&mut entries, in_force);
+            let completed = TopicSettings::new(&config).complete_new(&mut entries, in_force);
             completed.map(|_| own(&entries).remove(PROTECTED))
         };
         assert_eq!(stored(true, None, OPERATIONS).unwrap(), None);

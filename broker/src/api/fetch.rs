@@ -172,7 +172,8 @@ pub(crate) fn locality(shared: &Shared, peer: &Peer, rack: &str) -> Locality {
     Locality::of(&image, shared.node_id, rack, |broker| {
         // A client of Kafka knows only the brokers that have its listener, and asks the leader again about any other.
         let has_listener = |name: &str| broker.listeners().iter().any(|one| one.name == name);
-        shared.config.follower_reads && peer.kafka_listener.as_deref().is_none_or(has_listener)
+        shared.config.replication.follower_reads
+            && peer.kafka_listener.as_deref().is_none_or(has_listener)
     })
 }
 

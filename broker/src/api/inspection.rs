@@ -7,7 +7,7 @@ pub(crate) mod scrape;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_config::{ExtendedBrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
+use highwater_config::{BrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     BrokerSetting, DescribeLoadRequest, DescribeSettingsResponse, DumpDiagnosticsRequest,
@@ -77,8 +77,8 @@ async fn inspect<T: Send + 'static>(
 }
 
 /// The settings in force.
-pub(crate) fn settings(config: &ExtendedBrokerConfig, origins: &Origins) -> Vec<BrokerSetting> {
-    let defaults = ExtendedBrokerConfig::default();
+pub(crate) fn settings(config: &BrokerConfig, origins: &Origins) -> Vec<BrokerSetting> {
+    let defaults = BrokerConfig::default();
     let settings = SETTINGS.iter().map(|setting| {
         let value = config.value(setting.key).unwrap_or_default();
         let default = defaults.value(setting.key).unwrap_or_default();

@@ -15,10 +15,10 @@ const ACCOUNTS_END: u64 = 40;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn verify_finds_nothing_wrong_with_what_followers_serve() {
     let racks = Vec::from(["a", "b", "c"].map(str::to_owned));
-    let started = EmbeddedCluster::start_extended(3, |index, config| {
+    let started = EmbeddedCluster::start_with(3, |index, config| {
         config.healing.disk_percent_max = 100;
         config.rack = Some(racks[index].clone());
-        config.follower_reads = true;
+        config.replication.follower_reads = true;
     });
     let cluster = started.await.unwrap();
     let seeds = cluster.addresses();

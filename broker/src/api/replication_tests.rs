@@ -688,7 +688,7 @@ fn check_hold(broker: &Broker, partition: &Partition) -> bool {
 #[tokio::test]
 async fn a_crowd_holds_small_responses_to_followers_until_an_urgent_append() {
     let linger = Duration::from_millis(100);
-    let broker = EmbeddedBroker::start_extended(|config| config.journal_linger_max = linger);
+    let broker = EmbeddedBroker::start_with(|config| config.storage.journal_linger_max = linger);
     let broker = Broker::with_topic(broker.await.unwrap(), "synced").await;
     let engine = &broker.shared().engine;
     if !engine.disk().suits_journal(engine.dir()) {

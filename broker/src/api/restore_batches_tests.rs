@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use bytes::Bytes;
-use highwater_config::{MIRROR_ID, RESTORE_ID};
+use highwater_config::{MIRROR_ID, Protection, RESTORE_ID};
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::control_batch::Marker;
@@ -262,7 +262,8 @@ async fn the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records(
     let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
     let protect = requests::alter_config("orders", m::PROTECTED, Some("records"));
     call(shared, &protect).await;
-    until("it is protected", || partition.config().is_protected).await;
+    let is_protected = || partition.config().protection == Protection::Records;
+    until("it is protected", is_protected).await;
     let batches = [gap(0, 2), gap(2, 5), at(shared, 5)].concat();
     assert_eq!(restore(shared, (topic_id, ID), batches).await, Ok(6));
     for (before, error, start) in [

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use highwater_config::units::{parse_duration, parse_size};
-use highwater_config::{ExtendedBrokerConfig, KafkaConfig, Kind, SecurityMode, Setting, find};
+use highwater_config::{BrokerConfig, KafkaConfig, Kind, SecurityMode, Setting, find};
 use highwater_coordination::controller::internal_topics::replicas_and_minimum;
 use highwater_kafka::api::Request;
 use highwater_kafka::error::codes::{
@@ -207,7 +207,7 @@ fn configured(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     let config = &shared.agreed().config;
     let replicas = topics.replicas_default(&image);
     let isr_min = topics.isr_min(&config.topic_defaults, replicas);
-    let defaults = ExtendedBrokerConfig::default();
+    let defaults = BrokerConfig::default();
     let described = CONFIGURED.iter().filter_map(|&(name, config_type, key)| {
         let (setting, ours) = (find(key)?, config.value(key)?);
         let value = match key {

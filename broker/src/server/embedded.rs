@@ -4,9 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use highwater_config::{
-    BrokerConfig, ConfigErrors, ExtendedBrokerConfig, KafkaConfig, SecurityMode,
-};
+use highwater_config::{BrokerConfig, ConfigErrors, KafkaConfig, SecurityMode};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::MetadataVersions;
 use socket2::Socket;
@@ -33,7 +31,7 @@ use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 #[derive(Debug)]
 pub struct EmbeddedBroker {
     running: Option<RunningBroker>,
-    pub(super) config: ExtendedBrokerConfig,
+    config: BrokerConfig,
     known: MetadataVersions,
     data_dir: TempDir,
     /// The ports that a restart needs again.
@@ -67,7 +65,7 @@ pub(super) fn temporary() -> std::io::Result<TempDir> {
 }
 
 /// The settings with which an embedded broker begins.
-pub(super) fn config_in(data_dir: &TempDir) -> ExtendedBrokerConfig {
+pub(super) fn config_in(data_dir: &TempDir) -> BrokerConfig {
     let mut config = BrokerConfig {
         data_dir: data_dir.path().to_owned(),
         listen: "127.0.0.1:0".to_owned(),
@@ -79,7 +77,7 @@ pub(super) fn config_in(data_dir: &TempDir) -> ExtendedBrokerConfig {
     // Tests start many brokers, and each journal takes its whole space when it begins.
     config.storage.journal_bytes = Some(4 << 20);
     config.kafka.listeners = Some(vec!["kafka://127.0.0.1:0".to_owned()]);
-    config.into()
+    config
 }
 
 /// Reserves the ports that a restart needs again, and writes them into the settings. A stopping broker closes its listeners first,
@@ -119,8 +117,7 @@ impl EmbeddedBroker {
         Self::start_with(|_| {}).await
     }
 
-    /// Starts a broker with modified settings. Addresses and data directory are already set. A [`BrokerConfig`] lacks
-    /// some settings; [`Self::builder`] has all.
+    /// Starts a broker with modified settings. Addresses and data directory are already set.
     ///
     /// # Errors
     /// [`EmbeddedError`].
@@ -136,10 +133,7 @@ impl EmbeddedBroker {
         data_dir: TempDir,
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
-        Self::start_known(MetadataVersions::KNOWN, data_dir, |config| {
-            change(&mut config.base);
-        })
-        .await
+        Self::start_known(MetadataVersions::KNOWN, data_dir, change).await
     }
 
     /// Starts a broker with a build that supports versions of the metadata up to `highest`, which is the version of its new
@@ -163,7 +157,7 @@ impl EmbeddedBroker {
     ) -> Result<Self, EmbeddedError> {
         let (data_dir, known) = (temporary()?, MetadataVersions::KNOWN);
         let mut config = config_in(&data_dir);
-        change(&mut config.base);
+        change(&mut config);
         let reserved = reserve_ports(&mut config);
         let mut launch = Launch::new(config.clone(), known.clone());
         launch.compaction_threads = Some(threads);
@@ -177,10 +171,10 @@ impl EmbeddedBroker {
         })
     }
 
-    pub(super) async fn start_known(
+    async fn start_known(
         known: MetadataVersions,
         data_dir: TempDir,
-        change: impl FnOnce(&mut ExtendedBrokerConfig),
+        change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
         let mut config = config_in(&data_dir);
         change(&mut config);
@@ -188,7 +182,7 @@ impl EmbeddedBroker {
     }
 
     pub(super) async fn launch(
-        mut config: ExtendedBrokerConfig,
+        mut config: BrokerConfig,
         known: MetadataVersions,
         data_dir: TempDir,
     ) -> Result<Self, EmbeddedError> {
@@ -303,7 +297,7 @@ impl EmbeddedBroker {
 
     /// Changes the settings for the next [`Self::restart`].
     pub fn configure(&mut self, change: impl FnOnce(&mut BrokerConfig)) {
-        change(&mut self.config.base);
+        change(&mut self.config);
     }
 
     /// Changes a setting by its name, for the next [`Self::restart`].

@@ -1,6 +1,6 @@
 //! Starts embedded brokers with settings that are given by name, so that a new setting needs no new method.
 
-use highwater_config::{ConfigErrors, ExtendedBrokerConfig};
+use highwater_config::{BrokerConfig, ConfigErrors};
 use highwater_protocol::metadata_version::MetadataVersions;
 use tempfile::TempDir;
 
@@ -82,7 +82,7 @@ impl EmbeddedBuilder {
         cluster.launch_another(config, data_dir).await
     }
 
-    fn apply(&self, config: &mut ExtendedBrokerConfig) -> Result<(), ConfigErrors> {
+    fn apply(&self, config: &mut BrokerConfig) -> Result<(), ConfigErrors> {
         let mut settings = self.settings.iter();
         settings.try_for_each(|(key, value)| config.set(key, value))
     }

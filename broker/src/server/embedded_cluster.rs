@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use highwater_config::{BrokerConfig, ExtendedBrokerConfig};
+use highwater_config::BrokerConfig;
 use highwater_coordination::quorum_members::voters_of;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::free_loopback_addresses;
@@ -24,7 +24,7 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The seeds, and the settings and the directory of each broker.
-type Plan = (Vec<String>, Vec<(ExtendedBrokerConfig, TempDir)>);
+type Plan = (Vec<String>, Vec<(BrokerConfig, TempDir)>);
 
 /// Brokers on the loopback interface that form one cluster.
 ///
@@ -69,13 +69,13 @@ impl EmbeddedCluster {
         brokers: usize,
         change: impl Fn(usize, &mut BrokerConfig),
     ) -> Result<Self, EmbeddedError> {
-        let plan = Self::plan(brokers, &|index, config| change(index, &mut config.base))?;
+        let plan = Self::plan(brokers, &change)?;
         Self::launch(plan).await
     }
 
     pub(super) fn plan(
         brokers: usize,
-        change: &dyn Fn(usize, &mut ExtendedBrokerConfig),
+        change: &dyn Fn(usize, &mut BrokerConfig),
     ) -> io::Result<Plan> {
         let addresses = free_loopback_addresses(brokers)?;
         let seeds: Vec<String> = addresses.iter().map(ToString::to_string).collect();
@@ -145,11 +145,11 @@ impl EmbeddedCluster {
         change: impl FnOnce(&mut BrokerConfig),
     ) -> Result<usize, EmbeddedError> {
         let (mut config, data_dir) = self.plan_another()?;
-        change(&mut config.base);
+        change(&mut config);
         self.launch_another(config, data_dir).await
     }
 
-    pub(super) fn plan_another(&self) -> io::Result<(ExtendedBrokerConfig, TempDir)> {
+    pub(super) fn plan_another(&self) -> io::Result<(BrokerConfig, TempDir)> {
         let (address, data_dir) = (free_loopback_addresses(1)?[0], temporary()?);
         let mut config = config_in(&data_dir);
         Self::prepare(&mut config, &self.seeds, self.brokers.len(), &address);
@@ -159,7 +159,7 @@ impl EmbeddedCluster {
 
     pub(super) async fn launch_another(
         &mut self,
-        config: ExtendedBrokerConfig,
+        config: BrokerConfig,
         data_dir: TempDir,
     ) -> Result<usize, EmbeddedError> {
         let broker = EmbeddedBroker::launch(config, MetadataVersions::KNOWN, data_dir).await?;

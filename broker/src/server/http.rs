@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_config::{AdminConfig, BrokerConfig, ExtendedBrokerConfig, SecurityMode};
+use highwater_config::{AdminConfig, BrokerConfig, SecurityMode};
 use highwater_security::hosts::AllowedHosts;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Semaphore;
@@ -83,7 +83,7 @@ impl RunningBroker {
 
 /// The registry binds last: its default port yields to every configured listener.
 pub(super) async fn start(
-    config: &ExtendedBrokerConfig,
+    config: &BrokerConfig,
     backend: &Arc<Backend>,
     certificates: Option<Arc<Certificates>>,
 ) -> Result<(Option<AdminServer>, Services), StartError> {
@@ -118,12 +118,12 @@ pub(super) async fn stop(admin: Option<AdminServer>, services: Services) {
 
 /// It has threads of its own, so that records delay neither health checks nor new connections.
 async fn start_produce(
-    config: &ExtendedBrokerConfig,
+    config: &BrokerConfig,
     backend: &Arc<Backend>,
     certificates: Option<Arc<Certificates>>,
     ports: &mut Vec<Bound>,
 ) -> Result<Option<(AdminServer, Threads)>, StartError> {
-    let Some(listen) = &config.http_listen else {
+    let Some(listen) = &config.http.listen else {
         return Ok(None);
     };
     let bound = bind(config, "http.listen", listen).await?;

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use highwater_config::{BrokerConfig, ExtendedBrokerConfig, Origins};
+use highwater_config::{BrokerConfig, Origins};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
@@ -70,7 +70,7 @@ const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A broker before it belongs to a cluster.
 pub(crate) struct Joining {
-    pub(crate) config: ExtendedBrokerConfig,
+    pub(crate) config: BrokerConfig,
     pub(crate) pinned: Arc<OnceLock<PinnedDir>>,
     pub(crate) origins: Origins,
     pub(crate) address: SocketAddr,

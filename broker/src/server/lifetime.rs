@@ -27,7 +27,6 @@ impl Broker {
     pub(super) fn launch(launch: Launch) -> Boxed<Result<RunningBroker, StartError>> {
         Box::pin(async move {
             launch.config.validate()?;
-            launch.config.check_http_mode_is_chosen()?;
             check_security_mode(&launch.config)?;
             // A flaw can show at any stage of a start, and can hide another one, so each repair begins a new attempt. A flaw
             // that shows again is one that the broker cannot repair.

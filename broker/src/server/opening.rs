@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use highwater_config::{BrokerConfig, ConfigErrors, ExtendedBrokerConfig, SecurityMode};
+use highwater_config::{BrokerConfig, ConfigErrors, SecurityMode};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
 use highwater_protocol::messages::{Listener, ListenerSecurity};
@@ -40,7 +40,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Locks the directory, which [`pin`] has created, and reads its identity.
-    pub(crate) fn open(config: &ExtendedBrokerConfig) -> Result<Self, StartError> {
+    pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
         let data_dir = &config.data_dir;
         // This goes on if the start is aborted.
         let _pinned = reach(data_dir);
@@ -292,7 +292,7 @@ fn opened_partition(meta: PartitionMeta, result: Opened) -> OpenedPartition {
     OpenedPartition { meta, log }
 }
 
-fn engine_options(config: &ExtendedBrokerConfig) -> EngineOptions {
+fn engine_options(config: &BrokerConfig) -> EngineOptions {
     let storage = &config.storage;
     let (machine, defaults) = (Machine::take(), EngineOptions::default());
     let memory = Memory::of(machine.memory_bytes, config);
@@ -308,7 +308,7 @@ fn engine_options(config: &ExtendedBrokerConfig) -> EngineOptions {
         producers_max: memory.producers_max,
         prefault_ahead_bytes: storage.prefault_ahead_bytes,
         journal_bytes: storage.journal_bytes.unwrap_or(0),
-        journal_linger_max: config.journal_linger_max,
+        journal_linger_max: config.storage.journal_linger_max,
         ..defaults
     }
 }

@@ -22,14 +22,14 @@ async fn a_starting_broker_refuses_applications_but_not_brokers_and_operators() 
         .map(|socket| socket.local_addr().unwrap().as_socket().unwrap());
     let data_dir = temporary().unwrap();
     let mut config = config_in(&data_dir);
-    config.base.listen = native.to_string();
-    config.base.seeds = vec![native.to_string(), absent.to_string()];
-    config.base.admin.listen = Some(admin.to_string());
-    config.base.kafka.listeners = Some(vec![format!("kafka://{kafka}")]);
-    config.base.schemas.listen = Some(schemas.to_string());
-    config.http_listen = Some(http.to_string());
+    config.listen = native.to_string();
+    config.seeds = vec![native.to_string(), absent.to_string()];
+    config.admin.listen = Some(admin.to_string());
+    config.kafka.listeners = Some(vec![format!("kafka://{kafka}")]);
+    config.schemas.listen = Some(schemas.to_string());
+    config.http.listen = Some(http.to_string());
     let progress = StartProgress::default();
-    let starting = Broker::start_extended(config, Origins::default(), progress.clone());
+    let starting = Broker::start_with(config, Origins::default(), progress.clone());
     let checks = async {
         let is_joining = async || matches!(progress.0.phase(), Phase::Joining { .. });
         eventually("it waits for the other seed", is_joining).await;

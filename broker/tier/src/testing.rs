@@ -314,7 +314,7 @@ impl Fixture {
         let mut config = TopicConfig::clone(&self.partition().config());
         change(&mut config);
         let options = TopicSettings::new(&BrokerConfig::default()).log_options(&config);
-        self.partition().configure(Arc::new(config.into()), options);
+        self.partition().configure(Arc::new(config), options);
     }
 
     /// Forgets what a broker has only in memory.

@@ -46,7 +46,7 @@ impl ProducerRecord {
         Self::with(topic.into(), Some(key.into()), None)
     }
 
-    pub(crate) fn with(topic: Arc<str>, key: Option<Bytes>, value: Option<Bytes>) -> Self {
+    fn with(topic: Arc<str>, key: Option<Bytes>, value: Option<Bytes>) -> Self {
         Self {
             topic,
             partition: None,

@@ -40,13 +40,13 @@ const SLIPS: [(&str, &str, &str); 31] = [
 fn agreements(key: &str, values: &[&str]) -> Vec<Agreement> {
     let setting = find(key).unwrap();
     let broker = |text: &&str| {
-        let mut config = ExtendedBrokerConfig::default();
+        let mut config = BrokerConfig::default();
         let value = setting.parse(key, text).unwrap();
         setting.place.put(&mut config, value);
         config
     };
     let brokers: Vec<_> = values.iter().map(broker).collect();
-    let published = brokers.iter().map(ExtendedBrokerConfig::compared_values);
+    let published = brokers.iter().map(BrokerConfig::compared_values);
     let published: Vec<_> = published.collect();
     let agree = |own: usize| {
         let mut others: Vec<_> = published.iter().collect();
@@ -137,6 +137,6 @@ fn a_store_is_outvoted_only_by_a_majority_for_another_location() {
 fn names_and_values_of_a_later_build_are_ignored() {
     let later = [("durability", "eternal"), ("new.setting", "1")];
     let later = later.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let own = ExtendedBrokerConfig::default();
+    let own = BrokerConfig::default();
     assert_eq!(own.agree_with(&[&later.into()]), own.agree_with(&[]));
 }

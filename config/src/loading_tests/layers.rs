@@ -282,3 +282,14 @@ fn the_fast_failover_timeout_is_derived_from_the_broker_session_timeout() {
     ];
     assert_eq!(failover_ms(&quick), None, "a lease of less than a second");
 }
+
+#[test]
+fn setting_a_value_by_name_has_the_same_effect_as_the_flag() {
+    let mut config = BrokerConfig::default();
+    config.set("delete.topic.enable", "false").unwrap();
+    config.set("retention.ms", "9d").unwrap();
+    config.set("retention.ms", "soon").unwrap_err();
+    config.set(crate::RESTORE_ID, "1").unwrap_err();
+    let flags = load_sets(&["delete.topic.enable=false", "retention.ms=9d"]);
+    assert_eq!(config, flags.unwrap().config);
+}

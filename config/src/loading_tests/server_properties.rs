@@ -252,3 +252,12 @@ fn a_listener_with_a_secure_protocol_needs_security_on() {
         );
     }
 }
+
+#[test]
+fn kafkas_settings_for_deletion_and_for_reads_from_followers_are_taken_over() {
+    let text = "delete.topic.enable=false\n\
+        replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector\n";
+    let config = properties(text).unwrap().config;
+    assert!(!config.deletes_topics);
+    assert!(config.replication.follower_reads);
+}

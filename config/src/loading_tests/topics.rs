@@ -109,7 +109,7 @@ fn a_topic_config_override_can_be_set_replaced_and_removed() {
 #[test]
 fn schema_validation_is_a_setting_of_topics_and_not_of_brokers() {
     let overrides = TopicOverrides::parse([("value.schema.validation", "full")]).unwrap();
-    let config = overrides.extend(crate::TopicConfig::default());
+    let config = overrides.apply(&TopicConfig::default());
     assert_eq!(config.key_validation, crate::SchemaValidation::None);
     assert_eq!(config.value_validation, crate::SchemaValidation::Full);
     let refused = load_sets(&["value.schema.validation=id"]).unwrap_err();

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use highwater_client::{Offset, Start, Until};
-use highwater_tests::embedded::{client, start_extended_cluster};
+use highwater_tests::embedded::{client, start_cluster};
 use highwater_tests::health::Health;
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::time::timeout;
@@ -37,10 +37,10 @@ async fn begins_at_follower(health: &Health, offsets: Range<u64>) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_with_a_rack_gets_evicted_records_from_the_leader_and_misses_none() {
     let dir = tempfile::tempdir().unwrap();
-    let started = start_extended_cluster(BROKERS, |index, config| {
-        use_store(&mut config.base, dir.path());
+    let started = start_cluster(BROKERS, |index, config| {
+        use_store(config, dir.path());
         config.rack = Some(format!("zone-{index}"));
-        config.follower_reads = true;
+        config.replication.follower_reads = true;
     });
     let cluster = started.await.unwrap();
     let health = Health::of(cluster.addresses(), DEADLINE).await;

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use highwater_config::{
-    Fault, Kind, LoadOptions, SETTINGS, Setting, find, load_extended, load_text,
-};
+use highwater_config::{Fault, Kind, LoadOptions, SETTINGS, Setting, find, load, load_text};
 use highwater_tests::workspace_root;
 
 use super::surface::{Surface, parts};
@@ -66,7 +64,7 @@ fn is_accepted(key: &str, value: &str) -> bool {
         sets: vec![format!("{key}={value}")],
         ..LoadOptions::default()
     };
-    load_extended(&options).err().is_none_or(|errors| {
+    load(&options).err().is_none_or(|errors| {
         let mut faults = errors.faults().iter();
         faults.all(|fault| matches!(fault, Fault::Relation { .. }))
     })

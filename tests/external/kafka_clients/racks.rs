@@ -17,13 +17,13 @@ async fn bytes(cluster: &EmbeddedCluster, broker: usize, kind: &str) -> u64 {
 }
 
 async fn reads_in_its_rack(runtime: Runtime, program: &str) {
-    let started = EmbeddedCluster::start_extended(BROKERS, |index, config| {
+    let started = EmbeddedCluster::start_with(BROKERS, |index, config| {
         config.healing.disk_percent_max = 100;
         let (host, _) = config.listen.rsplit_once(':').unwrap();
         let listener = format!("kafka://{host}:0");
         config.kafka.listeners = Some(vec![listener]);
         config.rack = Some(format!("zone-{index}"));
-        config.follower_reads = true;
+        config.replication.follower_reads = true;
     });
     let mut cluster = started.await.unwrap();
     let health = Health::of(cluster.addresses(), DEADLINE).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
 use highwater_client::{Client, NewTopic, Until};
-use highwater_config::{BrokerConfig, ExtendedBrokerConfig};
+use highwater_config::BrokerConfig;
 use highwater_protocol::ids::MetadataVersion;
 
 use crate::raw::RawClient;
@@ -18,17 +18,7 @@ use crate::secured::{follow_switch, switched_on};
 pub async fn start_broker(
     change: impl FnOnce(&mut BrokerConfig),
 ) -> Result<EmbeddedBroker, EmbeddedError> {
-    start_extended_broker(|config| change(&mut config.base)).await
-}
-
-/// Like [`start_broker`], with all settings.
-///
-/// # Errors
-/// Those of the start.
-pub async fn start_extended_broker(
-    change: impl FnOnce(&mut ExtendedBrokerConfig),
-) -> Result<EmbeddedBroker, EmbeddedError> {
-    EmbeddedBroker::start_extended(|config| {
+    EmbeddedBroker::start_with(|config| {
         on_any_disk(config);
         change(config);
         follow_switch(config);
@@ -80,18 +70,7 @@ pub async fn start_cluster(
     brokers: usize,
     change: impl Fn(usize, &mut BrokerConfig),
 ) -> Result<EmbeddedCluster, EmbeddedError> {
-    start_extended_cluster(brokers, |index, config| change(index, &mut config.base)).await
-}
-
-/// Like [`start_cluster`], with all settings.
-///
-/// # Errors
-/// Those of the start.
-pub async fn start_extended_cluster(
-    brokers: usize,
-    change: impl Fn(usize, &mut ExtendedBrokerConfig),
-) -> Result<EmbeddedCluster, EmbeddedError> {
-    EmbeddedCluster::start_extended(brokers, |index, config| {
+    EmbeddedCluster::start_with(brokers, |index, config| {
         on_any_disk(config);
         change(index, config);
         follow_switch(config);
@@ -119,18 +98,7 @@ pub async fn add_broker(
     cluster: &mut EmbeddedCluster,
     change: impl FnOnce(&mut BrokerConfig),
 ) -> Result<usize, EmbeddedError> {
-    add_extended_broker(cluster, |config| change(&mut config.base)).await
-}
-
-/// Like [`add_broker`], with all settings.
-///
-/// # Errors
-/// Those of the start.
-pub async fn add_extended_broker(
-    cluster: &mut EmbeddedCluster,
-    change: impl FnOnce(&mut ExtendedBrokerConfig),
-) -> Result<usize, EmbeddedError> {
-    let added = cluster.add_extended(|config| {
+    let added = cluster.add(|config| {
         let next_id = config.node_id;
         on_any_disk(config);
         change(config);

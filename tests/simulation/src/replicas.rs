@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use highwater_config::ExtendedBrokerConfig;
+use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
@@ -111,8 +111,8 @@ impl Replicas {
 }
 
 /// The configuration that every broker should have: small segments, so that logs have many.
-pub(crate) fn intended_config(plan: &Plan) -> ExtendedBrokerConfig {
-    let mut config = ExtendedBrokerConfig::default();
+pub(crate) fn intended_config(plan: &Plan) -> BrokerConfig {
+    let mut config = BrokerConfig::default();
     config.cluster.session_timeout = Duration::from_millis(plan.session_ms);
     config.topic_defaults.segment_bytes = plan.segment_bytes;
     config.topic_defaults.index_interval_bytes = 300;

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_broker::{Broker, RecentLog, StartProgress};
-use highwater_config::{
-    ConfigFile, ExtendedLoaded, Flag, LoadOptions, LogFormat, Origin, SecurityMode,
-};
+use highwater_config::{ConfigFile, Flag, LoadOptions, Loaded, LogFormat, Origin, SecurityMode};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
@@ -154,8 +152,8 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     runtime.block_on(serve(loaded, secured, is_kafkas))
 }
 
-fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<ExtendedLoaded, Failure> {
-    file.load_extended(options).map_err(|errors| {
+fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<Loaded, Failure> {
+    file.load(options).map_err(|errors| {
         let faults = fault_lines(&errors);
         for fault in &faults {
             output::note(format_args!("fault: {fault}"));
@@ -168,7 +166,7 @@ fn checked(file: &ConfigFile, options: &LoadOptions) -> Result<ExtendedLoaded, F
 }
 
 /// `is_kafkas` says that the container was written for Kafka's image.
-async fn serve(loaded: ExtendedLoaded, secured: Option<Secured>, is_kafkas: bool) -> Outcome {
+async fn serve(loaded: Loaded, secured: Option<Secured>, is_kafkas: bool) -> Outcome {
     let mut config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
@@ -191,7 +189,7 @@ async fn serve(loaded: ExtendedLoaded, secured: Option<Secured>, is_kafkas: bool
     // Before the broker, so that it shows a long recovery.
     let progress = StartProgress::default();
     let console = console::open(&mut config, &progress)?;
-    let start = Broker::start_extended(config.clone(), loaded.origins, progress);
+    let start = Broker::start_with(config.clone(), loaded.origins, progress);
     let Some(started) = unless_stopped(start, &systemd, &mut signals).await else {
         return Ok(Exit::Ok);
     };
@@ -344,7 +342,7 @@ fn log_filter(level: &str) -> String {
 
 /// A terminal is shared with the user's next commands, so it gets no routine lines unless the log is configured. The
 /// log for support bundles has them in any case.
-fn start_logging(loaded: &ExtendedLoaded) -> Result<(), Failure> {
+fn start_logging(loaded: &Loaded) -> Result<(), Failure> {
     let config = &loaded.config;
     let is_terminal = std::io::stderr().is_terminal();
     let is_quiet = is_terminal

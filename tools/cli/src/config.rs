@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use highwater_config::{
-    BrokerConfig, ConfigErrors, Explanation, ExtendedBrokerConfig, ExtendedLoaded, LoadOptions,
-    explain, load_extended,
+    BrokerConfig, ConfigErrors, Explanation, LoadOptions, Loaded, explain, load,
 };
 use serde_json::json;
 
@@ -85,8 +84,8 @@ pub(crate) fn run(args: &ConfigArgs) -> Outcome {
 fn run_check(args: &CheckArgs, json: bool) -> Outcome {
     let mut options = LoadOptions::from_process(args.file.clone());
     options.sets.clone_from(&args.set);
-    let (faults, warnings) = match load_extended(&options) {
-        Ok(mut loaded) => match check_security_mode(&loaded.config) {
+    let (faults, warnings) = match load(&options) {
+        Ok(mut loaded) => match highwater_broker::check_security_mode(&loaded.config) {
             Ok(()) => {
                 loaded.warnings.extend(unreadable_files(&loaded.config));
                 let store = highwater_broker::check_store(&loaded.config).err();
@@ -117,12 +116,6 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         output::print(text)?;
     }
     Ok(Exit::ok_or_findings(is_valid))
-}
-
-/// Makes the checks of `security.mode` that a start makes.
-fn check_security_mode(config: &ExtendedBrokerConfig) -> Result<(), ConfigErrors> {
-    config.check_http_mode_is_chosen()?;
-    highwater_broker::check_security_mode(config)
 }
 
 /// A warning for each file of certificates or keys that cannot be read. It is no fault, because the configuration may be
@@ -164,8 +157,8 @@ fn check_readable(path: &Path) -> io::Result<()> {
 }
 
 fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {
-    let loaded = load_extended(&LoadOptions::from_process(args.config.clone()))
-        .map_err(|errors| failure(&errors))?;
+    let loaded =
+        load(&LoadOptions::from_process(args.config.clone())).map_err(|errors| failure(&errors))?;
     match &args.key {
         None => list(&loaded, json)?,
         Some(key) => one(&explain(key).map_err(|e| unknown(&e))?, &loaded, json)?,
@@ -173,7 +166,7 @@ fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn list(loaded: &ExtendedLoaded, json: bool) -> Result<(), Failure> {
+fn list(loaded: &Loaded, json: bool) -> Result<(), Failure> {
     if json {
         let settings = loaded.values().into_iter().map(|(setting, value, origin)| {
             json!({
@@ -195,7 +188,7 @@ fn list(loaded: &ExtendedLoaded, json: bool) -> Result<(), Failure> {
     output::print(rows)
 }
 
-fn one(explanation: &Explanation, loaded: &ExtendedLoaded, json: bool) -> Result<(), Failure> {
+fn one(explanation: &Explanation, loaded: &Loaded, json: bool) -> Result<(), Failure> {
     let value = loaded.config.value(explanation.key).unwrap_or_default();
     let origin = loaded.origins.of(explanation.key).to_string();
     if json {
@@ -244,8 +237,8 @@ pub(crate) fn first_sentence(doc: &str) -> &str {
 }
 
 /// The configuration that a broker would have with this file and this environment.
-pub(crate) fn of_broker(file: Option<PathBuf>) -> Result<ExtendedBrokerConfig, Failure> {
-    let loaded = load_extended(&LoadOptions::from_process(file));
+pub(crate) fn of_broker(file: Option<PathBuf>) -> Result<BrokerConfig, Failure> {
+    let loaded = load(&LoadOptions::from_process(file));
     Ok(loaded.map_err(|errors| failure(&errors))?.config)
 }
 

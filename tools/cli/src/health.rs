@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use highwater_config::{LoadOptions, load_extended};
+use highwater_config::{LoadOptions, load};
 use highwater_terminal::http;
 
 use crate::exit::{Exit, Failure, Outcome};
@@ -94,11 +94,11 @@ impl Target {
 
     /// The admin endpoint in this configuration.
     fn configured(file: Option<PathBuf>) -> Result<Self, Failure> {
-        let loaded = load_extended(&LoadOptions::from_process(file)).map_err(|errors| {
+        let loaded = load(&LoadOptions::from_process(file)).map_err(|errors| {
             let faults = crate::config::fault_lines(&errors).join("; ");
             Failure::new(Exit::Error, "invalid_config", faults)
         })?;
-        let Some(listen) = loaded.config.base.admin.listen else {
+        let Some(listen) = loaded.config.admin.listen else {
             let message = "the admin endpoint is off";
             return Err(Failure::new(Exit::Error, "NoAdminEndpoint", message)
                 .hint("set admin.listen, or use --url"));

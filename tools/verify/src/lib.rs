@@ -37,7 +37,6 @@
 #![forbid(unsafe_code)]
 
 mod checks;
-mod compat;
 pub mod event;
 pub mod file;
 mod finding;

@@ -63,9 +63,7 @@ fn set(replica: &Replica, tiered: Tiered) {
         ..TopicConfig::default()
     };
     let options = TopicSettings::new(&BrokerConfig::default()).log_options(&config);
-    replica
-        .partition
-        .configure(Arc::new(config.into()), options);
+    replica.partition.configure(Arc::new(config), options);
 }
 
 /// The only in-sync replica, which leads in epoch 1, and an empty follower.

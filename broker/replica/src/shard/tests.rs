@@ -222,7 +222,7 @@ fn max_message_bytes_does_not_limit_a_coordinators_own_writes() {
         ..TopicConfig::default()
     };
     let options = LogOptions::default();
-    leader.partition.configure(Arc::new(config.into()), options);
+    leader.partition.configure(Arc::new(config), options);
     let shard = loaded(&leader, 1);
     let name = "a".repeat(2 << 10);
     let mut large = ask(&shard, CounterRequest::Add { name, change: 1 }).unwrap();

@@ -195,7 +195,7 @@ async fn wait_for_turn(
 /// The records must also fit into a frame to their leader.
 fn check_size(shared: &Shared, bytes: u64) -> Result<(), Failure> {
     let own = (
-        shared.config.http_request_bytes_max,
+        shared.config.http.request_bytes_max,
         "http.request.bytes.max",
     );
     let of_frame = u64::from(shared.config.network.batch_bytes_max());

@@ -7,7 +7,7 @@ mod limits;
 mod refusals;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use highwater_config::ExtendedBrokerConfig;
+use highwater_config::BrokerConfig;
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId};
@@ -26,8 +26,8 @@ const V2_JSON: &str = "Content-Type: application/vnd.kafka.json.v2+json\r\n";
 const V2_BINARY: &str = "Content-Type: application/vnd.kafka.binary.v2+json\r\n";
 const ONE_RECORD: &str = r#"{"records":[{"value":1}]}"#;
 
-fn listen(config: &mut ExtendedBrokerConfig) {
-    config.http_listen = Some("127.0.0.1:0".to_owned());
+fn listen(config: &mut BrokerConfig) {
+    config.http.listen = Some("127.0.0.1:0".to_owned());
     config.admin.request_timeout = DEADLINE;
 }
 
@@ -74,8 +74,8 @@ struct Stage {
 }
 
 impl Stage {
-    async fn start(brokers: usize, change: impl Fn(usize, &mut ExtendedBrokerConfig)) -> Self {
-        let starting = EmbeddedCluster::start_extended(brokers, |index, config| {
+    async fn start(brokers: usize, change: impl Fn(usize, &mut BrokerConfig)) -> Self {
+        let starting = EmbeddedCluster::start_with(brokers, |index, config| {
             listen(config);
             change(index, config);
         });

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_config::{ExtendedTopicConfig, Switch, TimestampPolicy};
+use highwater_config::{Switch, TimestampPolicy, TopicConfig};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::record::{RecordError, RecordRef, UnpackedBatch};
@@ -60,12 +60,7 @@ pub(super) struct Inspected {
 }
 
 impl Rules {
-    pub(super) fn of(
-        shared: &Shared,
-        peer: &Peer,
-        config: &ExtendedTopicConfig,
-        now: Timestamp,
-    ) -> Self {
+    pub(super) fn of(shared: &Shared, peer: &Peer, config: &TopicConfig, now: Timestamp) -> Self {
         let millis = |limit: Option<Duration>| {
             let limit = limit.filter(|_| config.timestamp == TimestampPolicy::Create)?;
             i64::try_from(limit.as_millis()).ok()

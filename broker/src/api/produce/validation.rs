@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_config::{ExtendedTopicConfig, SchemaValidation};
+use highwater_config::{SchemaValidation, TopicConfig};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::ProduceRequest;
 use highwater_protocol::record::UnpackedBatch;
@@ -50,7 +50,7 @@ pub(super) struct Demand {
 
 impl Demand {
     /// `None` if the topic takes any record.
-    pub(super) fn of(config: &ExtendedTopicConfig) -> Option<Self> {
+    pub(super) fn of(config: &TopicConfig) -> Option<Self> {
         let (key, value) = (config.key_validation, config.value_validation);
         let is_any = key != SchemaValidation::None || value != SchemaValidation::None;
         is_any.then_some(Self { key, value })

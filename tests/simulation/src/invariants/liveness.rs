@@ -77,7 +77,7 @@ impl Cluster {
         self.check_counters();
         self.check_groups();
         let image = self.image();
-        let settings = TopicSettings::of_extended(&crate::replicas::intended_config(&self.plan));
+        let settings = TopicSettings::new(&crate::replicas::intended_config(&self.plan));
         for (key, topic, partition) in partitions(&image) {
             let mut logs = Vec::new();
             let options = settings.log_options(&settings.in_force(&topic.configs));

@@ -37,7 +37,7 @@ impl BareStore {
     pub(crate) fn open(settings: &[String], bytes: u64, scratch: &Scratch) -> Result<Self> {
         let mut sets = settings.to_vec();
         sets.retain(|setting| setting.starts_with("tier."));
-        let config = highwater_config::load_extended(&LoadOptions {
+        let config = highwater_config::load(&LoadOptions {
             sets,
             environment: std::env::vars_os()
                 .filter(|(name, _)| name.to_string_lossy().starts_with("AWS_"))
@@ -45,7 +45,6 @@ impl BareStore {
             ..LoadOptions::default()
         })?
         .config
-        .base
         .tier;
         let directory = std::path::absolute(scratch.remote_path("store"))?;
         let url = config

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use highwater_config::{ConfigFile, ExtendedLoaded, Flag, KafkaImage, LoadOptions, Origin};
+use highwater_config::{ConfigFile, Flag, KafkaImage, LoadOptions, Loaded, Origin};
 
 use super::checked;
 use super::volumes::{self, Place};
@@ -76,7 +76,7 @@ fn place_data(
     options: &mut LoadOptions,
     default: &Place,
 ) -> Result<Vec<String>, Failure> {
-    let ExtendedLoaded {
+    let Loaded {
         mut config,
         origins,
         ..
@@ -111,7 +111,7 @@ fn place_data(
         volumes::check_kept(used, &mounted, &volumes::mount_table())?;
     }
     if used.dir != configured.dir {
-        config.base.data_dir.clone_from(&used.dir);
+        config.data_dir.clone_from(&used.dir);
         options.flags.push(Flag {
             flag: "--container",
             key: "data.dir",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_broker::{RejoinError, rejoin_quorum};
-use highwater_config::{Flag, LoadOptions, load_extended};
+use highwater_config::{Flag, LoadOptions, load};
 use highwater_storage::OpenError;
 use serde_json::json;
 
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &RejoinArgs, format: &OutputArgs) -> Outcome {
             values: args.seed.clone(),
         });
     }
-    let loaded = load_extended(&options).map_err(|errors| crate::config::failure(&errors))?;
+    let loaded = load(&options).map_err(|errors| crate::config::failure(&errors))?;
     let rejoined = rejoin_quorum(&loaded.config).await;
     let rejoined = rejoined.map_err(|error| failure(&error))?;
     if format.json() {

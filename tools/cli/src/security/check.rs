@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use highwater_broker::{EXPIRY_WARNING_DAYS, load_certificates};
 use highwater_client::{Listener, ListenerSecurity, Timestamp};
-use highwater_config::{ExtendedBrokerConfig, SecurityMode};
+use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_security::pki::{Holder, Pki};
 use highwater_security::tls::{BrokerTls, Facts, now};
 use serde_json::json;
@@ -101,7 +101,7 @@ pub(super) async fn run(args: &CheckArgs, connect: &ConnectArgs, output: &Output
     Ok(Exit::ok_or_findings(is_clean))
 }
 
-fn of_broker(config: &ExtendedBrokerConfig, report: &mut Report) {
+fn of_broker(config: &BrokerConfig, report: &mut Report) {
     let mode = config.security_mode();
     report.add(mode != SecurityMode::On, format!("security.mode is {mode}"));
     if mode != SecurityMode::On {

@@ -14,7 +14,7 @@ async fn a_topic_shows_its_url_for_http_producers_or_how_to_get_one() {
         (Some(at.to_string()), url.as_str()),
         (None, "Producing over HTTP is off"),
     ] {
-        let starting = EmbeddedBroker::start_extended(|config| config.http_listen = listen);
+        let starting = EmbeddedBroker::start_with(|config| config.http.listen = listen);
         let broker = starting.await.unwrap();
         let client = Client::connect(broker.address().to_string()).await.unwrap();
         create(&client, NewTopic::new("orders")).await;
@@ -28,7 +28,7 @@ async fn a_topic_shows_its_url_for_http_producers_or_how_to_get_one() {
 #[tokio::test]
 async fn the_example_has_a_record_that_the_topic_takes_or_is_left_out() {
     let listen = Some(free_loopback_addresses(1).unwrap()[0].to_string());
-    let starting = EmbeddedBroker::start_extended(|config| config.http_listen = listen);
+    let starting = EmbeddedBroker::start_with(|config| config.http.listen = listen);
     let broker = starting.await.unwrap();
     let client = Client::connect(broker.address().to_string()).await.unwrap();
     let console = console_of([broker.address()]);

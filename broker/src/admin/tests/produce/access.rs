@@ -139,7 +139,7 @@ async fn an_upgraded_broker_takes_no_records_over_http_until_its_operator_decide
     assert_eq!(broker.running().http_url(), None);
     broker.stop().await.unwrap();
     broker.install_build(OPERATIONS);
-    broker.configure_extended(listen);
+    broker.configure(listen);
     broker.restart().await.unwrap();
     let answer = request(
         address(&broker),

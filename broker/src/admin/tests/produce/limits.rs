@@ -63,7 +63,7 @@ async fn an_http_connection_serves_many_requests_and_counts_once_towards_its_quo
 
 #[tokio::test]
 async fn an_http_request_may_fill_many_batches_but_not_exceed_its_limits() {
-    let stage = Stage::start(1, |_, config| config.http_request_bytes_max = 400_000).await;
+    let stage = Stage::start(1, |_, config| config.http.request_bytes_max = 400_000).await;
     stage
         .change(&create_topic("logs", 1, &[("max.message.bytes", "2048")]))
         .await;
