@@ -1,8 +1,4 @@
-//! Responses about the cluster, with their fields under present and deprecated names. Each is made from its message of the
-//! protocol with `From`.
-#![allow(deprecated)] // The deprecated fields are filled in and serialized here.
-
-use std::time::Duration;
+//! Responses about the cluster. Each is made from its message of the protocol with `From`.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, MetadataVersion, NodeId};
@@ -27,9 +23,6 @@ pub struct ClusterDescription {
     pub topics: u32,
     /// Number of partitions.
     pub partitions: u32,
-    /// The same as `controller_id`.
-    #[deprecated(since = "0.2.0", note = "use `controller_id`")]
-    pub controller: Option<NodeId>,
 }
 
 impl ClusterDescription {
@@ -51,7 +44,6 @@ impl From<m::DescribeClusterResponse> for ClusterDescription {
             brokers: cluster.brokers.into_iter().map(Into::into).collect(),
             topics: cluster.topics,
             partitions: cluster.partitions,
-            controller: cluster.controller_id,
         }
     }
 }
@@ -96,16 +88,6 @@ pub struct BrokerDescription {
     pub disk_free_bytes: Option<u64>,
     /// Size of its disk in bytes, if known.
     pub disk_total_bytes: Option<u64>,
-    /// `silent_ms` as a duration.
-    #[deprecated(since = "0.2.0", note = "use `silent_ms`")]
-    #[serde(skip)]
-    pub silent_for: Option<Duration>,
-    /// The same as `disk_free_bytes`.
-    #[deprecated(since = "0.2.0", note = "use `disk_free_bytes`")]
-    pub disk_free: Option<u64>,
-    /// The same as `disk_total_bytes`.
-    #[deprecated(since = "0.2.0", note = "use `disk_total_bytes`")]
-    pub disk_total: Option<u64>,
 }
 
 impl From<m::BrokerDescription> for BrokerDescription {
@@ -129,9 +111,6 @@ impl From<m::BrokerDescription> for BrokerDescription {
             log_bytes: broker.log_bytes,
             disk_free_bytes: broker.disk_free_bytes,
             disk_total_bytes: broker.disk_total_bytes,
-            silent_for: broker.silent_ms.map(Duration::from_millis),
-            disk_free: broker.disk_free_bytes,
-            disk_total: broker.disk_total_bytes,
         }
     }
 }
@@ -152,9 +131,6 @@ pub struct QuorumDescription {
     pub snapshot_index: Option<u64>,
     /// Voters first, then learners, by id.
     pub members: Vec<QuorumMember>,
-    /// The same as `leader_id`.
-    #[deprecated(since = "0.2.0", note = "use `leader_id`")]
-    pub leader: NodeId,
 }
 
 impl From<m::DescribeQuorumResponse> for QuorumDescription {
@@ -166,7 +142,6 @@ impl From<m::DescribeQuorumResponse> for QuorumDescription {
             commit_index: quorum.commit_index,
             snapshot_index: quorum.snapshot_index,
             members: quorum.members,
-            leader: quorum.leader_id,
         }
     }
 }
@@ -206,10 +181,6 @@ pub struct AbsentNode {
     pub replicas: u32,
     /// Time until its replicas are rebuilt on other nodes, in ms; `None`: they will not be.
     pub heals_in_ms: Option<u64>,
-    /// `heals_in_ms` as a duration.
-    #[deprecated(since = "0.2.0", note = "use `heals_in_ms`")]
-    #[serde(skip)]
-    pub heals_in: Option<Duration>,
 }
 
 impl From<m::AbsentNode> for AbsentNode {
@@ -218,7 +189,6 @@ impl From<m::AbsentNode> for AbsentNode {
             node_id: node.node_id,
             replicas: node.replicas,
             heals_in_ms: node.heals_in_ms,
-            heals_in: node.heals_in_ms.map(Duration::from_millis),
         }
     }
 }
@@ -233,16 +203,11 @@ pub struct PartitionOutcome {
     pub error: ErrorCode,
     /// The error message.
     pub message: Option<String>,
-    /// The same as `name`.
-    #[deprecated(since = "0.2.0", note = "use `name`")]
-    #[serde(skip)]
-    pub partition: String,
 }
 
 impl From<m::TopicResult> for PartitionOutcome {
     fn from(result: m::TopicResult) -> Self {
         Self {
-            partition: result.name.clone(),
             name: result.name,
             error: result.error,
             message: result.message,

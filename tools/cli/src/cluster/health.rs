@@ -66,8 +66,6 @@ impl Health {
         object["state"] = json!(self.verdict.state);
         object["sentence"] = json!(self.verdict.sentence);
         object["controller_id"] = json!(self.controller);
-        // Its deprecated name.
-        object["controller"] = json!(self.controller);
         object["findings"] = json!(self.findings);
         object
     }
