@@ -1,7 +1,7 @@
 """Installations of the previous release, with its chart and its image, upgrade with their values and their data."""
 
 from cert_manager import issuing
-from namespace import IMAGE, PACKAGING, RELEASED_CHART, Namespace, run
+from namespace import PACKAGING, RELEASED_CHART, Namespace, run
 from traffic import counted
 
 
@@ -49,8 +49,7 @@ class OwnCertificates(Released):
 class CertManager(Released):
     def test_a_release_keeps_its_password_and_its_node_ids_and_changes_its_size(self) -> None:
         self.enterContext(issuing(self))
-        self.values |= {"oneBrokerPerNode": False, "replicas": 4,
-                        "security": {"certificates": "cert-manager", "certManager": {"nodeIds": {"highwater-2": 103}}}}
+        self.values |= {"oneBrokerPerNode": False, "replicas": 4, "security": {"certificates": "cert-manager"}, "nodeIds": {"highwater-2": 103}}
         self.install(4)
         password = self.secret("highwater-admin", "password")
         with counted(self):
@@ -61,21 +60,21 @@ class CertManager(Released):
 
 
 class Open(Released):
-    def test_an_open_release_with_its_own_jobs_upgrades_and_then_does_without_them(self) -> None:
-        self.values |= {"oneBrokerPerNode": False, "security": {"certificates": "none"}, "update": {"image": f"{IMAGE}:tools"}}
+    def test_an_open_release_with_its_own_jobs_upgrades_only_without_them(self) -> None:
+        self.values |= {"oneBrokerPerNode": False, "security": {"certificates": "none"}, "update": {"image": "tools"}}
         self.install()
         before = self.pods()
         with counted(self):
-            self.assert_refused("is not drained", "upgrade", "--set=replicas=2")
-            self.helm("upgrade")
+            self.assert_refused("update.image no longer exists", "upgrade")
+            del self.values["update"]
+            self.helm("upgrade", "--wait")
             self.assertEqual(self.replaced(before), sorted(before))
 
-            del self.values["update"]
             self.helm("upgrade", "--wait", "--set=replicas=4")
             self.assertEqual(self.node_ids(), [1, 2, 3, 4])
             self.wait_for_brokers(4)
             self.highwater("node", "drain", 4, "--wait")
-            run(PACKAGING / "chart/files/shrink", "check", self.name, 3)
+            run(PACKAGING / "shrink", "check", self.name, 3)
             self.helm("upgrade", "--wait", "--set=update.drainedTo=3")
-            run(PACKAGING / "chart/files/shrink", "remove", self.name, 3)
+            run(PACKAGING / "shrink", "remove", self.name, 3)
             self.assertEqual(self.node_ids(), [1, 2, 3])

@@ -19,8 +19,8 @@ EVERYTHING: dict[str, Any] = {
     "settings": {"retention.bytes": 50_000_000_000, "security.plain": True, "admin.hosts": ["a.example", "b.example"],
                  "audit.file": "/$(FOLDER)/audit"},
     "security": {"certificates": "cert-manager", "extraNames": ["*.more.example", "2001:db8::1"], "certManager": {
-        "issuerRef": {"kind": "ClusterIssuer", "name": "ours"}, "trustSecret": "trust", "adminSecret": "admin",
-        "nodeIds": {"highwater-2": 1_000_003}}},
+        "issuerRef": {"kind": "ClusterIssuer", "name": "ours"}, "trustSecret": "trust", "adminSecret": "admin"}},
+    "nodeIds": {"highwater-2": 1_000_003},
     "zones": {"names": ["a", "b"], "strict": True, "asRacks": True},
     "tolerations": [{"key": "brokers", "operator": "Exists"}],
     "priorityClassName": "high",
@@ -43,7 +43,6 @@ EVERYTHING: dict[str, Any] = {
     },
     "serviceMonitor": {"enabled": True},
     "prometheusRule": {"enabled": True, "skip": ["cluster-open"]},
-    "update": {"image": "tools"},
 }
 OPEN: dict[str, Any] = {"replicas": 1, "security": {"certificates": "none"}, "oneBrokerPerNode": False, "nodeSelector": None,
                         "serviceMonitor": {"enabled": True}}
@@ -66,7 +65,8 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"external": {"type": "NodePort", "host": "a"}, "security": {"certificates": "none"}}, "open cluster"),
     ({"external": {"type": "NodePort", "host": "a", "nodePorts": {"kafka": 30001}}}, "kafka"),
     ({"external": {"type": "NodePort", "host": "a", "native": True, "nodePorts": {"kafka": 30710}}}, "must differ"),
-    ({"security": {"certificates": "cert-manager", "certManager": {"nodeIds": {"highwater-0": 2}}}}, "both be node 2"),
+    ({"security": {"certificates": "cert-manager", "certManager": {"nodeIds": {"highwater-0": 9}}}}, "to the value nodeIds at the top"),
+    ({"security": {"certificates": "cert-manager"}, "nodeIds": {"highwater-0": 2}}, "both be node 2"),
     ({"security": {"certificates": "cert-manager", "certManager": {"privateKey": {"size": 2048}}}}, "does not fit"),
     ({"security": {"certManager": {"issuerRef": {"name": "ours"}}}}, "no effect"),
     ({"serviceMonitor": {"enabled": True, "tokenSecret": ""}}, "needs a token"),
@@ -78,7 +78,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({"external": {"type": "NodePort", "host": "a", "bootstrap": {"http": True}}, "settings": {"http.listen": "off"}}, "needs a port"),
     ({"apply": {"topics": [{"name": "orders", "partition": 3}]}}, "partition"),
     ({"apply": {"topics": [{"name": "orders", "replicas": 5}]}}, "orders cannot have 5 replicas"),
-    ({"update": {"image": "tools", "strategy": "RollingUpdate"}}, "update.strategy cannot be"),
+    ({"update": {"image": "tools"}}, "update.image no longer exists"),
     ({"podLabels": {"team": "two words"}}, "team"),
     ({"podSecurityContext": {"runAsUsr": 1}}, "runAsUsr"),
     ({"podSecurityContext": {"runAsUser": 0}}, "needs runAsNonRoot false"),
@@ -151,7 +151,7 @@ class Chart(Case):
     def test_labels_reach_the_objects_and_null_leaves_the_user_to_the_platform(self) -> None:
         objects = render(EVERYTHING)
         pod = objects["StatefulSet/highwater"]["spec"]["template"]
-        for one in [pod, *(one for name, one in objects.items() if not name.endswith("-update"))]:
+        for one in [pod, *objects.values()]:
             self.assertEqual((one["metadata"]["labels"]["team"], one["metadata"]["annotations"]["owner"]), ("data", "us"))
         self.assertEqual(pod["spec"]["serviceAccountName"], objects["ServiceAccount/highwater"]["metadata"]["name"])
         ids = {key: pod["spec"]["securityContext"].get(key) for key in EVERYTHING["podSecurityContext"]}
@@ -167,6 +167,9 @@ class Chart(Case):
 
     def test_a_key_without_entries_is_empty(self) -> None:
         self.assertEqual(render(dict.fromkeys(["settings", "tolerations", "podAnnotations", "extraVolumes", "extraVolumeMounts"])), render({}))
+
+    def test_the_empty_defaults_of_the_last_release_can_be_reused(self) -> None:
+        self.assertEqual(render({"security": {"certManager": {"nodeIds": {}}}, "update": {"image": "", "strategy": ""}}), render({}))
 
     def test_memory_can_be_spelled_in_all_ways_of_kubernetes(self) -> None:
         for size in ["1.5Gi", "4G", "4e9", 4_000_000_000, "1288490188800m", None]:

@@ -60,8 +60,6 @@ security:
     duration: 2160h
     privateKey:
       algorithm: ECDSA
-    # Deprecated: use the value `nodeIds` at the top.
-    nodeIds: {}
     # A Secret whose `password` is that of the user admin. Empty: `highwater-admin`, which the chart makes with a random one.
     # With tools that use `helm template`, such as Argo CD, you make it yourself, and the pods wait for it.
     adminSecret: ""
@@ -185,8 +183,7 @@ prometheusRule:
 update:
   # RollingUpdate  Kubernetes restarts the brokers one at a time, and stops at one that does not come back.
   # OnDelete       No pod restarts until you run kubernetes-update, which waits for as long as another broker is down.
-  # Empty: RollingUpdate, unless `image` is set.
-  strategy: ""
+  strategy: RollingUpdate
   # With RollingUpdate: how long a broker that is to stop goes on serving while the cluster is not healthy.
   holdSeconds: 120
   # Whether an upgrade may restart brokers although a pod is not ready. That can interrupt the service.
@@ -196,6 +193,3 @@ update:
   # The value of `replicas` for which `kubernetes-shrink check` has passed. The chart then neither drains nor removes a node.
   # Under Argo CD, a lower `replicas` is refused without it.
   drainedTo: 0
-  # Deprecated. An image with bash, kubectl and jq, in which Jobs run kubernetes-shrink and kubernetes-update with the rights of
-  # the brokers' administrator. You then drain the nodes yourself before you lower `replicas`.
-  image: ""

@@ -25,7 +25,7 @@ It also adds what _nodes.tpl describes.
 {{- end }}
 
 {{- $_ := set $cluster "set" (lookup "apps/v1" "StatefulSet" $namespace "highwater") }}
-{{- $_ := set $cluster "isRolling" (not (or .Values.update.image (eq (toString .Values.update.strategy) "OnDelete"))) }}
+{{- $_ := set $cluster "isRolling" (ne (toString .Values.update.strategy) "OnDelete") }}
 {{- with $cluster.set }}
 {{- range until (int .spec.replicas) }}
 {{- $name := printf "highwater-%d" . }}

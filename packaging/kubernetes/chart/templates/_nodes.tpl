@@ -17,7 +17,7 @@ another id and an empty directory. The ConfigMap highwater-brokers remembers wha
 {{- end }}
 {{- $known := $stored.ids | default list }}
 {{- $retired := $stored.retired | default dict }}
-{{- $chosen := merge (dict) (.Values.nodeIds | default dict) .Values.security.certManager.nodeIds }}
+{{- $chosen := .Values.nodeIds | default dict }}
 {{- $secret := (lookup "v1" "Secret" .Release.Namespace "highwater").data | default dict }}
 {{- $ids := list }}
 {{- $leaving := dict }}
@@ -45,7 +45,7 @@ another id and an empty directory. The ConfigMap highwater-brokers remembers wha
 {{- end }}
 {{- end }}
 
-{{- $isManual := or .Values.update.image (eq (int .Values.update.drainedTo) $replicas) }}
+{{- $isManual := eq (int .Values.update.drainedTo) $replicas }}
 {{- $_ := set $cluster "ids" $ids }}
 {{- $_ := set $cluster "leaving" $leaving }}
 {{- $_ := set $cluster "retired" $retired }}

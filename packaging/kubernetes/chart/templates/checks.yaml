@@ -4,6 +4,14 @@
 {{- $source := .cluster.source }}
 {{- $external := .Values.external }}
 
+{{- /* To ignore these would change node ids, or restart pods. They are there but empty after `helm upgrade --reuse-values`. */}}
+{{- if .Values.security.certManager.nodeIds }}
+{{- fail "security.certManager.nodeIds no longer exists. Move its entries to the value nodeIds at the top" }}
+{{- end }}
+{{- if .Values.update.image }}
+{{- fail "update.image no longer exists. Remove it, and Kubernetes restarts the brokers one at a time. To restart them with kubernetes-update instead, set update.strategy to OnDelete" }}
+{{- end }}
+
 {{- $settings := include "highwater.settings" (list "" .Values.settings) | fromYaml }}
 {{- $taken := list "HIGHWATER_NODE_ID" "HIGHWATER_LISTEN" "HIGHWATER_ADMIN_LISTEN" "HIGHWATER_BROKER_LISTEN" "HIGHWATER_KAFKA_LISTENERS"
   "HIGHWATER_CLUSTER_SEEDS" "HIGHWATER_DATA_DIR" }}
@@ -80,14 +88,14 @@
 {{- fail (printf "security.certManager.privateKey: the size %d does not fit %s" (int .size) .algorithm) }}
 {{- end }}
 {{- end }}
-{{- else if or .Values.security.certManager.issuerRef .Values.security.certManager.nodeIds }}
+{{- else if .Values.security.certManager.issuerRef }}
 {{- fail "security.certManager has no effect unless security.certificates is cert-manager" }}
 {{- end }}
 
 {{- if and .Values.nodeIds (or (eq $source "secret") (and (eq $source "none") (not .cluster.isVisible))) }}
 {{- fail "nodeIds has no effect with the certificates of the Secret highwater, or in an open cluster with `helm template`" }}
 {{- end }}
-{{- $origin := eq $source "secret" | ternary "the Secret highwater" (empty .Values.nodeIds | ternary "security.certManager.nodeIds" "nodeIds") }}
+{{- $origin := eq $source "secret" | ternary "the Secret highwater" "nodeIds" }}
 {{- $secret := (lookup "v1" "Secret" .Release.Namespace "highwater").data }}
 {{- $removed := list }}
 {{- range .cluster.retired }}
@@ -111,9 +119,6 @@
 {{- end }}
 {{- end }}
 
-{{- if and .Values.update.image (eq (toString .Values.update.strategy) "RollingUpdate") }}
-{{- fail "update.strategy cannot be RollingUpdate with update.image, whose Jobs restart the pods themselves" }}
-{{- end }}
 {{- if not (has (int .Values.update.drainedTo) (list 0 $replicas)) }}
 {{- fail "update.drainedTo differs from replicas; set it to 0, so that it does not confirm a later change" }}
 {{- end }}
@@ -147,7 +152,7 @@
 {{- end }}
 
 {{- /* Only an upgrade runs the Jobs that ask the cluster. */}}
-{{- $isChecked := or .cluster.drains (and .Values.update.image .Release.IsUpgrade) (eq (int .Values.update.drainedTo) $replicas) }}
+{{- $isChecked := or .cluster.drains (eq (int .Values.update.drainedTo) $replicas) }}
 {{- if and .cluster.leaving (not $isChecked) }}
 {{- $before := add $replicas (len .cluster.leaving) }}
 {{- if not .Release.IsUpgrade }}

@@ -23,7 +23,6 @@ data:
     {{- end }}
   {{- end }}
 
-{{- if not .Values.update.image }}
 {{- /*
 A rollback replays these objects without a look at the cluster: it would stop brokers that are not drained, or start removed
 nodes. So it must find this revision's file in the ConfigMap of that moment.
@@ -31,7 +30,6 @@ nodes. So it must find this revision's file in the ConfigMap of that moment.
 {{- $check := dict "name" "check" "args" (list "config" "check" (print "/files/" $layout) "--set=security.mode=off") }}
 {{- include "highwater.job" (dict "root" . "name" "highwater-rollback-must-keep-the-brokers" "hook" "pre-rollback" "isOffline" true
   "commands" (list $check) "files" (list (dict "configMap" (dict "name" "highwater-brokers")))) }}
-{{- end }}
 
 {{- else }}
 {{- /*
@@ -49,7 +47,7 @@ data:
   {{- range until $replicas }}
   lower-to-{{ . }}: To lower replicas from {{ $replicas }} to {{ . }}, drain the last nodes, run kubernetes-shrink check, and set update.drainedTo={{ . }}
   {{- end }}
-{{- if not (or .Values.update.image (eq (int .Values.update.drainedTo) $replicas)) }}
+{{- if ne (int .Values.update.drainedTo) $replicas }}
 {{- $refusal := dict "configMapKeyRef" (dict "name" "highwater-size" "key" (printf "lower-to-%d" $replicas) "optional" true) }}
 {{- $check := dict "name" "check" "args" (list "config" "check" "--set=security.mode=off")
   "env" (list (dict "name" "HIGHWATER_NODE_ID" "valueFrom" $refusal)) }}
