@@ -1,7 +1,8 @@
 //! The broker of Highwater: sockets, tasks, time, and the admin endpoint, around the replicas
 //! of `highwater-replica`, the decisions of `highwater-coordination` and the metadata log of `highwater-quorum`.
 //!
-//! Start a broker with [`Broker::start`], or in a test with [`EmbeddedBroker::start`].
+//! The API of this crate is the broker for tests: [`EmbeddedBroker`] and [`EmbeddedCluster`]. What the documentation hides is for
+//! Highwater's own tools and tests, and can change in any release.
 //!
 //! The modules are rooms. Each imports only from those above it in this table.
 //!
@@ -33,6 +34,7 @@ mod cluster;
 mod controller;
 mod kafka;
 mod membership;
+#[doc(hidden)]
 pub mod mutant;
 mod net;
 mod replication;
@@ -42,24 +44,27 @@ mod shared;
 mod tasks;
 mod telemetry;
 
-pub use auth::certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates};
-pub use cluster::identity::IdentityError;
-pub use highwater_quorum::RAFT_TOPIC;
-pub use highwater_replica::panics::abort_on_panic;
-pub use highwater_transport::free_loopback_addresses;
-pub use membership::formation::FormationError;
-pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
-pub use membership::rejoin::{RejoinError, Rejoined, rejoin_quorum};
-#[doc(hidden)]
-pub use membership::voter_wait::{VoterWait, VoterWaitError};
-#[doc(hidden)]
-pub use resources::allocator::fit_allocator;
-pub use resources::machine::schema_memory_bytes;
 pub use server::embedded::{EmbeddedBroker, EmbeddedError};
 pub use server::embedded_builder::EmbeddedBuilder;
 pub use server::embedded_cluster::EmbeddedCluster;
-pub use server::opening::check_security_mode;
-pub use server::{Broker, RunningBroker, ShutdownError, StartError, check_store};
-pub use shared::readiness::StartProgress;
-pub use telemetry::log_level::allow_log_level_changes;
-pub use telemetry::recent_log::RecentLog;
+pub use server::{ShutdownError, StartError};
+
+#[doc(hidden)]
+pub use {
+    auth::certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates},
+    cluster::identity::IdentityError,
+    highwater_quorum::RAFT_TOPIC,
+    highwater_replica::panics::abort_on_panic,
+    highwater_transport::free_loopback_addresses,
+    membership::formation::FormationError,
+    membership::recovery::{LostQuorum, QuorumRecoveryError},
+    membership::rejoin::{RejoinError, Rejoined, rejoin_quorum},
+    membership::voter_wait::{VoterWait, VoterWaitError},
+    resources::allocator::fit_allocator,
+    resources::machine::schema_memory_bytes,
+    server::opening::check_security_mode,
+    server::{Broker, RunningBroker, check_store},
+    shared::readiness::StartProgress,
+    telemetry::log_level::allow_log_level_changes,
+    telemetry::recent_log::RecentLog,
+};

@@ -15,6 +15,8 @@
 //! value: [`TopicConfig`], [`TopicOverrides`]. [`units`] reads `7d` and `1GiB`.
 //!
 //! Nothing here depends on the broker or the storage engine; they convert what they need.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod address;

@@ -19,6 +19,8 @@
 //! - [`api_key`] and [`legacy_cluster`] exist only for programs of earlier releases
 //!
 //! Nothing here opens a file or a socket, or knows the time.
+//!
+//! Apart from the types that `highwater-client` exports, this crate is internal and can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod aborted;

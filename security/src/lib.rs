@@ -1,6 +1,8 @@
 //! Cryptography for brokers, clients and tools: everything that touches a key or a password.
 //!
 //! `ring` is the only provider. Nothing here uses a socket or a runtime.
+//!
+//! Apart from the types that `highwater-client` exports, this crate is internal and can change in any release.
 #![forbid(unsafe_code)]
 
 mod exposed;

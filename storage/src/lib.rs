@@ -28,6 +28,8 @@
 //! - `fuzzing`: properties that hold for arbitrary bytes in these files
 //! - `disk`: the interface to the file system; `sim_disk`: a simulated disk that loses power; `mutant`: rules that can
 //!   be broken deliberately
+//!
+//! This crate is internal, and can change in any release.
 
 #[cfg(not(target_os = "linux"))]
 compile_error!(

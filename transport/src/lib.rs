@@ -23,6 +23,8 @@
 //!
 //! A connection does not reconnect. Backoff, the choice of a broker and the check of its identity
 //! belong to the callers.
+//!
+//! Apart from the types that `highwater-client` exports, this crate is internal and can change in any release.
 #![forbid(unsafe_code)]
 
 mod accepted;

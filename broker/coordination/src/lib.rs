@@ -43,6 +43,8 @@
 //! - [`moment`] time, as an input
 //! - [`cluster_time`] the time by which brokers stamp and expire, whatever one wall clock says
 //! - [`mutant`] rules that tests can break on purpose
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod active_controller;

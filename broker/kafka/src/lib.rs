@@ -3,6 +3,8 @@
 //! Everything here is pure: functions from bytes and values to values and bytes. Only [`client`] reads and writes,
 //! on a stream that it is given. The broker's Kafka listener
 //! (`broker/src/kafka`) connects them with the same handlers that serve Highwater's own protocol.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 #[macro_use]

@@ -27,6 +27,8 @@
 //!
 //! No type of openraft leaves this crate, and public functions return boxed futures: an `async fn` would be compiled, with
 //! all the generic code of openraft that it uses, in the crate that awaits it.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod absence;

@@ -18,6 +18,8 @@
 //! - `progress`, `dirty_keys` wake the tasks that wait for a partition; `volume` counts the readable bytes
 //! - `mutant` rules broken on purpose; `test_replica` replicas for tests, without a network; `counters` a small
 //!   coordinator for tests
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod agreed_settings;

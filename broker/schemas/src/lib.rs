@@ -2,6 +2,8 @@
 //! references that it is given.
 //!
 //! [`rest`] has the messages of the registry's API, and [`transfer`] copies a registry through it.
+//!
+//! This crate is internal, and can change in any release.
 
 #![forbid(unsafe_code)]
 

@@ -121,6 +121,7 @@ impl EmbeddedBroker {
     ///
     /// # Errors
     /// [`EmbeddedError`].
+    #[doc(hidden)]
     pub async fn start_with(change: impl FnOnce(&mut BrokerConfig)) -> Result<Self, EmbeddedError> {
         Self::start_in(temporary()?, change).await
     }
@@ -129,6 +130,7 @@ impl EmbeddedBroker {
     ///
     /// # Errors
     /// [`EmbeddedError`].
+    #[doc(hidden)]
     pub async fn start_in(
         data_dir: TempDir,
         change: impl FnOnce(&mut BrokerConfig),
@@ -141,6 +143,7 @@ impl EmbeddedBroker {
     ///
     /// # Errors
     /// [`EmbeddedError`].
+    #[doc(hidden)]
     pub async fn start_build(highest: MetadataVersion) -> Result<Self, EmbeddedError> {
         let known = MetadataVersions {
             highest,
@@ -246,6 +249,7 @@ impl EmbeddedBroker {
     /// # Panics
     /// While the broker is down.
     #[must_use]
+    #[doc(hidden)]
     pub fn running(&self) -> &RunningBroker {
         self.running.as_ref().expect("the broker is running")
     }
@@ -291,11 +295,13 @@ impl EmbeddedBroker {
 
     /// Makes the next [`Self::restart`] use a build that supports versions of the metadata up to
     /// `highest`, to test upgrades before such a build exists.
+    #[doc(hidden)]
     pub fn install_build(&mut self, highest: MetadataVersion) {
         self.known.highest = highest;
     }
 
     /// Changes the settings for the next [`Self::restart`].
+    #[doc(hidden)]
     pub fn configure(&mut self, change: impl FnOnce(&mut BrokerConfig)) {
         change(&mut self.config);
     }

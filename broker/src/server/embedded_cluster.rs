@@ -65,6 +65,7 @@ impl EmbeddedCluster {
     ///
     /// # Errors
     /// [`EmbeddedError`].
+    #[doc(hidden)]
     pub async fn start_with(
         brokers: usize,
         change: impl Fn(usize, &mut BrokerConfig),
@@ -140,6 +141,7 @@ impl EmbeddedCluster {
     ///
     /// # Errors
     /// [`EmbeddedError`].
+    #[doc(hidden)]
     pub async fn add(
         &mut self,
         change: impl FnOnce(&mut BrokerConfig),

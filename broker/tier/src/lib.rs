@@ -12,6 +12,8 @@
 //! - `owner` whose store it is; `catalog` topics and group offsets; `queues` their saved state; `schemas` the registry; `recover` what a lost cluster gets back
 //! - `copy_lock` ties a topic that is being filled from a store to its source
 //! - `fuzzing` what must hold of any bytes; `mutant` rules broken on purpose
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod cache;

@@ -4,6 +4,8 @@
 //! untrusted input: docs/reference/STORE-ANSWERS.md says what each one proves.
 //!
 //! [`Http`] is also the client for identity providers, schema registries and admin endpoints.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod answer;

@@ -6,6 +6,8 @@
 //! [`e2e`] are the workloads, and [`report`] compares them. Broker and client are two processes
 //! ([`target`]), as in production. [`warm`] and [`median`] reduce the effects of the hypervisor and
 //! of chance.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod args;

@@ -9,6 +9,8 @@
 //! several for other clients. [`log`] and [`config`] only read files. [`output`] prints results,
 //! [`progress`] the progress of a command. [`highwater_bench`] and [`highwater_transfer`] have the
 //! verbs that are not in this crate.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod acl;

@@ -7,6 +7,8 @@
 //! the network ([`journal`]), and a client needs no other interface to be tested.
 //!
 //! The fake broker in the tests of the Rust client uses [`log`] and [`responses`], too.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod answers;

@@ -14,6 +14,8 @@
 //! ```
 //!
 //! The console has one thread, which sleeps while nobody is looking.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod action;

@@ -17,6 +17,8 @@
 //! }
 //! # Ok(()) }
 //! ```
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod check;

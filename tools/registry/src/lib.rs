@@ -2,6 +2,8 @@
 //!
 //! A [`Registry`] fetches schemas. With them, a [`Decoder`] turns records into JSON, and an [`Encoder`] turns JSON into
 //! records. A [`filter`] selects records, and [`pretty`] and [`diff`] lay schemas out for people.
+//!
+//! This crate is internal, and can change in any release.
 
 #![forbid(unsafe_code)]
 

@@ -8,6 +8,8 @@
 //! - [`ClusterPlan`], [`Cluster`]: several processes that form a cluster
 //! - [`Observer`]: waits until a cluster reaches a state, as seen by a client
 //! - [`Cleanup`]: the processes and directories to remove if a run is interrupted
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod broker_process;

@@ -2,6 +2,8 @@
 //!
 //! A verb declares its arguments with [`options`], reaches the cluster through [`connect`] or an admin endpoint
 //! through [`http`], prints with [`output`], and returns an [`exit::Outcome`].
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod acks;

@@ -2,6 +2,8 @@
 //!
 //! `backup`, `mirror`, `import` and `tier` have one module each, and `source` reads the other cluster for `mirror` and `import`.
 //! All of them are clients of running brokers.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod backup;

@@ -34,6 +34,8 @@
 //! - [`Verdict`]: valid, invalid with evidence, or insufficient if too little happened to prove
 //!   anything.
 //! - [`Workload`]: producers, readers, members of a group, and probes.
+//!
+//! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 mod checks;
