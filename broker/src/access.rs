@@ -32,7 +32,6 @@ use highwater_replica::refusal::Refusal;
 
 use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::auth::caller::Origin;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The kind of a resource, and its name.
@@ -97,7 +96,7 @@ impl Ground<'_> {
         match self {
             Self::Administrator | Self::Broker | Self::OwnPassword => true,
             Self::Rule(ruling) => ruling.allows(),
-            Self::NoRule => mutate!(false, AllowedWithoutRule => true),
+            Self::NoRule => false,
             Self::NotLoggedIn
             | Self::Deleted
             | Self::NoBroker
@@ -215,9 +214,7 @@ impl<'a> Rights<'a> {
         };
         match &caller.principal {
             // A client's request that a broker in the mode `off` has forwarded: its caller is unknown.
-            Principal::Node(_) if mutate!(self.origin.link.is_some(), ForwardedAsNode => false) => {
-                Err(Ground::NotLoggedIn)
-            }
+            Principal::Node(_) if self.origin.link.is_some() => Err(Ground::NotLoggedIn),
             Principal::Node(node) if applied.image.was_removed(*node) => Err(Ground::NotLoggedIn),
             Principal::Node(_) => Err(Ground::Broker),
             Principal::Anonymous => Err(Ground::NotLoggedIn),
@@ -240,7 +237,7 @@ impl<'a> Rights<'a> {
                     AclOperation::Describe | AclOperation::DescribeConfigs
                 ) =>
             {
-                return mutate!(Ground::OnlyBroker, NodesAdminister => Ground::Broker);
+                return Ground::OnlyBroker;
             }
             Err(ground) => return ground,
         };
@@ -396,7 +393,7 @@ impl<'a> Rights<'a> {
         let claimed = self.origin.link.or(named);
         let is_claimed = |node: NodeId| claimed.is_none_or(|claimed| claimed == node);
         match self.origin.caller.principal {
-            Principal::Node(node) if mutate!(is_claimed(node), AnyNodeAccepted => true) => Ok(()),
+            Principal::Node(node) if is_claimed(node) => Ok(()),
             _ => self.settle(Ground::NoBroker, None, None),
         }
     }
@@ -405,9 +402,7 @@ impl<'a> Rights<'a> {
     /// certificate of its link covers only itself.
     fn check_joining(&self, node: Option<NodeId>) -> Result<(), Refusal> {
         match self.origin.link {
-            Some(link) if mutate!(node != Some(link), JoinRelayedAsNode => false) => {
-                self.settle(Ground::NoBroker, None, None)
-            }
+            Some(link) if node != Some(link) => self.settle(Ground::NoBroker, None, None),
             _ => self.check_node(node),
         }
     }

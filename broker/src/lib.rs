@@ -8,7 +8,6 @@
 //!
 //! | room | has |
 //! |---|---|
-//! | `mutant` | rules that tests break on purpose |
 //! | `resources` | the clock, threads, and the limits of memory, disk and callers |
 //! | `telemetry` | metrics, the load of the last hour, the last log lines |
 //! | `auth` | certificates, passwords, the identity provider, the audit log |
@@ -34,8 +33,6 @@ mod cluster;
 mod controller;
 mod kafka;
 mod membership;
-#[doc(hidden)]
-pub mod mutant;
 mod net;
 mod replication;
 mod resources;

@@ -117,8 +117,6 @@ mod error;
 mod json;
 mod metadata;
 pub mod moment;
-#[doc(hidden)]
-pub mod mutant;
 mod outages;
 mod platform;
 mod producer;

@@ -33,8 +33,6 @@ pub mod input;
 pub mod kafka;
 mod load;
 mod login;
-#[doc(hidden)]
-pub mod mutant;
 mod origin;
 mod paths;
 mod reference;

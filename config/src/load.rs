@@ -10,7 +10,6 @@ use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::environment::{self, ENVIRONMENT_PREFIX, FILE_VARIABLE};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Contents, Raw};
-use crate::mutant::{Mutant, mutate};
 use crate::origin::Origin;
 use crate::security::SecurityMode;
 use crate::server_properties::KafkaImage;
@@ -271,10 +270,7 @@ impl Builder {
         let config = &mut self.config;
         let has_certificate =
             config.tls.node_certificate.is_some() || config.tls.certificate.is_some();
-        let is_decided = mutate!(
-            config.security.mode.is_some() || has_certificate,
-            KafkaOverridesMode => false
-        );
+        let is_decided = config.security.mode.is_some() || has_certificate;
         let Some(line) = image.listeners_line.filter(|_| !is_decided) else {
             return;
         };

@@ -10,7 +10,6 @@
 #[macro_export]
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)+) => {
-        #[allow(unused_imports, reason = "a caller may use only `is_on`")]
         pub(crate) use $crate::mutate;
 
         /// A rule of this crate, broken.
@@ -66,29 +65,23 @@ macro_rules! mutants {
 /// | `mutate!(file.sync()?, Name => ());` | `file.sync()?;` | nothing |
 /// | `mutate!(Name => return Ok(()));` | nothing | `return Ok(());` |
 ///
-/// `Name` is a variant of the `Mutant` that the caller has imported. A variant of another enum is given by its path.
+/// `Name` is a variant of the `Mutant` that the caller has imported.
 /// An expression can have several arms. It becomes a branch of an `if`, so its temporaries, such as the guard of a lock,
 /// are dropped where it ends.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! mutate {
-    (@is_on $name:ident) => {
-        Mutant::$name.is_on()
-    };
-    (@is_on $($path:ident)::+) => {
-        $($path)::+.is_on()
-    };
-    ($($name:ident)::+ => $wrong:expr $(,)?) => {
-        if $crate::mutate!(@is_on $($name)::+) {
+    ($name:ident => $wrong:expr $(,)?) => {
+        if Mutant::$name.is_on() {
             $wrong;
         }
     };
-    ($shipped:expr, $($name:ident)::+ => () $(,)?) => {
-        if !$crate::mutate!(@is_on $($name)::+) {
+    ($shipped:expr, $name:ident => () $(,)?) => {
+        if !Mutant::$name.is_on() {
             $shipped;
         }
     };
-    ($shipped:expr, $($($name:ident)::+ => $wrong:expr),+ $(,)?) => {
-        $(if $crate::mutate!(@is_on $($name)::+) { $wrong } else)+ { $shipped }
+    ($shipped:expr, $($name:ident => $wrong:expr),+ $(,)?) => {
+        $(if Mutant::$name.is_on() { $wrong } else)+ { $shipped }
     };
 }

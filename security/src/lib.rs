@@ -11,9 +11,6 @@ pub mod fuzzing;
 pub mod hosts;
 pub mod jwt;
 #[cfg(feature = "x509")]
-#[doc(hidden)]
-pub mod mutant;
-#[cfg(feature = "x509")]
 pub mod pki;
 mod platform;
 pub mod random;

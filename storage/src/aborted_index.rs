@@ -173,7 +173,7 @@ impl Log {
         let mut places = self.aborted_places.lock();
         // The places may be those of a newer list, which lacks markers whose records this one still has.
         let is_current = std::ptr::eq(self.segments.read().as_slice(), segments);
-        if mutate!(!is_current, NewerPlacesBelieved => false) {
+        if !is_current {
             return from;
         }
         let uncovered = places.extend(segments);

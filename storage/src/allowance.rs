@@ -13,7 +13,6 @@ use crate::engine::Engine;
 use crate::error::IoError;
 use crate::layout::SegmentFileKind;
 use crate::log::{Log, Writer};
-use crate::mutant::{Mutant, mutate};
 
 /// The logs hold at most this fraction of the room ahead. The controller's planners leave as much free.
 const ROOM_PART: u64 = 16;
@@ -99,7 +98,6 @@ impl Share {
     /// The most that the file may hold now. Half of the limit goes to those who ask first, so that a few busy logs among
     /// many idle ones take large steps.
     pub(crate) fn most(&self) -> u64 {
-        mutate!(SpaceAheadUnlimited => return u64::MAX);
         let all = &self.allowance;
         let (limit, others) = (all.limit(), all.held().saturating_sub(*self.bytes.lock()));
         let most = all.even_share().max((limit / 2).saturating_sub(others) / 4);
@@ -157,7 +155,6 @@ impl Log {
 
     /// Leaves each file of this log at most `kept` bytes ahead.
     fn give_back(&self, writer: &mut Writer, kept: u64) {
-        mutate!(SpaceAheadKept => return);
         self.free_kept_zeros(writer, kept);
         let list = self.segment_list();
         let open = list.iter().rev().map_while(|segment| {

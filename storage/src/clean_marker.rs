@@ -7,7 +7,6 @@ use crate::disk::FsDisk;
 use crate::engine::{DirectoryLock, key};
 use crate::error::OpenError;
 use crate::identity::{ClosedLogs, Stored, mark_clean};
-use crate::mutant::{Mutant, mutate};
 use crate::partition_meta::PartitionMeta;
 use crate::{layout, small_file};
 
@@ -36,7 +35,7 @@ pub fn forget_closed_log(
     };
     let logs = HashMap::from([entry]);
     let is_as_closed = ClosedLogs { logs }.first_missing(&FsDisk, dir).is_none();
-    if !mutate!(is_as_closed, LostLogForgotten => true) {
+    if !is_as_closed {
         return Ok(());
     }
     match mark_clean(&FsDisk, dir, &stored.identity, &closed) {

@@ -203,12 +203,7 @@ impl Log {
             let may_go = info.may_go(options, now, stable_end);
             may_go.then(|| tally.with(&info, clean_end))
         };
-        let holds = |tally: Tally| {
-            mutate!(
-                tally.holds(options, now, stable_end, clean_end),
-                EligibleForGood => true
-            )
-        };
+        let holds = |tally: Tally| tally.holds(options, now, stable_end, clean_end);
         let (mut tally, rest) = self.tally.fold(list, holds, add);
         for segment in rest {
             let Some(more) = add(tally, segment) else {

@@ -24,7 +24,6 @@ use crate::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use crate::links::explain;
 use crate::map::{Map, MapWriter};
 use crate::modes;
-use crate::mutant::{Mutant, mutate};
 use crate::pinned::{PinnedDir, reach};
 use crate::scheduler::PIECE_BYTES;
 
@@ -270,7 +269,7 @@ pub(crate) fn reopen(path: &Path, map: &Map) -> io::Result<Arc<dyn DiskFile>> {
         .read(true)
         .write(true)
         .open(reach(path))?;
-    if mutate!(!map.is_of(&file), ReopenedFileNotCompared => false) {
+    if !map.is_of(&file) {
         let reason = "another file has taken its name";
         return Err(io::Error::new(io::ErrorKind::NotFound, reason));
     }
@@ -456,7 +455,7 @@ impl FsFile {
     /// take them for part of the log.
     fn clear_leftover(&self, position: u64) -> io::Result<()> {
         let end = self.leftover_end.load(Ordering::Relaxed);
-        if mutate!(end != 0, LeftoverStays => false) {
+        if end != 0 {
             self.write_zeros(position..end)?;
             self.leftover_end.store(0, Ordering::Relaxed);
         }

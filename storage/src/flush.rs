@@ -191,9 +191,7 @@ impl Log {
         reason: FlushReason,
     ) -> Result<Dirty, StorageError> {
         let dirty = self.take_dirty(next)?;
-        let sync = || self.sync_data(dirty.names, &dirty.segments, reason);
-        let synced = mutate!(sync(), FailedSyncRepeated => sync().or_else(|_| sync()));
-        match synced {
+        match self.sync_data(dirty.names, &dirty.segments, reason) {
             Ok(()) => {}
             Err(error) if error.is_shortage() => {
                 // The sync did not fail, it was never started.
@@ -330,10 +328,7 @@ impl Log {
             let path = segment.path(SegmentFileKind::Log);
             let tail = segment.tail();
             let left = match &tail {
-                Some(tail) => mutate!(
-                    self.write_out(tail, from..*to, reason),
-                    FailedWriteOutIgnored => self.write_out(tail, from..*to, reason).or(Ok(0))
-                ),
+                Some(tail) => self.write_out(tail, from..*to, reason),
                 None => Ok(*to - from),
             };
             let left = left.map_err(IoError::on("sync", &path))?;

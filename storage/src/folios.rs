@@ -7,8 +7,6 @@
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use crate::mutant::{Mutant, mutate};
-
 pub(crate) const FOLIO_BYTES: usize = 128 << 10;
 
 /// A store into the map dirties its whole folio, so each sync writes the last one again. The folios that faults create would be
@@ -47,7 +45,7 @@ pub(crate) fn padding(append: &Range<usize>, sync_start: usize, allocated: usize
     let folio = folio_for_pace(append.start, sync_start);
     let end = append.end.next_multiple_of(folio);
     let is_first = append.start.next_multiple_of(folio) < end;
-    let has_room = mutate!(end <= allocated, PaddingBeyondAllocation => true);
+    let has_room = end <= allocated;
     // Larger appends create large folios anyway, and the sync of each would write its zeros to the disk.
     let is_small = append.len() <= folio / 2;
     if is_first && is_small && has_room && append.start >= BUSY_BYTES_MIN {
@@ -83,7 +81,7 @@ pub(crate) fn zeros_for_store(
     allocated: usize,
 ) -> Range<usize> {
     let folio = mapped_folio_bytes(store.start);
-    let start = mutate!(zeroed.max(store.start), ZerosOverRecords => zeroed);
+    let start = zeroed.max(store.start);
     start..store.end.next_multiple_of(folio).min(allocated)
 }
 

@@ -174,9 +174,6 @@ impl Journal {
     /// callback could take the successor of such a log for the log itself.
     pub(crate) fn forget(&self, logs: impl IntoIterator<Item = LogKey>) {
         let logs: BTreeSet<_> = logs.into_iter().collect();
-        mutate!(CommitNotAwaited => if self.flights.is_locked() {
-            return;
-        });
         if let Some(ring) = self.quiet().as_mut() {
             ring.forget(&logs);
         }
@@ -295,9 +292,7 @@ impl Gathering<'_> {
     /// journal's thread takes them as usual. The caller holds no lock that the callbacks take.
     pub fn commit(self) {
         let journal = &self.shared.journal;
-        let is_quick = |ring: &Ring| {
-            !ring.has_flights() && mutate!(!ring.is_slow, SlowCommitBlocksCaller => true)
-        };
+        let is_quick = |ring: &Ring| !ring.has_flights() && !ring.is_slow;
         if self.has_requests()
             && let Some(_flight) = journal.flights.try_read()
             && let Some(ring) = journal.ring.try_lock()

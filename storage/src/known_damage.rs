@@ -19,7 +19,6 @@ use crate::disk::Disk;
 use crate::error::{Damage, IoError, OfflineReason, OpenError, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::Log;
-use crate::mutant::{Mutant, mutate};
 use crate::seal::Seal;
 use crate::segment::Segment;
 use crate::small_file;
@@ -139,7 +138,6 @@ impl Log {
     /// Records the damage for later starts. Only while the log is online: once it is offline, another log may take its
     /// directory.
     pub(crate) fn keep_damage(&self, damage: &dyn Display) {
-        mutate!(DamageForgotten => return);
         if self.check_online().is_err() {
             return;
         }

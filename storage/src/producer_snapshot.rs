@@ -14,7 +14,6 @@ use highwater_protocol::ids::{
 use crate::disk::Disk;
 use crate::error::IoError;
 use crate::layout;
-use crate::mutant::{Mutant, mutate};
 use crate::producer_state::{BATCHES_KEPT, KnownBatch, Producer, Producers};
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 use crate::transactions::{AbortedTransaction, SavedTransactions};
@@ -65,10 +64,7 @@ impl ProducerSnapshot {
         let count = u32::try_from(sorted.len()).expect("producers are bounded");
         payload.extend_from_slice(&count.to_le_bytes());
         for (id, producer) in &sorted {
-            let batches = mutate!(
-                producer.batches(),
-                SnapshotKeepsOneBatch => producer.batches().rchunks(1).next().unwrap_or_default()
-            );
+            let batches = producer.batches();
             payload.extend_from_slice(&id.get().to_le_bytes());
             payload.extend_from_slice(&u32::from(producer.epoch.get()).to_le_bytes());
             payload.extend_from_slice(&producer.accepted.to_le_bytes());

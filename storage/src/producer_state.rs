@@ -41,8 +41,6 @@
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, Sequence, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 
-use crate::mutant::{Mutant, mutate};
-
 #[cfg(test)]
 mod churn_tests;
 mod steady_clock;
@@ -200,8 +198,7 @@ impl Producer {
         let Some(last) = self.last() else {
             return Verdict::Append;
         };
-        if header.is_transactional && mutate!(!self.is_transactional, PlainBatchesCompared => false)
-        {
+        if header.is_transactional && !self.is_transactional {
             return Verdict::Append;
         }
         let last_asked = after(first, u64::from(header.last_offset_delta));
@@ -214,10 +211,7 @@ impl Producer {
             let asked = records_crc(header);
             let is_same = |known: &&KnownBatch| {
                 let both = known.records_crc.zip(asked);
-                mutate!(
-                    both.is_none_or(|(known, asked)| known == asked),
-                    RecordsNotCompared => true
-                )
+                both.is_none_or(|(known, asked)| known == asked)
             };
             let Some(known) = same_numbers.find(is_same) else {
                 return Verdict::NumbersTaken { first };

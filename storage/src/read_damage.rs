@@ -14,7 +14,6 @@ use crate::error::{Damage, DamageKind, IoError, OfflineReason, ReadError, is_tra
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::map::Map;
-use crate::mutant::{Mutant, mutate};
 use crate::read::{ReadSlice, segment_of};
 use crate::segment::Segment;
 use crate::tail::to_usize;
@@ -84,7 +83,7 @@ impl Log {
         map: &Map,
         range: &Range<u64>,
     ) -> Result<(), ReadError> {
-        if mutate!(!segment.unverified.overlaps(range), ReadsUnverified => true) {
+        if !segment.unverified.overlaps(range) {
             return Ok(());
         }
         segment.note_load(map, range);
@@ -198,7 +197,7 @@ impl Log {
             ReadError::Io(failed) => segment.damage(0, base, DamageKind::Unreadable(failed.source)),
             other => return other,
         };
-        if mutate!(self.bears_damage(&damage), ReadDamageIgnored => true) {
+        if self.bears_damage(&damage) {
             return ReadError::Damaged(damage);
         }
         self.keep_damage(&damage);

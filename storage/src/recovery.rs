@@ -38,7 +38,6 @@ use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
 use crate::identity::ClosedLog;
 use crate::layout::{self, SegmentFileKind, SegmentName, parse_segment_name, segment_path};
 use crate::log::{IndexWritten, Log, LogParts};
-use crate::mutant::{Mutant, mutate};
 use crate::offset_index;
 use crate::options::LogOptions;
 use crate::partition_meta::PartitionMeta;
@@ -310,7 +309,6 @@ impl Recovery<'_> {
 
     /// The point before which everything was synced, according to the checkpoint or the newest seal.
     fn durable_point(&self, checkpoint: &Checkpoint, found: &[Found]) -> RecoveryPoint {
-        mutate!(DamageCut => return RecoveryPoint::at_start(checkpoint.log_start));
         let seals = found.iter().filter_map(|segment| segment.seal);
         match seals.map(|seal| seal.end_offset).max() {
             Some(end) if end > checkpoint.recovery_point.offset => RecoveryPoint::at_start(end),
@@ -371,7 +369,6 @@ impl Recovery<'_> {
     /// Records evidence against a clean end of the last incarnation for later starts, before recovery removes that
     /// evidence.
     fn note_doubt(&self, what: &str) {
-        mutate!(DoubtForgotten => return);
         let doubt = format!("{what} in the log at {}", self.dir.display());
         session::note(self.disk(), small_file::parent(self.dir), &doubt);
     }

@@ -70,7 +70,7 @@ fn carry_out(
         remove_if_there(disk, &dir.join(name))?;
     }
     remove_if_there(disk, &dir.join(layout::LEADER_EPOCHS))?;
-    mutate!(remove_if_there(disk, &dir.join(layout::CLEANED))?, CleanEndOutlivesRestart => ());
+    remove_if_there(disk, &dir.join(layout::CLEANED))?;
     if !start.is_none() {
         outlast(|| start.0.write(disk, dir))?;
     }
@@ -155,7 +155,7 @@ impl Log {
             return Err(self.failed_half_way(error));
         }
         self.history.fetch_add(1, Ordering::AcqRel);
-        mutate!(*self.cleaned.lock() = Cleaned::default(), CleanEndOutlivesRestart => ());
+        *self.cleaned.lock() = Cleaned::default();
         let before = self.durable_end();
         let removed = self.begin_anew(start);
         for segment in removed.iter() {

@@ -10,7 +10,6 @@ use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_b
 
 use crate::disk::DiskFile;
 use crate::error::{Damage, DamageKind};
-use crate::mutant::{Mutant, mutate};
 use crate::seal::Seal;
 
 /// Bytes per read. [`look_behind`] examines at least so many.
@@ -181,9 +180,7 @@ fn next_batch(
     }
     let found = header.leader_epoch.ok_or(DamageKind::EpochMissing)?;
     match epoch {
-        Some(previous) if mutate!(found < previous, EpochMayFall => false) => {
-            Err(DamageKind::EpochWentBack { previous, found })
-        }
+        Some(previous) if found < previous => Err(DamageKind::EpochWentBack { previous, found }),
         _ => Ok(Some(header)),
     }
 }

@@ -392,7 +392,6 @@ impl LastLife {
             sessions: [before.session, begun.identity.session],
             ..record.clone()
         };
-        mutate!(BootOfTheStart => return wrong::write_with_this_boot(taken, disk, dir));
         taken.write(disk, dir)
     }
 
@@ -550,7 +549,7 @@ impl Engine {
     /// controller counts no replica in this directory as complete.
     pub(crate) fn disown_last_life(&self) -> Result<(), IoError> {
         let mut findings = self.last_life.findings.lock();
-        findings.is_disowned = mutate!(true, JournalDamageKeepsRecord => false);
+        findings.is_disowned = true;
         crate::trim::remove_if_there(self.disk(), &self.dir().join(layout::BROKER_EPOCH))?;
         self.disk().sync_names(self.dir())
     }
@@ -597,7 +596,7 @@ impl Engine {
             if here != record.life_in {
                 return Err(Doubt::OtherDirectory);
             }
-            if mutate!(!record.has_same_mount(self.disk(), self.dir()), RemountIgnored => false) {
+            if !record.has_same_mount(self.disk(), self.dir()) {
                 return Err(Doubt::OtherMount);
             }
         }
@@ -651,20 +650,6 @@ impl Engine {
     #[must_use]
     pub const fn incarnation(&self) -> IncarnationId {
         IncarnationId::from_bytes(self.identity.session)
-    }
-}
-
-/// What mutants do in place of the code above.
-mod wrong {
-    use super::{Disk, IoError, LifeRecord, Path, Surroundings};
-
-    pub(super) fn write_with_this_boot(
-        mut record: LifeRecord,
-        disk: &dyn Disk,
-        dir: &Path,
-    ) -> Result<(), IoError> {
-        record.life_in = Surroundings::of(disk, dir);
-        record.write(disk, dir)
     }
 }
 

@@ -14,7 +14,6 @@ use crate::background::Shared;
 use crate::disk::is_local;
 use crate::layout::SegmentFileKind;
 use crate::map::page_bytes;
-use crate::mutant::{Mutant, mutate};
 use crate::scheduler::Work;
 use crate::segment::Segment;
 
@@ -59,7 +58,6 @@ struct Slack(u32);
 
 impl Slack {
     fn of(age: Duration, files_waiting: usize) -> Self {
-        mutate!(FreeingFallsBehind => return Self(100));
         let by_age = 100 * age.as_millis() / KEPT_MAX.as_millis();
         let used = by_age.max((100 * files_waiting / FILES_MAX) as u128);
         Self(100 - used.min(100) as u32)
@@ -127,8 +125,8 @@ impl Deleted {
             return false;
         };
         let is_unused = self.segment.strong_count() == 0
-            && mutate!(metadata.nlink() == 0, LinkedFileShrunk => true)
-            && mutate!(self.file.try_lock().is_ok(), MappedFileShrunk => true)
+            && metadata.nlink() == 0
+            && self.file.try_lock().is_ok()
             && !HAS_UNLOCKED_MAP.load(Ordering::SeqCst);
         let cut = |last: u64| self.file.set_len(last / STEP_BYTES * STEP_BYTES).is_ok();
         is_unused && page_bytes() == 4096 && metadata.len().checked_sub(1).is_some_and(cut)

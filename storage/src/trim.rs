@@ -243,7 +243,7 @@ impl Log {
         let cut = self.find_cut(to).map_err(|error| self.cannot_read(error))?;
         // Compaction has removed records because of newer ones that would be truncated.
         let cut_min = self.cleaned.lock().cut_min();
-        let loses_both = mutate!(cut.end < cut_min, CutBelowCleanEnd => false);
+        let loses_both = cut.end < cut_min;
         if cut.end < start || loses_both {
             return Err(out_of_range);
         }
@@ -540,10 +540,7 @@ impl Log {
         now: Timestamp,
         retention_ms: Option<i64>,
     ) -> Result<(), StorageError> {
-        let retention_ms = mutate!(
-            retention_ms.unwrap_or(i64::MAX),
-            TrickleKeepsSegment => i64::MAX
-        );
+        let retention_ms = retention_ms.unwrap_or(i64::MAX);
         let age_max_ms = self.options().segment_ms.min(retention_ms);
         if self.has_unsealed_segments() {
             // After a full disk, a quiet log has no roll that would try again.
@@ -582,7 +579,7 @@ impl Log {
     pub fn start_for_size(&self, keep: u64) -> Result<Option<Offset>, ReadError> {
         let list = self.segment_list();
         let excess = self.bytes_of(&list).saturating_sub(keep);
-        let is_due = mutate!(self.is_worth_a_copy(excess), LargeSegmentExceedsSize => false);
+        let is_due = self.is_worth_a_copy(excess);
         let Some(first) = list.first().filter(|_| is_due) else {
             return Ok(None);
         };

@@ -12,7 +12,6 @@ use parking_lot::MutexGuard;
 
 use crate::background::{FlushReason, timer_grid};
 use crate::log::{Log, SyncState};
-use crate::mutant::{Mutant, mutate};
 use crate::scheduler::{Measure, PIECE_BYTES, Turn, Work};
 use crate::tail::{Tail, to_usize};
 
@@ -97,8 +96,7 @@ impl Log {
         let synced_at = self.sync.try_lock()?.synced_at?;
         let timer_ms = self.sync_limits(&self.writer.lock()).checkpoint_ms;
         let interval = Duration::from_millis(timer_ms);
-        let from = mutate!(synced_at, TimerPostponedForEver => now);
-        let rest = (from + interval).checked_duration_since(now)?;
+        let rest = (synced_at + interval).checked_duration_since(now)?;
         (rest > timer_grid(interval)).then_some(rest)
     }
 

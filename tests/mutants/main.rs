@@ -1,46 +1,34 @@
-//! Mutation tests: the tests must fail when a rule is broken.
+//! Mutation tests: the random and model tests must fail when a rule is broken.
 //!
-//! Each mutant deliberately breaks one rule of the product (`mutant.rs` of its crate), and has a list of unit tests that
-//! must detect it. Without a mutant they must pass, and with it they must fail. Each run is a new process of the
-//! executable that `cargo test --workspace` builds.
+//! Each mutant deliberately breaks one rule of the product (`mutant.rs` of its crate), and has a unit test that must detect
+//! it, unless the simulation does. Without a mutant the test must pass, and with it the test must fail. Each run is a new
+//! process of the executable that `cargo test --workspace` builds.
 //!
 //! ```text
 //! cargo test --workspace --test mutants -- --nocapture
 //! ```
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
-mod client;
-mod health;
-mod protection;
-mod queues;
 mod tables;
-mod tier;
 
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use highwater_broker::mutant::Mutant as BrokerMutant;
-use highwater_broker::mutant::internal::Mutant as InternalMutant;
-use highwater_client::mutant::Mutant as ClientMutant;
-use highwater_config::mutant::Mutant as ConfigMutant;
-use highwater_coordination::controller::protection::mutant::Mutant as ProtectionMutant;
-use highwater_coordination::controller::tier::mutant::Mutant as PointerMutant;
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
-use highwater_coordination::health::mutant::Mutant as HealthMutant;
 use highwater_coordination::queues::mutant::Mutant as QueueMutant;
 use highwater_coordination::schemas::mutant::Mutant as SchemaMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
-use highwater_replica::mutant::Mutant as ReplicaMutant;
-use highwater_security::mutant::Mutant as SecurityMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 use highwater_tests::cargo;
-use highwater_tier::mutant::Mutant as TierMutant;
 use serde_json::Value;
 
 /// Some of the tests have deadlines, and would miss them on a crowded machine.
 const AT_ONCE: usize = 2;
+
+/// Names the mutants that the simulation of the cluster must detect.
+const SIMULATION: &str = include_str!("../simulation/tests/mutants.rs");
 
 /// The executable with the unit tests of a library.
 fn unit_tests(library: &str) -> &'static str {
@@ -64,10 +52,10 @@ fn unit_tests(library: &str) -> &'static str {
         .expect("cargo says where the tests are")
 }
 
-/// The path of the only test with this name or path in the output of `--list`.
+/// The path of the only test with this name in the output of `--list`.
 fn path_of<'a>(list: &'a str, name: &str) -> &'a str {
     let paths = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    let is_meant = |path: &&str| *path == name || path.rsplit("::").next() == Some(name);
+    let is_meant = |path: &&str| path.rsplit("::").next() == Some(name);
     let found: Vec<_> = paths.filter(is_meant).collect();
     assert_eq!(found.len(), 1, "{name} must name one test: {found:?}");
     found[0]
@@ -100,7 +88,7 @@ fn check(executable: &str, test: &str, mutant: Option<&str>) -> Result<(), Strin
     }
 }
 
-fn hunt<M>(library: &str, mutants: &[M], tests_of: fn(M) -> &'static [&'static str])
+fn hunt<M>(library: &str, mutants: &[M], test_of: fn(M) -> Option<&'static str>)
 where
     M: Copy + std::fmt::Debug,
 {
@@ -113,11 +101,13 @@ where
     // As a set, it has each test only once without a mutant.
     let mut runs = BTreeSet::new();
     for &mutant in mutants {
-        let tests = tests_of(mutant);
-        assert!(!tests.is_empty(), "{mutant:?}: some test must notice");
-        for test in tests.iter().map(|name| path_of(&list, name)) {
-            runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
-        }
+        let Some(name) = test_of(mutant) else {
+            let is_simulated = SIMULATION.contains(&format!("Mutant::{mutant:?}"));
+            assert!(is_simulated, "{mutant:?}: some test must notice");
+            continue;
+        };
+        let test = path_of(&list, name);
+        runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
     }
     let (runs, failures) = (Mutex::new(runs), Mutex::new(Vec::new()));
     let next = || runs.lock().unwrap().pop_first();
@@ -153,35 +143,6 @@ fn unit_tests_catch_every_group_mutant() {
 }
 
 #[test]
-fn unit_tests_catch_every_replica_mutant() {
-    hunt("highwater_replica", &ReplicaMutant::ALL, tables::of_replica);
-}
-
-#[test]
-fn unit_tests_catch_every_tiered_storage_mutant() {
-    hunt("highwater_tier", &TierMutant::ALL, tier::tests_of);
-    hunt(
-        "highwater_coordination",
-        &PointerMutant::ALL,
-        tier::of_pointers,
-    );
-}
-
-#[test]
-fn unit_tests_catch_every_broker_mutant() {
-    use BrokerMutant::{SpinsForPacedProducer, ThreadsInStrictTurns};
-    let mut mutants = BrokerMutant::ALL.to_vec();
-    // These are released names that break nothing.
-    mutants.retain(|mutant| !matches!(mutant, SpinsForPacedProducer | ThreadsInStrictTurns));
-    hunt("highwater_broker", &mutants, tables::of_broker);
-    hunt(
-        "highwater_broker",
-        &InternalMutant::ALL,
-        tables::of_broker_internals,
-    );
-}
-
-#[test]
 fn unit_tests_catch_every_quorum_mutant() {
     hunt("highwater_quorum", &QuorumMutant::ALL, tables::of_quorum);
 }
@@ -191,45 +152,13 @@ fn unit_tests_catch_every_queue_mutant() {
     hunt(
         "highwater_coordination",
         &QueueMutant::ALL,
-        queues::tests_of,
+        tables::of_queues,
     );
 }
 
 #[test]
 fn unit_tests_catch_every_schema_registry_mutant() {
     hunt("highwater_coordination", &SchemaMutant::ALL, |_| {
-        &["the_schema_registry_keeps_its_invariants_under_random_operations"]
+        Some("the_schema_registry_keeps_its_invariants_under_random_operations")
     });
-}
-
-#[test]
-fn unit_tests_catch_every_broker_health_mutant() {
-    hunt(
-        "highwater_coordination",
-        &HealthMutant::ALL,
-        health::tests_of,
-    );
-}
-
-#[test]
-fn unit_tests_catch_every_client_mutant() {
-    hunt("highwater_client", &ClientMutant::ALL, client::tests_of);
-}
-
-#[test]
-fn unit_tests_catch_every_configuration_mutant() {
-    hunt("highwater_config", &ConfigMutant::ALL, tables::of_config);
-}
-
-#[test]
-fn unit_tests_catch_every_security_mutant() {
-    hunt("highwater_security", &SecurityMutant::ALL, |_| {
-        &["of_two_common_names_the_second_is_the_user_only_below_a_container_of_accounts"]
-    });
-}
-
-#[test]
-fn unit_tests_catch_every_protection_mutant() {
-    let mutants = &ProtectionMutant::ALL;
-    hunt("highwater_coordination", mutants, protection::tests_of);
 }

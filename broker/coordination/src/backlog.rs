@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
-use crate::health::mutant::{Mutant, mutate};
 use crate::moment::Moment;
 
 /// Growth that is older than this is backlog, so no credit is saved up for a burst.
@@ -66,7 +65,7 @@ impl Backlog {
                 if last.epoch == answer.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
             {
                 let growth = answer.high_watermark.records_since(last.high_watermark);
-                mutate!(self.credit.earn(growth, now), GrowthEarnsNoCredit => ());
+                self.credit.earn(growth, now);
             }
             _ => (self.credit, self.watermarks) = Default::default(),
         }
@@ -77,8 +76,7 @@ impl Backlog {
         self.trend.note(gap, now);
         let was_awaited = self.is_awaited;
         self.watermarks.note(answer.high_watermark, now);
-        self.is_awaited = gap > 0
-            && mutate!(self.watermarks.waits_for(answer.to, now), AwaitedReplicaThrottled => false);
+        self.is_awaited = gap > 0 && self.watermarks.waits_for(answer.to, now);
         if offsets == 0 {
             return answer.bytes;
         }

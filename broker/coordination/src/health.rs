@@ -13,7 +13,6 @@
 
 mod gauge;
 mod monitor;
-pub mod mutant;
 mod presence;
 #[cfg(test)]
 mod tests;

@@ -129,7 +129,7 @@ impl LeaseState {
     /// although heartbeats renew its lease.
     #[must_use]
     pub fn may_vouch(&self, is_stopping: bool, now: Moment) -> bool {
-        !is_stopping && mutate!(now < self.session_end, VouchWithoutSession => true)
+        !is_stopping && now < self.session_end
     }
 
     /// Whether to send a heartbeat at this round of pings, because they bring no vouches: less than two thirds of one are

@@ -12,9 +12,6 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::EpochSpan;
 
-use crate::health::mutant::Mutant as HealthMutant;
-use crate::mutant::{Mutant, mutate};
-
 /// The extent of a replica's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogOutline {
@@ -72,7 +69,7 @@ impl LogOutline {
 pub fn confirmed(logs: &[(NodeId, &LogOutline)]) -> Option<NodeId> {
     let contains_another = |(node, log): &&(NodeId, &LogOutline)| {
         let mut others = logs.iter().filter(|(other, _)| other != node);
-        others.any(|(_, other)| mutate!(log.contains(other), ElectedByLength => true))
+        others.any(|(_, other)| log.contains(other))
     };
     let confirmed = logs.iter().filter(contains_another);
     let best = confirmed.min_by_key(|(_, log)| Reverse((log.start, log.length())));
@@ -87,7 +84,6 @@ pub fn confirmed_by_rank<R: Ord>(
     rank: impl Fn(NodeId) -> R,
 ) -> Option<NodeId> {
     let has_every_deletion = |chosen: &NodeId| {
-        mutate!(HealthMutant::TeamOutranksDeletion => return true);
         let own = logs.iter().find(|(node, _)| node == chosen);
         let mut others = logs.iter().filter(|(node, _)| node != chosen);
         own.is_some_and(|(_, own)| others.any(|(_, other)| other.start <= own.start))

@@ -225,9 +225,6 @@ impl PartitionFollower {
         if !self.is_current(asked, now) {
             return FollowerStep::Drop;
         }
-        mutate!(
-            WatermarkBeforeDivergence => wrong::take_watermark(self, leader_high_watermark, now)
-        );
         match answer {
             FollowedAnswer::Agrees => {
                 self.leader_high_watermark = Some(leader_high_watermark);
@@ -328,17 +325,13 @@ impl PartitionFollower {
 
 /// What mutants do in place of the code above.
 mod wrong {
-    use super::{FollowerStep, LogPosition, Offset, PartitionFollower};
+    use super::{FollowerStep, LogPosition, PartitionFollower};
 
     pub(super) fn forget_epoch(follower: &PartitionFollower, mut own: LogPosition) -> LogPosition {
         if own.last_epoch < Some(follower.epoch) {
             own.last_epoch = None;
         }
         own
-    }
-
-    pub(super) fn take_watermark(follower: &mut PartitionFollower, to: Offset, own: LogPosition) {
-        follower.high_watermark = follower.high_watermark.max(to.min(own.log_end));
     }
 
     pub(super) fn cut_at_watermark(

@@ -314,10 +314,7 @@ impl PartitionLeader {
     #[must_use]
     pub fn high_watermark_for(&self, answer: &FetchAnswer) -> Offset {
         match answer {
-            FetchAnswer::Diverging(_) => mutate!(
-                Offset::ZERO,
-                WatermarkBeforeDivergence => self.high_watermark
-            ),
+            FetchAnswer::Diverging(_) => Offset::ZERO,
             FetchAnswer::Records => self.high_watermark,
         }
     }

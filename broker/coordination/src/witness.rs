@@ -139,7 +139,6 @@ impl Witness {
     pub fn on_vouch(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
         let peer = self.peers.get_mut(&from)?;
         peer.vouched = peer.vouched.max(Some(sent));
-        mutate!(OneVouchSuffices => return Some(sent));
         let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.vouched).collect();
         times.sort_unstable();
         let needed = vouches_needed(self.peers.len());
@@ -193,7 +192,7 @@ impl Witness {
         now: Moment,
     ) -> Option<u64> {
         let (peer, witness) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
-        let is_known = mutate!(peer.applied >= witness.listed_at, IntroducedToNewcomer => true);
+        let is_known = peer.applied >= witness.listed_at;
         let heard = peer.heard?;
         (is_known && self.is_silent(subject, timeout_ms, now)).then_some(heard.session_ms)
     }
@@ -229,12 +228,9 @@ impl Witness {
         let Some(peer) = self.peers.get(&node).filter(|peer| peer.epoch == epoch) else {
             return false;
         };
-        let has_run_out = match peer.heard {
-            Some(heard) => {
-                heard.timeout_ms <= timeout_ms && now.millis_since(heard.at) >= timeout_ms
-            }
-            None => mutate!(false, UnheardGivenUp => true),
-        };
+        let has_run_out = peer.heard.is_some_and(|heard| {
+            heard.timeout_ms <= timeout_ms && now.millis_since(heard.at) >= timeout_ms
+        });
         let was_missed = mutate!(peer.missed >= MISSED_ROUNDS_MIN, OwnPauseCounts => true);
         has_run_out && was_missed && !peer.is_fenced
     }

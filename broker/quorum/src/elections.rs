@@ -331,7 +331,7 @@ pub(super) fn missing_witness(
         && answered
             .iter()
             .all(|voter| is_active(*voter) == Some(false));
-    if mutate!(!relies_on_own_log, FencedVoterIsWitness => true) {
+    if !relies_on_own_log {
         return None;
     }
     silent

@@ -17,7 +17,6 @@ use tracing::warn;
 use super::incoming::{InvalidMessage, Known};
 use super::timers;
 use super::{Quorum, invalid, reject_invalid, wire};
-use crate::mutant::{Mutant, mutate};
 
 /// Beyond this number, the oldest sender is forgotten.
 const SENDERS_MAX: usize = 64;
@@ -52,7 +51,6 @@ impl Impostors {
     }
 
     fn note(&self, sender: &Sender, evidence: Evidence) {
-        mutate!(ImpostorForgotten => return);
         if sender.connection.is_none() {
             return;
         }
@@ -102,7 +100,7 @@ impl Quorum {
         let is_led =
             self.leads_in_contact() || self.leader_contact.within(self.election_timeout).is_some();
         let is_newer = wire::ballot_in(ballot).leader_id > known.vote.leader_id;
-        if mutate!(!is_newer || !is_led, PeersBelieved => true) {
+        if !is_newer || !is_led {
             return Ok(());
         }
         let request = RaftProbeRequest {
@@ -136,7 +134,7 @@ impl Quorum {
         checked: Result<(), InvalidMessage>,
     ) -> Result<(), Refusal> {
         if let Err(error @ InvalidMessage::NotAsCommitted { index }) = &checked
-            && mutate!(!self.leads_in_contact(), PeersBelieved => false)
+            && !self.leads_in_contact()
         {
             if self.divergence.note(sender.ballot.node, *index)
                 && let Some(report) = self.divergence.report()

@@ -113,7 +113,6 @@ use leadership::{Watcher, in_contact};
 use links::{Links, PART_BYTES_MAX};
 use log_store::LogStore;
 pub use log_store::{LogStoreError, RAFT_TOPIC, is_raft, raft_log_options, raft_partition};
-use mutant::{Mutant, mutate};
 use network::Network;
 use outgoing::Outgoing;
 pub use peers::Connections;
@@ -499,8 +498,7 @@ impl Quorum {
             let known = self.known();
             reject_invalid(incoming::check_vote(&known, &request))?;
             let last = request.last.as_ref().map(wire::log_id_in);
-            let is_leading = mutate!(self.leads_in_contact(), PeersBelieved => false);
-            if is_leading || last < self.proof.required() {
+            if self.leads_in_contact() || last < self.proof.required() {
                 // A real candidate does not stand for election while a majority receives heartbeats
                 // from a leader. openraft rejects such requests on followers, but not on the leader
                 // itself. Nor does it know of the entries that this node requires and lacks.
@@ -735,7 +733,6 @@ fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), Refusal> {
     let Err(error) = checked else {
         return Ok(());
     };
-    mutate!(PeersBelieved => return Ok(()));
     warn!(%error, "rejected an invalid message of the metadata quorum");
     Err(invalid(&error))
 }

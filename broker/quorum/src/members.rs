@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::types::{Member, Membership, node_id, raft_id};
 use super::{ProposeError, Quorum, timers};
-use crate::mutant::{Mutant, mutate};
 
 impl Quorum {
     /// Adds a node as a learner: it receives the log, but does not vote. Does not wait until the
@@ -74,7 +73,6 @@ impl Quorum {
     /// votes, a majority could be missing permanently.
     pub fn keeps_up(&self, node: NodeId) -> bool {
         let (term, last) = self.metrics(|metrics| (metrics.current_term, metrics.last_log_index));
-        mutate!(VotesForTheAsking => return true);
         node == self.me
             || self
                 .followers

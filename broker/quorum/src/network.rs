@@ -172,10 +172,7 @@ fn answer_to_part(
     last_sent: Option<LogId>,
 ) -> AppendEntriesResponse<u64> {
     match answer {
-        AppendEntriesResponse::Success => mutate!(
-            AppendEntriesResponse::PartialSuccess(last_sent),
-            UnsentEntriesAcknowledged => answer
-        ),
+        AppendEntriesResponse::Success => AppendEntriesResponse::PartialSuccess(last_sent),
         other => other,
     }
 }

@@ -60,7 +60,7 @@ fn pending_removal(me: u64, state: &MembershipState<u64, Member>) -> Option<(Log
 /// Every log that ends here or later contains the entry `joint`. That entry's own id would not prove it, because it may have been
 /// committed only in a later term. The leader that wrote the `removal` knew that it was committed.
 fn proof_of(joint: LogId, removal: LogId) -> LogId {
-    mutate!(LogId::new(removal.leader_id, joint.index), JointEntryAssumed => joint)
+    LogId::new(removal.leader_id, joint.index)
 }
 
 #[cfg(test)]

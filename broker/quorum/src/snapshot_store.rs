@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use super::patience::Patience;
 use super::snapshot_file::{self, Loaded, SnapshotError, Unplaced};
 use super::types::{Snapshot, SnapshotMeta, StorageError, TypeConfig};
-use crate::mutant::{Mutant, mutate};
 
 /// The newest snapshot on the disk.
 #[derive(Debug)]
@@ -171,7 +170,6 @@ pub(super) async fn verified(
     snapshot: Snapshot,
     known: MetadataVersions,
 ) -> Result<Snapshot, SnapshotError> {
-    mutate!(PeersBelieved => return Ok(snapshot));
     let Snapshot { meta, snapshot } = snapshot;
     let mut file = snapshot.into_std().await;
     let (meta, file) = blocking(move || {

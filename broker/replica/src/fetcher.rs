@@ -27,7 +27,6 @@ use tracing::{debug, error, warn};
 
 use crate::following::{self, Lane, Source, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::partition::{Followed, Partition};
 
 mod pacing;
@@ -376,10 +375,9 @@ impl Fetcher {
             return;
         }
         if applied.standing != Standing::InSync {
-            let is_caught_up = mutate!(applied.is_caught_up, CaughtUpReplicaThrottled => false);
             let is_urgent = self.pacing.is_urgent(key);
             self.source
-                .on_progress(key, self.lane, is_caught_up, is_urgent);
+                .on_progress(key, self.lane, applied.is_caught_up, is_urgent);
         }
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);

@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 
 /// How long a result of [`Following::is_all_synced`] is reused.
@@ -121,15 +120,9 @@ impl Standing {
     /// The standing of a node according to the metadata, which does not know who has caught up.
     pub fn of(partition: &PartitionImage, isr_min: u16, node: NodeId) -> Self {
         // A leftover throttle must not keep a partition unwritable.
-        let is_needed = mutate!(
-            partition.isr.len() < usize::from(isr_min),
-            NeededReplicaThrottled => false
-        );
+        let is_needed = partition.isr.len() < usize::from(isr_min);
         // A replica counts as being added until the whole move is done.
         let is_added = partition.adding.contains(&node) && !is_needed;
-        mutate!(InSyncReplicaThrottled => if is_added {
-            return Self::Added;
-        });
         match (partition.isr.contains(&node), is_added) {
             (true, _) => Self::InSync,
             (false, true) => Self::Added,

@@ -8,7 +8,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 use crate::partitions::{Hosted, Partitions, not_leader};
 use crate::refusal::Refusal;
@@ -36,7 +35,7 @@ impl Leaders<'_> {
         match self.partitions.get(key) {
             Some(Hosted::Online(found)) => {
                 // The controller replaces the leader of an offline log at once, whatever its lease says.
-                let is_replaced = mutate!(found.is_offline(), OfflineLeaderAnswers => false);
+                let is_replaced = found.is_offline();
                 let Some(now) = found.leads_in().filter(|_| !is_replaced) else {
                     return Err(match found.offline_reason() {
                         // The deletion is published, and confirmed to its client, before the replicas are removed.

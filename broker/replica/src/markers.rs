@@ -172,11 +172,7 @@ impl MarkerSender {
     fn take_in(&mut self, all: Vec<Markers>, now: Moment) {
         for mut markers in all {
             let number = markers.number;
-            let is_finished = mutate!(
-                self.finished.contains(&number),
-                FinishedMarkerRepeated => false
-            );
-            if is_finished || self.transactions.contains_key(&number) {
+            if self.finished.contains(&number) || self.transactions.contains_key(&number) {
                 continue;
             }
             let left: BTreeSet<_> = std::mem::take(&mut markers.partitions)

@@ -40,7 +40,6 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::progress::{Progress, Reached, Watch};
 use crate::refusal::Refusal;
 use crate::volume::Volume;
@@ -476,7 +475,7 @@ impl Partition {
         if matches!(self.state.lock().role, Role::Idle) {
             return Ok(RetentionOutcome::default());
         }
-        if mutate!(self.uses_tier(), TieredLogExpiresAlone => false) {
+        if self.uses_tier() {
             return self.age(now).map(|()| RetentionOutcome::default());
         }
         self.apply_retention_with_holds(now)

@@ -19,7 +19,6 @@ use parking_lot::{Mutex, RwLock};
 use crate::by_topic;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::partition::{Partition, Skipped};
 use crate::refusal::Refusal;
 
@@ -172,10 +171,7 @@ impl Partitions {
             let key = (log.meta().topic_id, log.meta().partition);
             // A log that was deleted or set aside may still report, and its end says nothing about its successor.
             if let Some(partition) = partitions.and_then(|partitions| partitions.online_one(key))
-                && mutate!(
-                    std::ptr::eq(Arc::as_ptr(partition.log()), log),
-                    FormerLogReports => true
-                )
+                && std::ptr::eq(Arc::as_ptr(partition.log()), log)
             {
                 partition.on_durable(log.durable_end());
             }

@@ -45,7 +45,6 @@ use crate::by_topic;
 use crate::doubts::accept_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::partition::{Follow, Lead, Opened, Partition, written_means};
 use crate::partitions::{Hosted, Partitions};
 use crate::topic_settings::{InForce, Settings};
@@ -273,7 +272,6 @@ impl Reconcile {
                 held.stop_leading(epoch);
             }
         }
-        mutate!(DeletedTopicLed => return);
         // Another broker may have led a deleted topic, in an image that this one has skipped.
         for topic in after.deleted_since(before) {
             for held in self.deps.partitions.online_of(topic) {
@@ -373,10 +371,8 @@ impl Reconcile {
             self.deps.following.unfollow(key);
             return;
         };
-        let becomes_synced = mutate!(
-            held.configure(Arc::clone(&settings.config), settings.log_options.clone()),
-            SettingsOfLastLife => false
-        );
+        let becomes_synced =
+            held.configure(Arc::clone(&settings.config), settings.log_options.clone());
         held.set_tier(partition.tier.clone());
         let node = self.deps.node;
         let mut complete = partition.isr.iter().chain(&partition.elr);
@@ -410,7 +406,7 @@ impl Reconcile {
                 }
                 match held.become_leader(lead, now()) {
                     Ok(()) => self.deps.partitions.share_conditions(&held, now()),
-                    Err(error) if mutate!(error.is_transient(), FullDiskIsDamage => false) => {
+                    Err(error) if error.is_transient() => {
                         warn!(topic = %topic.name, partition = %index, %error, "the partition cannot be led yet");
                         self.unfinished.lock().insert(key);
                     }
@@ -504,10 +500,7 @@ impl Reconcile {
         let is_required = topic
             .partition(partition)
             .is_none_or(|partition| is_required(partition, self.deps.node));
-        let is_new = mutate!(
-            self.deps.engine.never_had_log(topic.id, partition),
-            MissingLogIsNew => true
-        );
+        let is_new = self.deps.engine.never_had_log(topic.id, partition);
         self.has_own_registration(image) && (is_new || !is_required)
     }
 
@@ -647,7 +640,7 @@ impl Reconcile {
             "its topic was deleted"
         } else if moved_away {
             "other brokers hold it now"
-        } else if mutate!(is_empty(), StrayDeleted => true) {
+        } else if is_empty() {
             "its creation was cut off"
         } else {
             warn!(

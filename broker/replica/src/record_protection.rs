@@ -10,7 +10,6 @@ use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
 use highwater_protocol::record::{RecordIter, RecordLimits};
 use highwater_protocol::record_batch::Batches;
 
-use crate::mutant::{Mutant, mutate};
 use crate::partition::Partition;
 use crate::refusal::Refusal;
 
@@ -99,7 +98,7 @@ pub fn guard_changes(
         };
     }
     let (before, after) = (in_force(own), in_force(&changed));
-    if mutate!(is_protected(own), ProtectedTopicKeepsLess => false)
+    if is_protected(own)
         && let Some(key) = keeps_less(&before, &after)
     {
         let [from, to] = [&before, &after].map(|config| config.value(key).unwrap_or_default());

@@ -282,12 +282,9 @@ impl<M: Machine> Shard<M> {
         // A former coordinator may still answer those who seem silent here: their sessions begin when it has stopped.
         let has_rival =
             |leader: Option<&PartitionLeader>| leader.is_some_and(PartitionLeader::may_have_rival);
-        let has_rival = mutate!(
-            self.partition.with_leader(has_rival),
-            SessionsCountBesideRival => false
-        );
+        let has_rival = self.partition.with_leader(has_rival);
         let had_rival = self.had_rival.swap(has_rival, Ordering::Relaxed);
-        if mutate!(has_rival, DecidedChangeRefused => has_rival || had_rival) {
+        if has_rival {
             self.pause();
             return false;
         }
@@ -410,36 +407,30 @@ impl<M: Machine> Shard<M> {
             let reason = "the disk is nearly full";
             return Err(Failure::Refused(not_appended(&reason)));
         }
-        let mut end = expected;
-        let in_a_batch = mutate!(records.len(), DecisionInParts => 1);
-        for records in records.chunks(in_a_batch) {
-            let mut batch = BatchBuilder::new(Compression::None, None);
-            for record in records {
-                let (key, value) = (record.key(), record.value());
-                let value = value.as_deref();
-                let bytes = batch.len_with(timestamp, Some(&key), value, &[]);
-                if bytes > BATCH_BYTES_MAX {
-                    return Err(Failure::Refused(too_large(BATCH_BYTES_MAX)));
-                }
-                batch.push(timestamp, Some(&key), value, &[]);
+        let mut batch = BatchBuilder::new(Compression::None, None);
+        for record in records {
+            let (key, value) = (record.key(), record.value());
+            let value = value.as_deref();
+            let bytes = batch.len_with(timestamp, Some(&key), value, &[]);
+            if bytes > BATCH_BYTES_MAX {
+                return Err(Failure::Refused(too_large(BATCH_BYTES_MAX)));
             }
-            let batch = batch.build();
-            let appended = self.partition.append_in_epoch(self.epoch, &batch, wall);
-            let appended = appended.map_err(|error| match error {
-                PartitionAppendError::NotLeader => Failure::Ended,
-                error => Failure::Refused(not_appended(&error)),
-            })?;
-            if mutate!(appended.base_offset != Some(end), DecisionInAnyEpoch => false) {
-                tracing::error!(
-                    topic = %self.partition.topic(), partition = %self.index(), expected = %end, found = ?appended.base_offset,
-                    "the log of a coordinator has records that the coordinator has not written: it loads the log again"
-                );
-                return Err(Failure::Ended);
-            }
-            let first = appended.base_offset.unwrap_or(end);
-            end = Offset::new(first.get() + records.len() as u64);
+            batch.push(timestamp, Some(&key), value, &[]);
         }
-        Ok(end)
+        let batch = batch.build();
+        let appended = self.partition.append_in_epoch(self.epoch, &batch, wall);
+        let appended = appended.map_err(|error| match error {
+            PartitionAppendError::NotLeader => Failure::Ended,
+            error => Failure::Refused(not_appended(&error)),
+        })?;
+        if appended.base_offset != Some(expected) {
+            tracing::error!(
+                topic = %self.partition.topic(), partition = %self.index(), %expected, found = ?appended.base_offset,
+                "the log of a coordinator has records that the coordinator has not written: it loads the log again"
+            );
+            return Err(Failure::Ended);
+        }
+        Ok(Offset::new(expected.get() + records.len() as u64))
     }
 
     /// Sends every response whose records are committed.
@@ -459,9 +450,7 @@ impl<M: Machine> Shard<M> {
             };
             let refusal = match acknowledged {
                 // The controller replaces the leader of an offline log at once, whatever its lease says.
-                _ if mutate!(self.partition.is_offline(), OfflineLeaderAnswers => false) => {
-                    Some(not_coordinator())
-                }
+                _ if self.partition.is_offline() => Some(not_coordinator()),
                 Acknowledgement::Waiting => return Ok(()),
                 Acknowledgement::Done => None,
                 Acknowledgement::NotEnoughReplicas => Some(not_committed(first.is_change)),

@@ -23,8 +23,6 @@ use highwater_storage::{CompactionOptions, Durability, LogOptions};
 use thiserror::Error;
 use tracing::{debug, error};
 
-use crate::mutant::{Mutant, mutate};
-
 /// Why the settings of a topic are refused.
 #[derive(Debug, Error)]
 pub enum TopicSettingsError {
@@ -285,7 +283,7 @@ impl TopicSettings {
             let is_changed =
                 kafka::flag(setting.name, tiered).map_or(is_named(setting.name), contradicts);
             let is_outdated = is_changed && !is_named(setting.text_key);
-            if mutate!(is_outdated, KafkaTextKept => false) && own.contains_key(setting.text_key) {
+            if is_outdated && own.contains_key(setting.text_key) {
                 overrides.change(setting.text_key, None)?;
                 let key = setting.text_key.to_owned();
                 changes.push(ConfigChange { key, value: None });

@@ -16,7 +16,6 @@ use highwater_replica::refusal::Refusal;
 use serde_json::json;
 
 use super::{CLUSTER, Guard, Guarded, Rights};
-use crate::mutant::{Mutant, internal, mutate};
 
 /// `Request, Request => |request, rights| check;`
 macro_rules! whole {
@@ -52,10 +51,7 @@ whole! {
         false => rights.check(Describe, CLUSTER),
     };
     ExtendedDescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
-    SetLogLevelRequest => |request, rights| mutate!(
-        rights.check_change(&json!({ "log_level": request })),
-        internal::Mutant::ReaderChangesLogLevel => rights.check(DescribeConfigs, CLUSTER)
-    );
+    SetLogLevelRequest => |request, rights| rights.check_change(&json!({ "log_level": request }));
     AlterThrottlesRequest => |request, rights| rights.check_settings_change(&Json(request));
     // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
     DumpDiagnosticsRequest => |request, rights| rights.check_change(&Json(request));
@@ -90,7 +86,6 @@ impl Guarded for m::DescribeLoadRequest {
             return rights.check_node(None).map(|()| None);
         }
         rights.check(Describe, CLUSTER)?;
-        mutate!(LoadShowsAll => return Ok(None));
         Ok(Some(Box::new(|rights, response| {
             let topics = &mut response.topics;
             topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));

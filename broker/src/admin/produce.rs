@@ -55,7 +55,6 @@ use super::{Visitor, applications};
 use crate::access::Rights;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
-use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::admission::{Budget, Reservation, Share};
 use crate::shared::Shared;
 
@@ -262,10 +261,7 @@ async fn writable_topic(
 ) -> Result<Arc<TopicImage>, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
     let resource = (ResourceKind::Topic, name);
-    let checked = mutate!(
-        Rights::of(shared, origin, API).check(AclOperation::Write, resource),
-        HttpRightsNotChecked => Ok(())
-    );
+    let checked = Rights::of(shared, origin, API).check(AclOperation::Write, resource);
     checked.map_err(|refusal| codes::failure(&refusal))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");

@@ -22,7 +22,6 @@ use super::{AdminError, Visitor};
 use crate::access::{CLUSTER, Resource, Rights};
 use crate::api::{Answered, Peer, carry_out};
 use crate::auth::caller::{Caller, Origin};
-use crate::mutant::{Mutant, mutate};
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
 
@@ -159,7 +158,7 @@ pub(super) async fn admit(
         Err(_) if need == Need::Nothing => Visit::default(),
         Err(error) => return Err(error),
     };
-    match mutate!(need, RoutesOpen => Need::Nothing) {
+    match need {
         Need::Nothing => {}
         _ if visit.shared.is_none() && app.backend.security_mode() == SecurityMode::On => {
             return Err(not_ready());

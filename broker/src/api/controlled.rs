@@ -22,7 +22,6 @@ use crate::access::{Guarded, Rights};
 use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
 use crate::controller::{IsAllowed, Mandate};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Time limit for the controller and its quorum to make a change.
@@ -145,7 +144,7 @@ async fn until_applied(
     let within = shared.peers.stretched(APPLY_TIMEOUT);
     let mut is_applied = metadata.wait_for(is_visible, within).await;
     if is_applied
-        && mutate!(catches_up, LaggingImageConfirms => false)
+        && catches_up
         && let Some(index) = commit_index(shared).await
     {
         is_applied = metadata

@@ -23,7 +23,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::coordinated::check_not_internal;
 use super::{Answer, Call, Handle, refusal};
-use crate::mutant::{Mutant, internal, mutate};
 use crate::shared::Shared;
 
 /// Time limit for the followers. It is longer than the default session, after which a dead follower is no longer in sync, and
@@ -141,7 +140,7 @@ async fn commit(
 ) -> Result<Offset, Refusal> {
     let partition = shared.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
-    if mutate!(pointer.start < start, DeletionSparesStore => false) {
+    if pointer.start < start {
         let manifest = shared.tier.manifests.cached(&partition);
         let commit = TierCommit {
             topic_id: key.0,
@@ -180,8 +179,7 @@ async fn followed(
 ) -> Result<(), Refusal> {
     let partition = shared.leader(key, None)?;
     loop {
-        let state = partition.trim_state(start);
-        match mutate!(state, TrimmedByLeaderAlone => state.and(Some(AckState::Done))) {
+        match partition.trim_state(start) {
             Some(AckState::Done) => return Ok(()),
             Some(AckState::NotEnoughReplicas) => {
                 let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
@@ -206,12 +204,9 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     if !may_restore {
         partition.check_live(ErrorCode::Busy)?;
         // A mirror would be promoted as complete without records that its source still has.
-        mutate!(partition.check_not_mirror()?, MirrorTrimmedByKafkaClients => ());
+        partition.check_not_mirror()?;
     }
-    mutate!(
-        record_protection::check_trim(&partition, before.unwrap_or(Offset::MAX))?,
-        internal::Mutant::ProtectedRecordsTrimmed => ()
-    );
+    record_protection::check_trim(&partition, before.unwrap_or(Offset::MAX))?;
     let config = partition.config();
     // A restore or a mirror sets the log start, which a compacted topic may have from an earlier policy.
     let policy = config.cleanup_policy;
@@ -254,7 +249,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     }
     let trimmed = partition.log().trim_prefix(before);
     let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
-    mutate!(partition.announce_log_start(), TrimmedByLeaderAlone => ());
+    partition.announce_log_start();
     Ok(accepted(Some(start)))
 }
 

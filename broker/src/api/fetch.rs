@@ -28,7 +28,6 @@ use tokio::time::Instant;
 use super::surveys::{Lane, answer_in_session};
 use super::{Answer, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
-use crate::mutant::{Mutant, internal, mutate};
 use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Delivery;
@@ -79,10 +78,7 @@ impl Handle for ExtendedFetchRequest {
         if self.replica.is_none()
             && let Some(named) = self.session.take()
         {
-            mutate!(
-                return super::fetch_session::answer(self, named, call),
-                internal::Mutant::SessionFetchNotChecked => ()
-            );
+            return super::fetch_session::answer(self, named, call);
         }
         call.reply.payers = call.peer.payers.clone();
         let Call {
@@ -123,7 +119,7 @@ fn fetch(
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
     let had_lease = shared.lease.is_valid();
-    if mutate!(fetch.is_loading(), FetchSkipsLoad => false) {
+    if fetch.is_loading() {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
     let is_ready =
@@ -426,9 +422,6 @@ fn respond(
     reply: Reply<ExtendedFetchRequest>,
 ) -> Response {
     let mut answer = fetch.finish(&shared.fetch_sessions);
-    mutate!(internal::Mutant::FollowerOmitsAborted => if answer.follower_bytes > 0 {
-        wrong::omit_aborted(&mut answer.topics);
-    });
     // Check the lease after reading, so that a broker that was suspended in between sends nothing stale.
     let has_lease = had_lease && shared.lease.is_valid();
     if !is_for_follower && !has_lease {
@@ -479,15 +472,6 @@ fn fence(topics: &mut [FetchTopicResult]) {
         result.message = Some("this broker's session is over".to_owned());
         result.records = Bytes::new();
         result.aborted = Vec::new();
-    }
-}
-
-/// What mutants do in place of the code above.
-mod wrong {
-    pub(super) fn omit_aborted(topics: &mut [super::FetchTopicResult]) {
-        for result in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            result.aborted.clear();
-        }
     }
 }
 

@@ -22,8 +22,6 @@ use highwater_protocol::ids::{ProducerEpoch, Sequence, TopicName};
 use highwater_protocol::record_batch::ProducerStamp;
 use uuid::Uuid;
 
-use crate::mutant::{Mutant, mutate};
-
 /// Most gaps of a connection; they take 17 KiB. With more, it is closed, which makes the client go back in all partitions.
 const GAPS_MAX: usize = 896;
 
@@ -119,7 +117,7 @@ impl Gaps {
         }
         let position = Position::of(batch);
         match self.refused.get_mut(&key) {
-            Some(last) if mutate!(position.follows(*last), RefusedBatchOvertaken => false) => {
+            Some(last) if position.follows(*last) => {
                 *last = position;
                 true
             }

@@ -12,7 +12,6 @@ use highwater_replica::refusal::Refusal;
 
 use super::Peer;
 use crate::api::{login, refusal};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows this API. The connection ends after a refusal.
@@ -61,7 +60,7 @@ pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(
 /// Hello named.
 pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), Refusal> {
     match node {
-        Some(node) if mutate!(node == named, SenderNotChecked => true) => Ok(()),
+        Some(node) if node == named => Ok(()),
         Some(node) => Err(refused(format!(
             "the request is from node {named}, but node {node} has opened this connection"
         ))),

@@ -31,7 +31,6 @@ use tokio::sync::oneshot;
 use self::judge::Attempt;
 use crate::api::Peer;
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Size limit of frames until a client that has to log in has done so.
@@ -82,7 +81,7 @@ enum Proof {
 /// Whether the client gets nothing until it has logged in.
 pub(crate) fn is_required(shared: &Shared, peer: &Peer) -> bool {
     peer.caller.principal == Principal::Anonymous
-        && mutate!(shared.config.security_mode() == SecurityMode::On, LoginNotRequired => false)
+        && shared.config.security_mode() == SecurityMode::On
 }
 
 /// The mechanisms that this client may use. Those that send the secret itself need TLS.
@@ -193,14 +192,13 @@ impl Login {
         };
         let applied = shared.quorum.applied();
         let user = applied.image.security().identities().user(&session.user);
-        let has_ended = match &session.proof {
+        match &session.proof {
             Proof::Password(keys) => user.and_then(|user| user.password(keys.hash)) != Some(keys),
             Proof::Token { expires } => {
                 let end = expires.millis().saturating_add(CLOCK_SKEW_MS);
                 user.is_some() || shared.clock.of_machine().millis() >= end
             }
-        };
-        mutate!(has_ended, LoginNeverEnds => false)
+        }
     }
 }
 

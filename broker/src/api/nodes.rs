@@ -9,7 +9,6 @@ use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
 use super::{Peer, refusal};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Checks that a peer is the node that it names, in Hello or to join the cluster. `None` asks for any id.
@@ -19,14 +18,12 @@ pub(super) fn check_claim(
     named: Option<NodeId>,
 ) -> Result<(), Refusal> {
     match (&peer.caller.principal, shared.config.security_mode()) {
-        (Principal::Node(own), _) if mutate!(named == Some(*own), NodeNameNotChecked => true) => {
-            Ok(())
-        }
+        (Principal::Node(own), _) if named == Some(*own) => Ok(()),
         (Principal::Node(own), _) => Err(Refusal {
             code: ErrorCode::NotAuthorized,
             message: format!("the certificate of node {own} is not valid for another node"),
         }),
-        (_, SecurityMode::On) => mutate!(Err(not_a_broker()), BrokerByItsWord => Ok(())),
+        (_, SecurityMode::On) => Err(not_a_broker()),
         (_, SecurityMode::Permissive) => {
             shared.metrics.tls().unverified_brokers.inc();
             Ok(())
@@ -67,10 +64,7 @@ pub(super) fn check_not_removed(shared: &Shared, principal: &Principal) -> Resul
 
 /// Whether a certificate is that of a node that was removed from the cluster.
 pub(crate) fn is_removed(shared: &Shared, principal: &Principal) -> bool {
-    mutate!(
-        matches!(principal, Principal::Node(node) if shared.addresses.was_removed(*node)),
-        RemovedNodeHeard => false
-    )
+    matches!(principal, Principal::Node(node) if shared.addresses.was_removed(*node))
 }
 
 fn not_a_broker() -> Refusal {

@@ -39,7 +39,6 @@ use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
 use super::{Answer, Call, Handle, Peer, Reply, refusal};
 use crate::access::Rights;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 mod in_transaction;
@@ -393,7 +392,7 @@ fn check(
     if config.restore_id.is_some() {
         partition.check_live(ErrorCode::Busy)?;
     }
-    if mutate!(config.mirror_id.is_some(), MirrorTakesProducers => false) {
+    if config.mirror_id.is_some() {
         partition.check_not_mirror()?;
     }
     check_lease(shared)?;
@@ -472,7 +471,7 @@ fn check_owner(shared: &Shared, peer: &Peer, header: &BatchHeader) -> Result<(),
         return Ok(());
     };
     let is_own = || matches!(&peer.caller.principal, Principal::User(name) if id.belongs_to(ProducerOwner::User(name)));
-    if !id.has_owner() || header.is_transactional || mutate!(is_own(), ProducerIdsShared => true) {
+    if !id.has_owner() || header.is_transactional || is_own() {
         return Ok(());
     }
     Rights::of(shared, &peer.origin(), Api::Produce.name()).refuse_foreign_producer()

@@ -9,7 +9,6 @@ use highwater_protocol::messages::{
 };
 
 use super::{Answer, Call, Handle};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 impl Handle for DescribeQuotasRequest {
@@ -38,10 +37,7 @@ pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> Measu
         let topic = partition.topic().as_str();
         if partition.leads_in().is_some() && !is_internal(topic) {
             for (_, place) in prefixes(&places, topic) {
-                bytes[*place] += mutate!(
-                    partition.retained_bytes(),
-                    QuotaIgnoresStore => partition.log().size_bytes()
-                );
+                bytes[*place] += partition.retained_bytes();
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The workload of `highwater verify` against followers. It is a unit test because only those have the broker's mutants.
+//! The workload of `highwater verify` against followers.
 
 use std::time::{Duration, Instant};
 

@@ -22,7 +22,6 @@ use tokio::time::Instant;
 use super::acknowledgement::{Wait, acknowledged};
 use super::produce::{append_refusal, check_disk, check_lease, check_storage};
 use super::{Answer, Call, Handle, refusal};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Bytes of the log that one request reads back.
@@ -90,7 +89,6 @@ fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>,
 }
 
 fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), Refusal> {
-    mutate!(LiveTopicRestored => return Ok(()));
     let config = partition.config();
     let problem = match config.restore_id.or(config.mirror_id) {
         Some(id) if id == restore_id => return Ok(()),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::controller::internal_topics::internal_topic;
-use highwater_coordination::schemas::{Change, Done, Refused, Schemas};
+use highwater_coordination::schemas::{Change, Refused, Schemas};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::internal_topics::InternalTopic;
@@ -46,7 +46,6 @@ use super::decisions::{Now, ask};
 use super::{Answer, Call, Handle};
 use crate::access::Rights;
 use crate::auth::caller::{Caller, Origin};
-use crate::mutant::{Mutant, mutate};
 use crate::resources::spawn;
 use crate::shared::Shared;
 
@@ -208,9 +207,6 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
         let plan = plan(shared, origin, request, Some(Arc::clone(&shard))).await;
         // A refusal needs the confirmation too: a former coordinator would miss a schema that exists.
         let Plan { change, respond } = plan.unwrap_or_else(|failure| refused(&failure).into());
-        mutate!(SchemaReadUnconfirmed => if matches!(change, Change::Confirm) {
-            return Ok(respond(Done::Nothing));
-        });
         let lowest = match &change {
             Change::Grant(ids) => ids.start,
             Change::Register(new) if !new.is_dry_run => {

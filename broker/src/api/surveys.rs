@@ -25,7 +25,6 @@ use tokio::sync::oneshot;
 
 use super::fetch::{PARTITION_BYTES, cold_reads};
 use super::{Answer, Peer, ProducerTurns, Response};
-use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::spawn::Aside;
 use crate::shared::Shared;
 
@@ -91,7 +90,7 @@ impl Peer {
     pub(super) fn for_aside(&self) -> Self {
         Self {
             // Without it, a client's request would count as one of the broker that has forwarded it.
-            is_forwarded: mutate!(self.is_forwarded, ForwardedSurveyPassesForBroker => false),
+            is_forwarded: self.is_forwarded,
             cold_reads: Some(cold_reads()),
             ..self.for_one_request()
         }
@@ -104,7 +103,7 @@ impl Peer {
     /// The connection begins no other request until the turns are sent back.
     pub(super) fn lend_turns(&mut self) -> (oneshot::Sender<ProducerTurns>, ProducerTurns) {
         let (give_back, lent_turns) = oneshot::channel();
-        mutate!(self.lent_turns = Some(lent_turns), ValidatedBatchOvertaken => ());
+        self.lent_turns = Some(lent_turns);
         (give_back, std::mem::take(&mut self.producer_turns))
     }
 }

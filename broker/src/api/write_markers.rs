@@ -24,7 +24,6 @@ use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
 use super::coordinated::{check_not_internal, unexpected};
 use super::{Answer, Call, Handle, refusal};
 use crate::api::decisions::{Now, ask};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Time limit for markers to be committed. The coordinator sends the others again. Short, because the transactions whose
@@ -137,7 +136,7 @@ fn append(
     check_not_internal(partition.topic())?;
     // A marker would take an offset that belongs to a record of the backup, or of the mirror's source.
     partition.check_live(ErrorCode::Busy)?;
-    mutate!(partition.check_not_mirror()?, MirrorTakesMarkers => ());
+    partition.check_not_mirror()?;
     if !shared.lease.is_valid() {
         let message = "this broker's lease has expired";
         return Err(refusal(ErrorCode::NotLeader, message));

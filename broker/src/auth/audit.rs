@@ -22,7 +22,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde::Serialize;
 
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 use crate::resources::clock::Clock;
 use crate::telemetry::metrics::Metrics;
 
@@ -257,7 +256,7 @@ impl Audit {
     pub(crate) fn check_writable(&self) -> Result<(), Refusal> {
         let backlog = self.mailbox.backlog.lock();
         let is_stuck = backlog.is_failing || backlog.changes.len() > QUEUED_BYTES_MAX;
-        if mutate!(is_stuck, ChangeNotAudited => false) && self.config.is_required == Switch::On {
+        if is_stuck && self.config.is_required == Switch::On {
             return Err(Refusal {
                 code: ErrorCode::Busy,
                 message: "the audit log cannot be written, and audit.required is on; see the broker's log".to_owned(),

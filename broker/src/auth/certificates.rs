@@ -22,7 +22,6 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use super::caller::Caller;
-use crate::mutant::{Mutant, internal, mutate};
 use crate::resources::spawn;
 use crate::telemetry::metrics::TlsMetrics;
 
@@ -197,11 +196,8 @@ impl Certificates {
         if tls.is_same(&before.tls) {
             return Ok(false);
         }
-        mutate!(tls.check_keeps_revocations(&before.tls)?, RevocationsForgotten => ());
-        mutate!(
-            tls.check_keeps_clients(&before.tls, &self.hosts)?,
-            internal::Mutant::ReloadLocksClientsOut => ()
-        );
+        tls.check_keeps_revocations(&before.tls)?;
+        tls.check_keeps_clients(&before.tls, &self.hosts)?;
         report_hosts(&tls, &self.hosts, &self.metrics);
         warn_of_unknown_issuers(&tls);
         let generation = before.generation + 1;
@@ -296,7 +292,7 @@ impl Credential {
     pub(crate) fn check(&mut self, certificates: &Certificates) -> Result<(), String> {
         let set = certificates.in_force.load();
         let is_current = set.generation == self.generation && tls::now() <= self.not_after;
-        if mutate!(!is_current, CertificateCheckedOnce => false) {
+        if !is_current {
             *self = Self::of(
                 &self.chain,
                 matches!(self.principal, Principal::Node(_)),

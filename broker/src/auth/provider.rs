@@ -18,7 +18,6 @@ use highwater_security::jwt::{self, Claims, Expected, KeySet, TokenError};
 use tracing::{info, warn};
 
 use super::https;
-use crate::mutant::{Mutant, mutate};
 use crate::resources::spawn;
 use crate::telemetry::metrics::Metrics;
 
@@ -124,7 +123,7 @@ impl Provider {
                 warn!(
                     "{source} has no RSA, P-256, P-384 or Ed25519 key for signatures; no token is accepted"
                 );
-                mutate!(self.keys.store(Arc::new(keys)), WithdrawnKeysKept => ());
+                self.keys.store(Arc::new(keys));
                 false
             }
             Ok(keys) => {

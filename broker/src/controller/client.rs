@@ -25,7 +25,6 @@ use crate::cluster::addresses::Addresses;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::peers::Peers;
 use crate::controller::{Controller, refusal};
-use crate::mutant::{Mutant, mutate};
 use crate::resources::spawn::{Erased, erase, restore};
 
 /// Pause between two attempts.
@@ -273,7 +272,6 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<Erased, RequestError> {
         let (api, peers) = (request.api(), &self.controller.peers);
-        let origin = mutate!(origin, CallerNotForwarded => None);
         let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default())
             && api != Api::JoinCluster;
         if self.mode == SecurityMode::Off || !is_wrapped(api) || is_anonymous {

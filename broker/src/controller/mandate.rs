@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 
 use super::ChangeError;
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 
 tokio::task_local! {
     /// Not an argument of each request's `carry_out`, so that none can forget to pass it on.
@@ -71,14 +70,14 @@ impl Mandate {
     pub(super) fn check(&self, image: &ClusterImage) -> Result<(), ChangeError> {
         let has_lapsed = self.caller.is_outdated(image)
             || self.was_administrator && !self.caller.is_administrator(image);
-        if mutate!(has_lapsed, MandateNotChecked => false) {
+        if has_lapsed {
             return Err(ChangeError::MandateLapsed);
         }
         let (acls, mut allowed_by) = (image.security().acls(), self.allowed_by.lock());
         if let Some(is_allowed) = &self.is_allowed
             && !allowed_by.as_ref().is_some_and(|last| last.is_same(acls))
         {
-            if mutate!(!is_allowed(), QueuedRequestKeepsRight => false) {
+            if !is_allowed() {
                 return Err(ChangeError::RightWithdrawn);
             }
             *allowed_by = Some(acls.clone());

@@ -14,7 +14,6 @@ use tracing::info;
 use super::client::{ControllerRequest, IsVisible, Outcome};
 use super::topics::{known, validated};
 use super::{Controller, now_ms};
-use crate::mutant::{Mutant, mutate};
 
 /// Longest wait for heartbeats. It ends before the broker that has forwarded the request gives the attempt up.
 const HEARTBEATS_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -45,9 +44,10 @@ impl ControllerRequest for SetReplicasRequest {
         let topic = controller.image().topic(&self.topic).cloned();
         let has_more = |partition: &PartitionImage| partition.replicas.len() > self.replicas.into();
         let drops = topic.is_some_and(|topic| topic.partitions.iter().any(has_more));
-        let silent = match mutate!(drops, SilentBrokerKept => false) && !self.validate_only {
-            true => controller.silent_brokers().await,
-            false => Vec::new(),
+        let silent = if drops && !self.validate_only {
+            controller.silent_brokers().await
+        } else {
+            Vec::new()
         };
         let (asked, this) = (self.clone(), Arc::clone(controller));
         let change = controller.change(move |situation| {

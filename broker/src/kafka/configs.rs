@@ -21,7 +21,6 @@ use super::broker_loggers::{self, BROKER_LOGGER};
 use super::topics::Refused;
 use super::{Deferred, Handlers, broker_configs, group_configs};
 use crate::api::configs::config_description;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The cluster stores the default of this setting with each topic.
@@ -429,8 +428,7 @@ pub(super) fn changes<'a>(
         None => (&none, shared.agreed().config.topic_defaults.tiered),
     };
     // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
-    let may_tier = mutate!(shared.config.tier.store.is_some(), KafkaTiersToDataDirectory => true)
-        || now != Tiered::Off;
+    let may_tier = shared.config.tier.store.is_some() || now != Tiered::Off;
     let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
     for (name, text) in wanted {
         let keys = kafka::native_keys(name).map_err(invalid)?;

@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use super::{Call, Handlers};
 use crate::access::Rights;
-use crate::mutant::{Mutant, mutate};
 
 /// A topic as the client has named it: one of the two is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +81,6 @@ impl Use {
                 .map_or("", |topic| topic.name.as_str()),
         };
         let resource = (ResourceKind::Topic, name);
-        mutate!(PlanNotChecked => return found);
         match self {
             Self::Translated(operation) if rights.may(operation, resource) => found,
             Self::Translated(operation) | Self::Direct(operation) => rights

@@ -17,7 +17,6 @@ use highwater_protocol::messages::AclOperation::{
 use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
 
 use crate::access::{CLUSTER, Resource, Rights};
-use crate::mutant::{Mutant, mutate};
 
 /// An API with its rule.
 pub(super) trait Guarded: Request {
@@ -37,7 +36,7 @@ fn denied(rights: &Rights<'_>, operation: AclOperation, resource: Resource<'_>) 
 }
 
 fn as_member(rights: &Rights<'_>, group: &str) -> Option<i16> {
-    mutate!(denied(rights, Read, (Group, group)), ClassicGroupsOpen => None)
+    denied(rights, Read, (Group, group))
 }
 
 fn as_producer(rights: &Rights<'_>, transactional_id: &str) -> Option<i16> {

@@ -34,7 +34,6 @@ use super::{Call, Recipient, decoded, guarded, known};
 use crate::access::Rights;
 use crate::api::{Answer, Peer, Response, WAIT_MS_MAX};
 use crate::auth::caller::Origin;
-use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The size of a thread's table. Requests whose hashes have the same slot only share less often.
@@ -182,10 +181,7 @@ impl SharedPoll {
     }
 
     fn checks_rights(&self) -> bool {
-        mutate!(
-            self.shared.config.security_mode() != SecurityMode::Off,
-            SharedFetchNotChecked => false
-        )
+        self.shared.config.security_mode() != SecurityMode::Off
     }
 
     /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
@@ -279,8 +275,7 @@ impl Guest {
         let delivery = original.delivery()?;
         let response = original.for_other_fetch(to.correlation_id)?;
         // The broker may have been suspended since the host's check.
-        let has_lease = mutate!(shared.lease.is_valid(), SharedFetchIgnoresLease => true);
-        if !has_lease || !self.poll.authorizes(&self.origin) {
+        if !shared.lease.is_valid() || !self.poll.authorizes(&self.origin) {
             return None;
         }
         shared.metrics.delivered(delivery);

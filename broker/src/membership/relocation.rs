@@ -24,7 +24,6 @@ use crate::cluster::identity::Identity;
 use crate::cluster::peers::Dialing;
 use crate::membership::formation::Newcomer;
 use crate::membership::{seeds, stale_copy};
-use crate::mutant::internal::{Mutant, mutate};
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::readiness::Readiness;
@@ -234,7 +233,7 @@ fn twin(answers: &Answers, node: NodeId, incarnation: IncarnationId) -> Option<&
     let mut answers = answers.iter();
     let found =
         answers.find(|(_, one)| one.node_id == Some(node) && one.incarnation != incarnation);
-    mutate!(found.map(|(at, _)| at), CopyPassesForMoved => None)
+    found.map(|(at, _)| at)
 }
 
 /// Whether a broker shows that the cluster is still where it was. A learner without a controller does not, because its

@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use highwater_protocol::messages::DiskReport;
 use parking_lot::Mutex;
 
-use crate::mutant::{Mutant, mutate};
-
 /// Followers stop at this fraction of the producers' limit. The rest is for metadata, indexes and
 /// the files that a start writes.
 const FOLLOWERS_PART: u64 = 4;
@@ -41,7 +39,7 @@ impl Writers {
 
 /// The size of a file system without the blocks that it reserves for others, so that it is as full as `df` says.
 pub(crate) fn usable_blocks(blocks: u64, unused: u64, available: u64) -> u64 {
-    mutate!(blocks.saturating_sub(unused).saturating_add(available), ReserveCountsAsUsed => blocks)
+    blocks.saturating_sub(unused).saturating_add(available)
 }
 
 /// Free and total space.

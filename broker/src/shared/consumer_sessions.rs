@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 pub(crate) use self::session::{Asked, Circumstances, Session, Size, TopicRef};
-use crate::mutant::{Mutant, mutate};
 
 /// Every session of a partition adds to the cost of an append there.
 const SESSIONS_MAX: usize = 2000;
@@ -65,7 +64,7 @@ pub(crate) struct Claim<'a> {
 
 impl Slot {
     fn belongs_to(&self, principal: &Principal) -> bool {
-        mutate!(self.owner == *principal, FetchSessionsShared => true)
+        self.owner == *principal
     }
 }
 
@@ -84,8 +83,7 @@ impl Table {
     }
 
     fn has_room(&self, size: Size, bytes_max: usize) -> bool {
-        let fits = self.slots.len() < SESSIONS_MAX && self.size.bytes + size.bytes <= bytes_max;
-        mutate!(fits, FetchSessionsUnbounded => true)
+        self.slots.len() < SESSIONS_MAX && self.size.bytes + size.bytes <= bytes_max
     }
 }
 
@@ -132,7 +130,7 @@ impl ConsumerSessions {
         let slot = table.slots.get_mut(&id);
         let slot = slot.filter(|slot| slot.belongs_to(claim.principal));
         let slot = slot.ok_or(FETCH_SESSION_ID_NOT_FOUND)?;
-        if mutate!(slot.next_epoch != epoch, FetchSessionEpochIgnored => false) {
+        if slot.next_epoch != epoch {
             return Err(INVALID_FETCH_SESSION_EPOCH);
         }
         if slot.uses_topic_ids != claim.uses_topic_ids {

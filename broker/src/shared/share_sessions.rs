@@ -19,7 +19,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::used_queues::UsedQueues;
-use crate::mutant::internal::{Mutant, mutate};
 
 /// The epochs of the first and the last request of a session.
 pub(crate) const OPEN: i32 = 0;
@@ -117,13 +116,6 @@ impl ShareSessions {
         epoch: i32,
         change: impl FnOnce(&mut BTreeSet<TopicPartition>),
     ) -> Result<Advanced, Refused> {
-        let key = mutate!(
-            key,
-            ShareSessionsShared => SessionKey {
-                principal: Principal::Anonymous,
-                ..key
-            }
-        );
         let session = if epoch == OPEN {
             self.open(own, key)?
         } else {

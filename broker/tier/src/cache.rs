@@ -162,7 +162,7 @@ impl Drop for Charge {
 /// Loaded blocks, on loan to a response. Any slice of them keeps all of their memory.
 struct Lent {
     bytes: Bytes,
-    _charge: Option<Arc<Charge>>,
+    _charge: Arc<Charge>,
 }
 
 impl AsRef<[u8]> for Lent {

@@ -28,7 +28,6 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::proof::list_twice;
 use crate::load::{unless_lost, verified};
-use crate::mutant::{Mutant, mutate};
 use crate::owner::{self, Claim};
 use crate::queues::{SavedLetters, SavedQueue};
 
@@ -303,7 +302,7 @@ impl Writer {
             self.other = Some((newest, now));
             self.sightings += 1;
         }
-        mutate!(self.sightings >= TWIN_SIGHTINGS, TwinUnnoticed => false)
+        self.sightings >= TWIN_SIGHTINGS
     }
 
     /// Writes the catalog that follows the `earlier` ones. If it is too large to be read, its handled dead letters are left out,
@@ -325,7 +324,8 @@ impl Writer {
         }
         let listed = Listed {
             // If the claims were deleted, their numbers have begun again.
-            owner: mutate!(earlier.last(), CatalogSortedByClaimAlone => None)
+            owner: earlier
+                .last()
                 .map_or(0, |last| {
                     last.owner
                         .saturating_add((last.cluster != claim.cluster).into())
@@ -395,8 +395,7 @@ impl Succession {
         let newest = list(host).await?.pop();
         let since = *self.since.get_or_insert(host.moment());
         if let Some((first, wait_ms)) = self.first {
-            return Ok(now >= since.plus_millis(wait_ms)
-                && mutate!(newest == first, LiveQuorumSucceeded => true));
+            return Ok(now >= since.plus_millis(wait_ms) && newest == first);
         }
         let mut interval_ms = own_interval_ms;
         if let Some(listed) = &newest
@@ -419,7 +418,7 @@ pub async fn prune(host: &impl Host, listed: &[Listed]) -> Result<(), TierError>
         .windows(2)
         .take(listed.len().saturating_sub(KEPT_MIN))
     {
-        let is_last = mutate!(pair[0].owner != pair[1].owner, FormerOwnersCatalogPruned => false);
+        let is_last = pair[0].owner != pair[1].owner;
         if now.age_ms(pair[0].written) > Some(KEPT_MS) && !is_last {
             host.confirm_owner().await?;
             host.delete(&pair[0].name()).await?;

@@ -9,8 +9,6 @@ use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
 use highwater_protocol::messages::TierObject;
 use highwater_replica::key::Key;
 
-use crate::mutant::{Mutant, mutate};
-
 /// The version in which every envelope has the protocol's types.
 pub(crate) const VERSION: ApiVersion = ApiVersion(1);
 /// No larger envelope is loaded. The largest one is the index of a piece that consists of aborted transactions.
@@ -79,8 +77,7 @@ pub(crate) fn open<T: Payload>(key: Key, object: TierObject, bytes: &Bytes) -> R
     if body.starts_with(&T::KIND) && version > T::VERSION_MAX {
         return Err(Flaw::Version(version));
     }
-    let is_ours = mutate!(body.starts_with(&head), ForeignObjectAccepted => true);
-    require(is_ours, "it was written under another name")?;
+    require(body.starts_with(&head), "it was written under another name")?;
     let mut input = Decoder::new(bytes.slice(head.len()..body.len()));
     let payload = T::decode(&mut input, ApiVersion(version)).ok();
     payload

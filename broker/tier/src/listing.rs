@@ -12,7 +12,6 @@ use crate::error::TierError;
 use crate::host::{Host, StoreError};
 use crate::load::{Trailer, discover, resolve, unless_lost, verified, verify_piece};
 use crate::manifest::{Entry, Manifest};
-use crate::mutant::{Mutant, mutate};
 use crate::names::{self, HEAD};
 
 pub(crate) mod proof;
@@ -134,7 +133,7 @@ impl Listing {
                 .last()
                 .filter(|last| last.object() == Some(object));
             let mut is_intact = true;
-            if let Some(own) = mutate!(own, DamagedOrphanPreferred => None) {
+            if let Some(own) = own {
                 is_intact = unless_lost(verify_piece(host, self.key, own).await)?.is_some();
             }
             if is_intact {

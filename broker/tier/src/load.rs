@@ -12,7 +12,6 @@ use crate::host::Host;
 use crate::index::{Block, Index};
 use crate::listing::proof::get;
 use crate::manifest::{Entry, Manifest, Piece, place_of};
-use crate::mutant::{Mutant, mutate};
 use crate::names;
 
 /// Wrong bytes count as damage only if this many reads return the same ones. Otherwise they were changed on the way.
@@ -30,7 +29,7 @@ impl Doubts {
         self.0.push(crc32c::crc32c(bytes));
         match flaw {
             Flaw::Version(version) => Err(TierError::TooNew { name, version }),
-            _ if mutate!(self.0.len() < READS, WrongBytesAreDamage => false) => Ok(()),
+            _ if self.0.len() < READS => Ok(()),
             Flaw::Wrong(reason) if self.0.iter().all(|crc| *crc == self.0[0]) => {
                 Err(TierError::Damaged { name, reason })
             }

@@ -19,7 +19,6 @@ use crate::cache::{Cache, Miss, Reader, entry_at};
 use crate::index::Index;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, mutate};
 
 /// How many look-ups are remembered, and for how long after their last use.
 const SEARCHES_MAX: usize = 1 << 16;
@@ -177,7 +176,7 @@ impl Cache {
             };
             search.reached = search.reached.max(block.first);
             let (_, bytes) = self.glance(reader, entry, search.reached)?;
-            let from = mutate!(search.reached, LookupBelowStart => block.first);
+            let from = search.reached;
             let batches = Batches::new(&bytes[..block.length as usize]).flatten();
             let mut batches = batches.filter(|(header, _)| {
                 header.next_offset() > from && header.newest_timestamp() >= time

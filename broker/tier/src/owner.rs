@@ -5,7 +5,6 @@
 use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 
 use crate::host::{Host, StoreError};
-use crate::mutant::{Mutant, mutate};
 
 /// The cluster of a claim that only ends the one before it.
 const NOBODY: ClusterId = ClusterId::from_bytes([0; 16]);
@@ -85,9 +84,6 @@ impl Standing {
             .iter()
             .find(|claim| !is_ours(claim) && !is_earlier(claim));
         let own = newest.iter().find(is_ours);
-        mutate!(TiedClaimOwns => if let Some(own) = own {
-            return Self::Ours(*own);
-        });
         match (own, foreign) {
             (_, Some(other)) => Self::Foreign(*other),
             (Some(own), None) => Self::Ours(*own),

@@ -18,7 +18,6 @@ use crate::index::Index;
 use crate::listing::Listing;
 use crate::load::{load_blocks, load_index, load_manifest, unless_lost};
 use crate::manifest::{Entry, Manifest};
-use crate::mutant::{Mutant, mutate};
 use crate::queues::SavedQueue;
 
 /// What the store has of a partition.
@@ -82,9 +81,8 @@ pub async fn find(
         .setting("cleanup.policy")
         .is_some_and(|policy| policy.to_lowercase().contains("compact"));
     let listing = Listing::thorough(host, key).await?;
-    let after = mutate!(old.round, RecoveryForgetsDeletions => 0);
     let mut newest = listing
-        .newest(host, after.saturating_add(1)..u64::MAX)
+        .newest(host, old.round.saturating_add(1)..u64::MAX)
         .await?;
     if let (None, Some(place)) = (&newest, &old.manifest) {
         newest = unless_lost(load_manifest(host, key, place).await)?
@@ -107,7 +105,7 @@ pub async fn find(
         None => found.pointer = old.clone(),
     }
     let (pointer, manifest) = (&mut found.pointer, &found.manifest);
-    if !is_copy && mutate!(old.start > pointer.start, RecoveryForgetsDeletions => false) {
+    if !is_copy && old.start > pointer.start {
         (pointer.start, pointer.end) = (old.start, pointer.end.max(old.start));
         pointer.bytes = manifest.bytes_from(old.start);
     }
@@ -233,10 +231,7 @@ impl<'a> Refill<'a> {
                 0
             };
             for (header, batch) in Batches::new(&batches.unwrap_or_default()).flatten() {
-                let is_aborted = mutate!(
-                    aborted.contains(&header, batch),
-                    RecoveryKeepsAborted => false
-                );
+                let is_aborted = aborted.contains(&header, batch);
                 let is_new = header.base_offset >= next && header.next_offset() > from;
                 if is_new && header.record_count > 0 && !header.is_control && !is_aborted {
                     fill(&mut out, next, header.base_offset);
@@ -296,7 +291,7 @@ impl Positions {
             .filter(|topic| topic.setting("tiered") == Some("on"));
         let is_covered = uploading.flat_map(CatalogTopic::keyed).all(|(key, then)| {
             found.get(&key).is_none_or(|now| match then.end {
-                Some(end) => mutate!(end <= now.pointer.end, RecoverySkipsWork => true),
+                Some(end) => end <= now.pointer.end,
                 None => catalog.written <= now.manifest.complete_until,
             })
         });

@@ -20,7 +20,6 @@ use super::start::Unstable;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::RequestError;
-use crate::mutant::{Mutant, mutate};
 use crate::reader::{Key, Start};
 
 /// Whether the offset that a start stands for changes when records are written.
@@ -76,7 +75,6 @@ impl Census {
 
     /// Where to begin in a partition without a committed offset, if the consumer's own start could skip records of it.
     pub(super) fn start_of(&self, key: Key) -> Option<Start> {
-        mutate!(AddedPartitionSkipped => return None);
         if self.is_new(key) {
             return Some(Start::Beginning);
         }

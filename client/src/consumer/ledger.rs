@@ -9,7 +9,6 @@ use highwater_protocol::ids::Offset;
 use tokio::time::Instant;
 
 use super::commits::Mark;
-use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
 /// Names an entry. It is never used twice, so a receipt from before a seek or a rebalance finishes nothing.
@@ -46,7 +45,6 @@ impl Account {
             .into_iter()
             .flatten()
             .min_by_key(|(serial, _)| **serial);
-        let first = mutate!(first, CommitPassesGap => None);
         first.map_or(self.end, |(_, entry)| entry.before)
     }
 
@@ -126,7 +124,7 @@ impl Ledger {
         if let Some(account) = self.accounts.get_mut(&receipt.key)
             && let Some(entry) = account.open.remove(&receipt.serial)
         {
-            mutate!(account.failed.insert(receipt.serial, entry), FailedRecordPassed => ());
+            account.failed.insert(receipt.serial, entry);
             if account.failed.len() > 1 {
                 account.failed.pop_last();
             }
@@ -167,7 +165,7 @@ impl Ledger {
 
     /// Forgets a partition, whose position was set anew or which is given up.
     pub(super) fn forget(&mut self, key: Key) {
-        mutate!(self.accounts.remove(&key), SeekKeepsReceipts => ());
+        self.accounts.remove(&key);
         self.with_dropped.remove(&key);
         self.with_failed.remove(&key);
     }

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 
 use crate::error::RequestError;
 use crate::moment::millis;
-use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
 /// Time for the response to a heartbeat, after the time for which the coordinator may hold it, with the default session.
@@ -490,8 +489,7 @@ impl Member {
     /// Whether offsets of a partition may be committed. A process that was suspended may ask before anybody has found that
     /// its session is over.
     pub(super) fn may_commit(&self, key: Key, tenure: u64, now: Instant) -> bool {
-        let expires_at = mutate!(self.expires_at(), CommitAfterSession => None);
-        expires_at.is_none_or(|at| now < at) && self.owns(key, tenure)
+        self.expires_at().is_none_or(|at| now < at) && self.owns(key, tenure)
     }
 
     /// The present ownership of a partition.

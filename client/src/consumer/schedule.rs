@@ -7,7 +7,6 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-use crate::mutant::{Mutant, mutate};
 use crate::reader::Key;
 
 /// So many records may wait in any lane, also before its pace is known.
@@ -97,7 +96,6 @@ impl<T> Schedule<T> {
 
     /// Adds the next record of a partition. It has at least one byte.
     pub(super) fn add(&mut self, partition: Owned, lane: Option<u64>, bytes: u64, record: T) {
-        let lane = mutate!(lane, OrderIgnored => None);
         let window = self.windows.entry(partition).or_default();
         let ticket = Ticket {
             partition,
@@ -135,9 +133,7 @@ impl<T> Schedule<T> {
             window.waiting -= 1;
             let may_start = match starting(ticket.partition) {
                 Starting::Everything => true,
-                Starting::Gaps => {
-                    mutate!(ticket.place < window.last_started, DrainLeavesGaps => false)
-                }
+                Starting::Gaps => ticket.place < window.last_started,
                 Starting::Nothing => false,
             };
             if may_start {
@@ -184,7 +180,7 @@ impl<T> Schedule<T> {
         } else {
             self.waiting_max
         };
-        let is_over_share = mutate!(window.span() > share, SlowPartitionNotPaused => false);
+        let is_over_share = window.span() > share;
         window.deep_lane = window.deep_lane.filter(|lane| {
             let lane = self.lanes.get(lane);
             lane.is_some_and(|lane| lane.waiting.len() > lane.depth_max / 2)

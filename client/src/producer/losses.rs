@@ -14,7 +14,6 @@ use tracing::warn;
 use super::ack::{BatchState, Told};
 use super::batch::Batch;
 use crate::error::{SendError, Undelivered};
-use crate::mutant::{Mutant, mutate};
 use crate::outages::Reminder;
 
 /// The memory of a lost batch besides its records, rounded up.
@@ -80,7 +79,7 @@ impl Ledger {
             if self.earlier_bytes + lost.bytes() > bytes_max {
                 lost.undelivered.batch = Bytes::new();
                 if !is_held {
-                    mutate!(self.count(lost), UnkeptLossNotCounted => ());
+                    self.count(lost);
                     continue;
                 }
             }
@@ -140,7 +139,6 @@ impl Losses {
         if ledger.is_closing {
             ledger.awaited.push(lost(batch.bytes.clone()));
         } else if let Some(bytes_max) = self.bytes_max {
-            mutate!(EarlierLossForgotten => return);
             // The batch may be a small part of the memory that it keeps alive.
             let lost = lost(Bytes::copy_from_slice(&batch.bytes));
             ledger.earlier_bytes += lost.bytes();

@@ -16,7 +16,6 @@ use super::{Assignments, Translation, limits, quorum};
 use crate::error::Fault;
 use crate::file::{Contents, FILE_BYTES_MAX};
 use crate::input;
-use crate::mutant::{Mutant, mutate};
 
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
@@ -100,7 +99,7 @@ impl KafkaImage {
         let is_broker = OF_A_BROKER.iter().any(is_set) || consent.is_some_and(is_yes);
         // A file in a folder that we may not enter must not pass for a missing one.
         let has_file = file.try_exists().unwrap_or(true);
-        if !has_file && mutate!(!is_broker, AnyContainerIsKafkas => false) {
+        if !has_file && !is_broker {
             return None;
         }
         let mut translation = Translation::new(file);
@@ -230,14 +229,14 @@ impl Translation<'_> {
     }
 
     fn refuse_protection(&mut self, all: &mut Assignments) {
-        if let Some(one) = mutate!(listeners::protection(all), SecureListenerRunsOpen => None) {
+        if let Some(one) = listeners::protection(all) {
             self.refuse(&one.key, one.line, PROTECTS);
             // The rules for a file would report it again.
             all.remove(PROTOCOLS);
         }
         all.retain(|_, one| {
             let is_refused = asks_for_protection(one);
-            if mutate!(is_refused, ProtectionIsIgnored => false) {
+            if is_refused {
                 self.refuse(&one.key, one.line, PROTECTS);
             }
             !is_refused

@@ -10,7 +10,6 @@ use x509_parser::extensions::GeneralName;
 
 use super::TlsFileError;
 use super::files::Reading;
-use crate::mutant::{Mutant, mutate};
 
 /// The containers of Active Directory in which only administrators create accounts. `Computers` is not one of them: by default,
 /// every user may add a computer with any name.
@@ -93,7 +92,7 @@ impl Facts {
             // A subject is encoded from the root of its directory to its holder.
             [Some(container), name] if CONTAINERS.contains(&container) => name,
             // Issuers differ in which of the names they verify.
-            _ => mutate!(None, LastCommonNameCounts => common_names.last().copied().flatten()),
+            _ => None,
         };
         let not_before = certificate.validity().not_before.timestamp();
         let issuer = certificate.issuer().iter_common_name().next();

@@ -102,9 +102,8 @@ impl Cleaned {
         }
         let (from, to) = (self.count_up_to(self.dated), self.count_up_to(clean_end));
         let completed = self.passes[from..to].last().map(|pass| pass.at);
-        let at = mutate!(now, TombstonesAgeUnsettled => completed.unwrap_or(now));
         self.passes.drain(from..to);
-        self.passes.insert(from, Pass { clean_end, at });
+        self.passes.insert(from, Pass { clean_end, at: now });
         self.settled_at = completed.or(self.settled_at);
         (self.dated, self.is_unsaved) = (clean_end, true);
         self.thin();
@@ -269,7 +268,7 @@ impl Log {
     /// earlier leader, which are lost.
     pub(crate) fn settle_within_log(&self) -> Result<(), StorageError> {
         let end = self.end();
-        if mutate!(self.settled_end() > end, SettledBeyondEnd => false) {
+        if self.settled_end() > end {
             self.write_settled(end)?;
         }
         Ok(())

@@ -187,7 +187,7 @@ impl NewSegment {
         self.fill_gap()?;
         // With an untimed batch and no file, the segment would look as if it had lost its file.
         let is_told = self.newest_ms >= Some(floor_ms) && !self.has_untimed;
-        if mutate!(is_told, CompactionForgetsTime => true) {
+        if is_told {
             return Ok(None);
         }
         let end = self.end;

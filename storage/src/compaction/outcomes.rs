@@ -118,7 +118,7 @@ impl Outcomes {
 
     /// Whether no replica needs a marker with this delete horizon.
     fn is_over(&self, horizon: Timestamp) -> bool {
-        let is_settled = mutate!(Some(horizon) < self.horizons_end, MarkerNotSettled => true);
+        let is_settled = Some(horizon) < self.horizons_end;
         self.now.age_ms(horizon) >= Some(0) && is_settled
     }
 }

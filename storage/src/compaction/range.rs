@@ -3,7 +3,6 @@
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
-use crate::mutant::{Mutant, mutate};
 use crate::options::CompactionOptions;
 use crate::segment::Segment;
 
@@ -174,8 +173,7 @@ pub(super) fn merged(
     let Some(first) = segments.first() else {
         return 0;
     };
-    let span_ms = mutate!(retention_ms, MergedBeyondRetention => None);
-    let time_max_ms = span_ms.map_or(i64::MAX, |span_ms| {
+    let time_max_ms = retention_ms.map_or(i64::MAX, |span_ms| {
         first.begun_ms().saturating_add(span_ms).max(first.time_ms)
     });
     let (mut bytes, mut largest, mut count) = (0, 0, 1);

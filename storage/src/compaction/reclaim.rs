@@ -21,7 +21,6 @@ use crate::error::{ReadError, StorageError};
 use crate::identity::COMPACTION_FORMAT;
 use crate::log::Log;
 use crate::map::Map;
-use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot;
 use crate::segment::{BatchPlace, Segment, Walk};
 use crate::stats::count;
@@ -164,14 +163,8 @@ impl Log {
         self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         self.seal_locked(&mut sync)?;
         // As before segments are deleted: no start may rebuild the producers from batches that are gone.
-        mutate!(
-            self.save_producers_before_trim(&mut sync, segment.end())?,
-            ReclaimForgetsProducers => ()
-        );
-        mutate!(
-            producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < end)?,
-            ReclaimForgetsProducers => ()
-        );
+        self.save_producers_before_trim(&mut sync, segment.end())?;
+        producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < end)?;
         self.dated_segments(now);
         Ok(Some(Compaction {
             log,

@@ -7,7 +7,6 @@ use crate::append::Unfinished;
 use crate::error::StorageError;
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
-use crate::mutant::{Mutant, mutate};
 use crate::seal::Seal;
 use crate::segment::{SavedTime, Segment, SegmentState};
 use crate::shortage::outlast;
@@ -45,7 +44,7 @@ impl Log {
         let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let is_listed = |source: &Source| self.has_sealed(&source.segment, &source.seal);
-        if mutate!(!sources.iter().all(is_listed), SourcesNotCompared => false) {
+        if !sources.iter().all(is_listed) {
             return Ok(false);
         }
         let state = SegmentState::sealed(seal);

@@ -143,7 +143,7 @@ impl Source {
         }
         let mut expected = newest.tail;
         for (_, header) in scanned.headers.range(newest.tail..) {
-            let may_be_torn = |at: Lsn| mutate!(at >= newest.synced_to, AnyBlockMayBeTorn => true);
+            let may_be_torn = |at: Lsn| at >= newest.synced_to;
             if header.position > expected && may_be_torn(expected) {
                 mutate!(break, BlockAfterTornCounts => ());
             } else if header.position != expected {

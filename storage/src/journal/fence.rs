@@ -57,9 +57,6 @@ impl Journal {
         &self,
         logs: impl IntoIterator<Item = LogKey>,
     ) -> BTreeMap<LogKey, Fence> {
-        mutate!(CommitNotAwaited => if self.flights.is_locked() {
-            return BTreeMap::new();
-        });
         let locked = self.quiet();
         let Some(ring) = locked.as_ref() else {
             return BTreeMap::new();

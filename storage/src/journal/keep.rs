@@ -13,7 +13,6 @@ use crate::engine::Engine;
 use crate::error::{IoError, StorageError};
 use crate::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
 use crate::layout;
-use crate::mutant::{Mutant, mutate};
 use crate::parallel;
 use crate::scheduler::Work;
 use crate::tail::to_usize;
@@ -216,7 +215,7 @@ impl Engine {
             let Some(head) = locked.as_ref().and_then(Ring::head) else {
                 break;
             };
-            let from = mutate!(at.max(head), ZerosOverBlocks => at.max(PAGE_BYTES)).min(bytes);
+            let from = at.max(head).min(bytes);
             at = bytes.min(from + turn.bytes);
             let written = file.write_all_at(&zeros[..to_usize(at - from)], from);
             written.map_err(IoError::on("write", &path))?;

@@ -154,7 +154,7 @@ impl OneLog {
         let bytes = source.read(last.at, last.length)?;
         if let Some((header, _)) = Batches::new(&bytes).map_while(Result::ok).last() {
             let is_whole = reaches(disk, dir, header.next_offset())?;
-            self.is_incomplete = mutate!(!is_whole, HoleBeforeEntryIgnored => false);
+            self.is_incomplete = !is_whole;
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl OneLog {
         let mut found = Vec::new();
         for place in places {
             // The file has lost synced bytes. With its length restored, recovery would not notice.
-            if mutate!(place.position > file_bytes, ReplayMakesHole => false) {
+            if place.position > file_bytes {
                 continue;
             }
             let bytes = source.read(place.at, place.length)?;
@@ -262,8 +262,7 @@ impl Engine {
         // If no log of a kept journal is opened, its damage affects none. The start that opens one finds the damage again.
         let is_refused = |log: &LogKey| outcome.refused.contains_key(log);
         let is_unused = !journal.logs.is_empty() && journal.logs.iter().all(is_refused);
-        let counts = mutate!(!is_unused, JournalDamageCut => false);
-        if let Some(damage) = replayed.damage.filter(|_| counts) {
+        if let Some(damage) = replayed.damage.filter(|_| !is_unused) {
             mutate!(JournalEndedBeforeDoubt => self.end_journal()?);
             self.disown_last_life()?;
             counters.journal_was_damaged.store(true, Ordering::Relaxed);

@@ -206,10 +206,7 @@ impl Ring {
 
     /// The fence that voids all entries of a log; `None` if it has none.
     pub(super) fn fence_for(&self, log: &LogKey) -> Option<Fence> {
-        let has_entries = mutate!(
-            self.last_entry.contains_key(log),
-            EntriesForgottenAtTail => *self.last_entry.get(log)? >= self.tail
-        );
+        let has_entries = self.last_entry.contains_key(log);
         has_entries.then_some(Fence {
             id: self.id,
             position: self.head,

@@ -2,8 +2,6 @@
 
 use highwater_protocol::ids::Timestamp;
 
-use crate::mutant::{Mutant, mutate};
-
 /// A longer gap between two readings may be a jump, and counts as this long. By default, retention supplies a reading every
 /// minute.
 pub(super) const STEP_MS_MAX: i64 = 2 * 60 * 1000;
@@ -24,7 +22,6 @@ impl SteadyClock {
             return;
         }
         self.reading = Some(now);
-        let passed = mutate!(step.clamp(0, STEP_MS_MAX), ClockJumpSilencesProducers => step.max(0));
-        self.elapsed_ms = self.elapsed_ms.saturating_add(passed);
+        self.elapsed_ms = self.elapsed_ms.saturating_add(step.clamp(0, STEP_MS_MAX));
     }
 }

@@ -10,7 +10,6 @@ use highwater_protocol::record_batch::BatchHeader;
 use super::Producer;
 use super::steady_clock::SteadyClock;
 use super::verdict::{SequenceError, UnitVerdict, Verdict, one};
-use crate::mutant::{Mutant, mutate};
 use crate::producer_budget::{
     Pressure, ProducerBudget, ProducerShare, SILENT_MS_MIN, with_reserve,
 };
@@ -327,7 +326,7 @@ impl Producers {
         if !is_admitted && let Some(share) = &self.share {
             share.on_refused();
         }
-        mutate!(is_admitted, NewProducersNeverWait => true)
+        is_admitted
     }
 
     /// Records a batch that is in the log. Never rejects it: a batch that a leader accepted is binding for its

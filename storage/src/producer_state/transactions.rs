@@ -216,8 +216,8 @@ impl Producers {
             let end_offset = known.last_offset.next();
             return Ok(MarkerVerdict::Duplicate { end_offset });
         }
-        let is_of_transaction_before = marker.epoch == known.epoch
-            && mutate!(version == TransactionVersion::Two, LateMarkerAccepted => false);
+        let is_of_transaction_before =
+            marker.epoch == known.epoch && version == TransactionVersion::Two;
         if marker.epoch < known.epoch || is_of_transaction_before {
             return Err(MarkerError::Outdated {
                 producer: marker.producer,

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use super::rebuild::{replay, saved_state, state_of};
 use crate::error::{ReadError, StorageError};
 use crate::log::{Log, SyncState};
-use crate::mutant::{Mutant, mutate};
 use crate::producer_snapshot::{self, ProducerSnapshot};
 use crate::producer_state::Producers;
 use crate::read::segment_of;
@@ -223,7 +222,6 @@ impl Log {
     /// The snapshot that a tiered log lacks for starting at `to`. That may take long, so syncs must not wait for it.
     pub(crate) fn producers_for_start(&self, to: Offset) -> Result<Option<Derived>, StorageError> {
         let is_tiered = self.writer.lock().options.is_tiered;
-        mutate!(StartLacksProducers => return Ok(None));
         if !is_tiered || to <= self.log_start() {
             return Ok(None);
         }
@@ -264,10 +262,7 @@ impl Log {
 
     /// Which of these sorted snapshots stay although there are newer ones. Eviction ends at the base of a segment.
     pub(super) fn kept_snapshots(&self, saved: &[Offset]) -> impl Fn(Offset) -> bool + use<> {
-        let is_tiered = mutate!(
-            self.writer.lock().options.is_tiered,
-            TierSnapshotsRemoved => false
-        );
+        let is_tiered = self.writer.lock().options.is_tiered;
         let floor = |offset: Offset| saved.iter().copied().rfind(|at| *at <= offset);
         let of_start = floor(self.log_start());
         let of_tier = floor(Offset::new(self.earlier.tier_end.load(Ordering::Relaxed)));

@@ -12,7 +12,6 @@ use highwater_protocol::ids::Offset;
 use super::{Found, Recovery};
 use crate::error::OpenError;
 use crate::layout::SegmentFileKind;
-use crate::mutant::{Mutant, mutate};
 use crate::scan::{ScanStart, scan};
 
 impl Found {
@@ -74,7 +73,7 @@ impl Recovery<'_> {
         let mut expected = base;
         let mut gap = None;
         for other in &chosen[first..] {
-            let is_trimmed = mutate!(other.name.base <= trimmed_to, UnfinishedCopyCounts => false);
+            let is_trimmed = other.name.base <= trimmed_to;
             if other.name.base != expected && !is_trimmed {
                 gap = Some(other.name.base);
                 break;
@@ -103,7 +102,7 @@ impl Recovery<'_> {
         let last = chosen[covered.clone()].last();
         let covers_last = last.is_none_or(|last| {
             let end = last.end().or(next);
-            mutate!(end.is_some_and(|end| end <= scanned.offset), UnfinishedCopyCounts => true)
+            end.is_some_and(|end| end <= scanned.offset)
         });
         let fills_gap = gap.is_none_or(|gap| scanned.offset >= gap) && covers_last;
         // Without its last part, it lacks offsets that its seal had, or it never had a seal.

@@ -8,7 +8,6 @@ use crate::disk::DiskFile;
 use crate::epoch_checkpoint::EpochCache;
 use crate::error::IoError;
 use crate::identity::ClosedLog;
-use crate::mutant::{Mutant, mutate};
 use crate::offset_index;
 use crate::scan::{ScanStart, scan};
 use crate::time_index::IndexBuilder;
@@ -20,7 +19,7 @@ impl Recovery<'_> {
         let proven = self
             .expected
             .map_or(Offset::ZERO, |closed| closed.log_start);
-        let is_doubted = mutate!(first > proven, StartWithoutCheckpoint => false);
+        let is_doubted = first > proven;
         is_doubted.then_some("its checkpoint is lost, and nothing else proves where it starts")
     }
 

@@ -196,10 +196,7 @@ impl Segment {
             times.is_guessed.store(false, order);
         }
         let last = batches.last().filter(|_| told.is_none());
-        let ends_empty = mutate!(
-            last.is_some_and(|last| last.header.record_count == 0),
-            CopiedGapIsAncient => false
-        );
+        let ends_empty = last.is_some_and(|last| last.header.record_count == 0);
         times.ends_empty.store(ends_empty, order);
     }
 
@@ -214,8 +211,6 @@ impl Segment {
         let bytes = small_file::read_all(disk, &self.path(SegmentFileKind::Time))?;
         let saved = bytes.map(|bytes| SavedTime::decode(&bytes).unwrap_or(self.open_time()));
         let has_timestamps = self.max_timestamp_ms().is_some_and(|newest| newest >= 0);
-        // The copy would hide what these mutants fail to write.
-        let copy = mutate!(copy, FloorNotSynced => None, FloorNotUpdated => None);
         let current = saved.filter(|saved| saved.end == self.end());
         let floor = match current.or(copy).or(saved) {
             Some(found) if found.end == self.end() => found.floor_ms,
@@ -223,11 +218,9 @@ impl Segment {
             _ => UNKNOWN,
         };
         self.times.floor.store(floor, Ordering::Relaxed);
-        // The check would hide the file that this mutant fails to write.
-        let is_unchecked = mutate!(saved.is_none(), FloorNotSynced => false);
         self.times
             .is_unchecked
-            .store(is_unchecked, Ordering::Relaxed);
+            .store(saved.is_none(), Ordering::Relaxed);
         *self.times.saved.lock() = saved;
         Ok(())
     }
@@ -261,7 +254,7 @@ impl Segment {
             let _ = time.compare_exchange(UNKNOWN, now, order, order);
         }
         // After a start this is a producer's timestamp.
-        mutate!(self.first_append.fetch_min(now, order), FirstAppendInFuture => ());
+        self.first_append.fetch_min(now, order);
     }
 
     /// Whether [`Self::time_ms`] may be too early until [`Log::check_floor`] has run. A floor from an append since the start is
@@ -334,7 +327,7 @@ impl Segment {
 
     /// Like [`Self::time_ms`], but a timestamp in the future counts as the time of its append.
     pub(crate) fn written_ms(&self) -> i64 {
-        mutate!(self.time_ms().min(self.last_append_ms()), FutureDelaysCompaction => self.time_ms())
+        self.time_ms().min(self.last_append_ms())
     }
 
     /// A file that only says that the segment has a floor: no segment ends at its base offset.
@@ -472,7 +465,6 @@ impl Log {
 
     /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
     pub(crate) fn save_new_times(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        mutate!(FloorNotSynced => return Ok(()));
         let list = self.segment_list();
         let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
         unsealed.try_for_each(|segment| self.save_time(sync, segment, false))
@@ -482,8 +474,7 @@ impl Log {
     pub(crate) fn save_times(&self) -> Result<(), StorageError> {
         let list = self.segment_list();
         for segment in self.known_times.saved.skip(&list, Segment::is_time_saved) {
-            let is_due = segment.unsaved_time(self.durable_end(), true).is_some();
-            if mutate!(is_due, FloorNotUpdated => false) {
+            if segment.unsaved_time(self.durable_end(), true).is_some() {
                 self.save_time(&mut self.lock_sync(), segment, true)?;
             }
         }

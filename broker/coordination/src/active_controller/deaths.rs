@@ -54,7 +54,7 @@ impl ActiveController {
     /// Whether an incarnation is known to be dead. Its last heartbeats may still arrive, and must neither renew its
     /// session nor unfence it: if it was fenced before it died, it has applied that fencing.
     pub(super) fn is_dead(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        mutate!(self.death_reported_ms(node, epoch).is_some(), DeadUnfenced => false)
+        self.death_reported_ms(node, epoch).is_some()
     }
 
     /// When the death of an incarnation was first reported here. Every start that fails before it registers repeats the report.

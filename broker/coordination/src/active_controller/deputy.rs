@@ -11,7 +11,6 @@ use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatRespon
 
 use super::{ActiveController, Situation};
 use crate::controller::heartbeat;
-use crate::health::mutant::{Mutant, mutate};
 
 /// Stands in for the policy during one decision.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ impl ActiveController {
         endangered.extend(registry.expired(now.image, now.now_ms, silence_ms));
         let is_safe = |node: &NodeId| {
             let may_be_fenced = endangered.contains(node) || registry.is_being_fenced(*node);
-            now.term == Some(self.term) && mutate!(!may_be_fenced, DeputyAnswersSuspect => true)
+            now.term == Some(self.term) && !may_be_fenced
         };
         let active = now.image.brokers().filter(|(_, one)| one.is_active());
         Deputy {
@@ -50,7 +49,7 @@ impl ActiveController {
     pub fn relieve_deputy(&mut self, deputy: Deputy) {
         for (node, (request, at_ms)) in deputy.heard {
             if !self.is_dead(node, request.broker_epoch) {
-                mutate!(self.memory.registry.touch(&request, at_ms), DeputyRenewsNoSession => ());
+                self.memory.registry.touch(&request, at_ms);
             }
         }
     }

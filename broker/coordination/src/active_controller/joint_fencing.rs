@@ -18,8 +18,6 @@ use super::presence::{Contact, Session};
 use super::{ActiveController, Situation};
 use crate::cluster_image::ClusterImage;
 use crate::controller::fence_brokers;
-use crate::health::mutant::Mutant as HealthMutant;
-use crate::mutant::{Mutant, mutate};
 use crate::reassignment::partitions_of;
 
 impl ActiveController {
@@ -55,10 +53,7 @@ impl ActiveController {
         let waited_ms = self.memory.round_began_ms.saturating_sub(since_ms);
         let defers = !failed.is_empty()
             && waited_ms < self.settings.session_ms
-            && mutate!(
-                loses_candidates(now.image, failed, &self.overdue_brokers(now, failed)),
-                FailedLeaveOneByOne => false
-            );
+            && loses_candidates(now.image, failed, &self.overdue_brokers(now, failed));
         self.memory.deferred_since_ms = defers.then_some(since_ms);
         defers
     }
@@ -90,15 +85,12 @@ impl ActiveController {
         let has_begun = now.image.broker(node).is_some_and(|one| one.shutting_down);
         let mut awaited = self.overdue_brokers(now, &leaving);
         for (other, broker) in now.image.brokers() {
-            let is_heard = mutate!(
-                has_begun && self.memory.registry.has_applied(other, deposed_at),
-                HealthMutant::ShutdownTrustsOldHeartbeats => true
-            );
+            let is_heard = has_begun && self.memory.registry.has_applied(other, deposed_at);
             if other != node && other != self.me && broker.is_active() && !is_heard {
                 awaited.insert(other);
             }
         }
-        mutate!(loses_candidates(now.image, &leaving, &awaited), FailedLeaveOneByOne => false)
+        loses_candidates(now.image, &leaving, &awaited)
     }
 
     /// The unfenced brokers that were not heard lately and have not failed yet.

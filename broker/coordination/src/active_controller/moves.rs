@@ -15,7 +15,6 @@ use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
 use crate::healing::{HealingPlan, LEADERS_PER_PLAN_MAX, plan_healing};
-use crate::mutant::{Mutant, mutate};
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 use crate::timers::LEADERSHIPS_RETURN_MS;
 
@@ -183,7 +182,7 @@ impl ActiveController {
         let has_relief = loads.values().any(|load| load.room_until_relief.is_some());
         let mut without_room = 0;
         // An empty plan must not pass for a balanced cluster if only the disks are in the way.
-        if mutate!(plan.moves.is_empty(), NoRoomIsBalanced => false) {
+        if plan.moves.is_empty() {
             for load in loads.values_mut() {
                 (load.disk_free_bytes, load.disk_total_bytes) = (u64::MAX, u64::MAX);
                 (load.disk, load.room_until_relief) = (None, None);

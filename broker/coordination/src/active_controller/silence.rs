@@ -55,12 +55,7 @@ impl Panel {
     /// The brokers that may still vouch after these answers; `None` if they could hold a lease. An answer binds only the
     /// process that gave it: the next one knows nothing of the ban.
     fn missing(self, agreed: &[Incarnation]) -> Option<BTreeSet<NodeId>> {
-        let has_agreed = |(node, epoch): &Incarnation| {
-            agreed.iter().any(|answer| {
-                answer.0 == *node && mutate!(answer.1 == *epoch, WitnessEpochIgnored => true)
-            })
-        };
-        let others = self.witnesses.iter().filter(|one| !has_agreed(one));
+        let others = self.witnesses.iter().filter(|one| !agreed.contains(one));
         let missing: BTreeSet<NodeId> = others.map(|(node, _)| *node).collect();
         mutate!(OneWitnessSuffices => if missing.len() < self.witnesses.len() {
             return Some(self.former);
@@ -128,7 +123,7 @@ impl ActiveController {
         let suspicion = |node: NodeId| {
             Some(Suspicion {
                 subject: (node, now.image.broker(node)?.epoch()?),
-                witnesses: self.to_ask(now, self.panel(now, node, timeout_ms)?, timeout_ms),
+                witnesses: self.to_ask(now, self.panel(now, node)?, timeout_ms),
                 index: now.index,
                 timeout_ms,
                 asked_ms: now.now_ms,
@@ -156,7 +151,7 @@ impl ActiveController {
         let (mut given_up, mut unheard) = (BTreeSet::new(), BTreeSet::new());
         for (suspicion, agreed) in answers {
             let (node, _) = suspicion.subject;
-            let panel = self.panel(now, node, suspicion.timeout_ms);
+            let panel = self.panel(now, node);
             if let Some(missing) = panel.and_then(|panel| panel.missing(agreed))
                 && self.is_still_silent(now, suspicion)
             {
@@ -169,19 +164,15 @@ impl ActiveController {
             return Ok(Decision::nothing(BTreeSet::new()));
         }
         for node in &given_up {
-            mutate!(EarlyFencingEndsSession => self.memory.registry.ended(*node));
             self.memory.registry.fencing_early(*node);
         }
         Ok(Decision::new(fence_brokers(now.image, &given_up), given_up))
     }
 
     /// The witnesses of a broker; `None` if they are too few, or if brokers that have left lately could give it a lease.
-    fn panel(&self, now: &Situation<'_>, subject: NodeId, timeout_ms: u64) -> Option<Panel> {
-        let period_ms = mutate!(self.settings.session_ms, EarlyFencedForgotten => timeout_ms);
-        let former = mutate!(
-            self.memory.departures.recent(now, subject, period_ms),
-            FormerWitnessForgotten => BTreeSet::new()
-        );
+    fn panel(&self, now: &Situation<'_>, subject: NodeId) -> Option<Panel> {
+        let period_ms = self.settings.session_ms;
+        let former = self.memory.departures.recent(now, subject, period_ms);
         let mut witnesses: Vec<Incarnation> = witnesses_of(now.image, subject).collect();
         witnesses.sort_by_key(|(node, _)| *node != self.me);
         // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
@@ -224,6 +215,6 @@ impl ActiveController {
         let registry = &self.memory.registry;
         let silent = registry.expired(now.image, suspicion.asked_ms, suspicion.timeout_ms);
         registered_broker(now.image, node, epoch).is_ok_and(|broker| !broker.fenced)
-            && mutate!(silent.contains(&node), HeartbeatAfterQuestionIgnored => true)
+            && silent.contains(&node)
     }
 }

@@ -17,7 +17,6 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 use super::presence::Contact;
 use super::{ActiveController, Event, Situation};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::health::mutant::Mutant as HealthMutant;
 use crate::health::{Condition, Fitness, HealthView, Outlook, measures_health, worst_of_best};
 use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
@@ -102,7 +101,7 @@ impl ActiveController {
     pub(super) fn keep_sound_teams(&self, image: &ClusterImage, chosen: &mut Vec<LeaderTarget>) {
         let standings = Standings::of(image);
         let worst = self.health.worst_among(|node| standings.is_active(node));
-        if mutate!(worst == Condition::Sound, HealthMutant::BalancerIgnoresTeams => true) {
+        if worst == Condition::Sound {
             return;
         }
         chosen.retain(|target| {
@@ -302,14 +301,13 @@ impl Review<'_> {
 
     fn may_have_restarted(&self, node: NodeId) -> bool {
         let contact = self.controller.presence(&self.now, node).contact;
-        mutate!(contact == Contact::Unheard, HealthMutant::UnheardBrokerLeads => false)
+        contact == Contact::Unheard
     }
 
     /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
     fn may_be_split_off(&self, node: NodeId) -> bool {
         let contact = self.controller.presence(&self.now, node).contact;
-        node != self.controller.me
-            && mutate!(contact != Contact::Recent, HealthMutant::SilentBrokerIsSound => false)
+        node != self.controller.me && contact != Contact::Recent
     }
 
     /// Whether the verdicts on a broker may still be those on its absence.
@@ -317,10 +315,7 @@ impl Review<'_> {
         let registry = self.controller.registry();
         let back_for_ms = registry.back_for_ms(node, self.now.now_ms);
         let grace_ms = self.controller.timers().return_grace_ms();
-        mutate!(
-            back_for_ms.is_some_and(|ms| ms < grace_ms),
-            HealthMutant::AbsenceCountsAfterReturn => false
-        )
+        back_for_ms.is_some_and(|ms| ms < grace_ms)
     }
 
     /// For how long a leader must have lacked its team before this election.
@@ -335,7 +330,7 @@ impl Review<'_> {
             view.disk(leader) == Condition::Down || partners.filter(is_cut).count() >= 2;
         match election {
             // Further verdicts cannot put the blame on another broker.
-            _ if mutate!(is_plainly_ill, HealthMutant::FirstVerdictMovesLeaders => true) => 0,
+            _ if is_plainly_ill => 0,
             Election::Node(node) if self.strength(subject, node).all != Condition::Sound => {
                 self.controller.timers().settle_in_doubt_ms()
             }
@@ -407,8 +402,7 @@ impl Review<'_> {
         let pause_ms = self.controller.timers().vacancy_pause_ms();
         let is_long_ago = |at_ms: u64| self.now.now_ms.saturating_sub(at_ms) >= pause_ms;
         let has_paused = self.before.vacated_ms.is_none_or(is_long_ago);
-        self.standings.compares_logs()
-            && mutate!(has_paused, HealthMutant::NoWayForEligibleReplicas => false)
+        self.standings.compares_logs() && has_paused
     }
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
@@ -434,7 +428,7 @@ impl Review<'_> {
         let mut unseen = former.to_vec();
         unseen.retain(|node| view.link(me, *node) == Condition::Down);
         let are_needed = team_without(&unseen) >= Condition::Slow;
-        if mutate!(are_needed, HealthMutant::FormerLeaderStaysUnseen => true) {
+        if are_needed {
             unseen.clear();
         }
         let is_burden =

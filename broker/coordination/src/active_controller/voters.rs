@@ -19,7 +19,6 @@ use crate::cluster_image::ClusterImage;
 use crate::controller::ControllerError;
 use crate::drain::is_drained;
 use crate::failure_domains::FailureDomains;
-use crate::mutant::{Mutant, mutate};
 use crate::quorum_members::{Members, MembersPlan, Outlook, plan_members};
 
 /// The voters as this process last saw them, and the nodes that have recently lost their votes.
@@ -136,7 +135,7 @@ impl ActiveController {
         let staying = voters.iter().filter(|node| stays(**node)).count();
         let is_needed = node_id == self.me
             || (may_run && voters.contains(&node_id) && staying * 2 <= voters.len());
-        if mutate!(is_needed, NeededVoterRemoved => false) {
+        if is_needed {
             return Err(ControllerError::NodeRuns { node_id });
         }
         Ok(())

@@ -114,7 +114,7 @@ pub fn register_broker(
         if registration.incarnation == request.incarnation {
             return Ok(Decision::nothing(Registered::As(registration.epoch)));
         }
-        if mutate!(!request.start.follows(registration.start), LateRegistrationCounts => false) {
+        if !request.start.follows(registration.start) {
             return Ok(Decision::nothing(Registered::Outdated {
                 by: registration.start,
             }));
@@ -136,12 +136,9 @@ pub fn register_broker(
 
     let is_proven = proves_end_of_last_life(image, request);
     // A broker records its epoch in its data directory before its first heartbeat, so before it is active.
-    let has_last_life = mutate!(
-        request
-            .last_broker_epoch
-            .is_some_and(|last| Some(last) >= broker.last_active),
-        RestoredStaysEligible => true
-    );
+    let has_last_life = request
+        .last_broker_epoch
+        .is_some_and(|last| Some(last) >= broker.last_active);
     let damaged = partition_set(&request.damaged);
     let standings = Standings::of(image).without(node_id);
     let mut records = vec![MetadataRecord::BrokerRegistered {

@@ -11,7 +11,6 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::healing::replicas_left;
-use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{PartitionChange, Standings};
 
 use super::listeners::{check_listeners, check_security};
@@ -193,7 +192,7 @@ pub fn remove_node(
         .broker(node_id)
         .ok_or(ControllerError::UnknownNode { node_id })?;
     let replicas = replicas_on(image, node_id);
-    let has_left = broker.shutting_down && mutate!(replicas == 0, RemovedWhileItServes => true);
+    let has_left = broker.shutting_down && replicas == 0;
     if (is_alive || !broker.fenced) && !has_left {
         return Err(ControllerError::NodeRuns { node_id });
     }
@@ -240,10 +239,7 @@ fn without_replica(
     let isr_min = topic.isr_min;
     let change = PartitionChange::new(partition, isr_min, standings);
     let has_extra = partition.lasting_replicas() > usize::from(topic.replicas);
-    if mutate!(has_extra, ExtraReplicaForgotten => false)
-        && !partition.adding.contains(&node)
-        && !partition.removing.contains(&node)
-    {
+    if has_extra && !partition.adding.contains(&node) && !partition.removing.contains(&node) {
         return change.lost(node).build();
     }
     let (replicas, adding, removing) = if partition.removing.contains(&node) {

@@ -5,21 +5,8 @@
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{PROTECTED, PROTECTED_RECORDS};
 
-use self::mutant::{Mutant, mutate};
 use super::{ControllerError, topic};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-
-/// Rules of protection that tests can break on purpose ([`highwater_protocol::mutants`]).
-pub mod mutant {
-    highwater_protocol::mutants! {
-        /// A topic with `protected=on` is deleted.
-        ProtectedTopicDeleted,
-        /// `delete.topic.enable=off` does not cover the topics that were created before it was set.
-        OlderTopicsUnprotected,
-        /// The controller gives up records of a topic with `protected=records`.
-        ProtectedRecordsGivenUp,
-    }
-}
 
 impl TopicImage {
     /// The topic's own value of `protected`. Settings are stored as they were written, and a text that this build does not
@@ -35,7 +22,7 @@ impl TopicImage {
     #[must_use]
     pub fn protects_records(&self) -> bool {
         let text = self.configs.get(PROTECTED);
-        mutate!(text.is_some_and(|text| means_records(text)), ProtectedRecordsGivenUp => false)
+        text.is_some_and(|text| means_records(text))
     }
 }
 
@@ -86,7 +73,7 @@ pub fn count(image: &ClusterImage, deletes_topics: bool) -> usize {
 }
 
 pub(super) fn check_own(topic: &TopicImage) -> Result<(), ControllerError> {
-    if mutate!(topic.own_protection() == Some(true), ProtectedTopicDeleted => false) {
+    if topic.own_protection() == Some(true) {
         let name = topic.name.to_string();
         return Err(ControllerError::Protected { name });
     }
@@ -103,7 +90,7 @@ pub fn check_default(
     deletes_topics: bool,
 ) -> Result<(), ControllerError> {
     let has_own = topic(image, name)?.own_protection().is_some();
-    if has_own || mutate!(deletes_topics, OlderTopicsUnprotected => true) {
+    if has_own || deletes_topics {
         return Ok(());
     }
     let name = name.to_owned();

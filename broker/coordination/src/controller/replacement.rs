@@ -19,7 +19,6 @@ use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
 use super::{ControllerError, Decision, changes_of};
 use crate::cluster_image::{ClusterImage, PartitionImage};
-use crate::health::mutant::{Mutant, mutate};
 use crate::partition_change::{PartitionChange, Standings};
 use crate::reassignment::{origin_of, partitions_of};
 
@@ -90,10 +89,9 @@ fn former_self(image: &ClusterImage, request: &JoinClusterRequest) -> Option<Nod
         return Some(node).filter(is_wanted);
     }
     let address = peer_address(&request.listeners);
-    let mut there = image.brokers().filter(|(node, broker)| {
-        let is_there = peer_address(broker.listeners()) == address;
-        is_wanted(node) && mutate!(is_there, ReplacesFromAnywhere => true)
-    });
+    let mut there = image
+        .brokers()
+        .filter(|(node, broker)| is_wanted(node) && peer_address(broker.listeners()) == address);
     let (node, _) = there.next()?;
     there.next().is_none().then_some(node)
 }
@@ -117,7 +115,7 @@ fn check_dispensable(
     let first: Vec<String> = first
         .map(|(topic, index, _)| format!("{}/{index}", topic.name))
         .collect();
-    if mutate!(first.is_empty(), ReplacesLastCopy => true) {
+    if first.is_empty() {
         return Ok(());
     }
     let partitions = match needed.count() {

@@ -22,7 +22,6 @@ use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecor
 use highwater_protocol::metadata_version::{GROWING_TOPICS, REPLICATION_FACTOR};
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::mutant::{Mutant, mutate};
 use crate::node_loads::NodeLoads;
 use crate::partition_change::{PartitionChange, Standings};
 use crate::placement::{Spread, candidates, lasting_brokers};
@@ -170,7 +169,7 @@ pub(crate) fn follow_moves_of(
     }
     let mut change = TopicChange::of(topic, isr_min_default);
     let factor = change.factor;
-    if mutate!(change.check_in_force(image, factor).is_ok(), RaisedFactorForgotten => false) {
+    if change.check_in_force(image, factor).is_ok() {
         change.replicas = factor;
     }
     // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
@@ -292,7 +291,7 @@ impl<'a> TopicChange<'a> {
             factor = Factor::MayGrow;
         } else if (1..self.factor).contains(&count) && target.len() < now.target().len() {
             isr_min = isr_min.min(self.minimum_for(count)?);
-            replicas = mutate!(replicas.min(count), LoweredFactorForgotten => replicas);
+            replicas = replicas.min(count);
             self.check_in_force(image, replicas)?;
         }
         let after = with_target(image, topic, index, now, target, factor, isr_min)?;

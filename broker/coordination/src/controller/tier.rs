@@ -1,7 +1,5 @@
 //! Pointers to the tier: leaders move them, and turning tiered storage off empties them.
 
-pub mod mutant;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::error_code::ErrorCode;
@@ -12,11 +10,10 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 
-use self::mutant::{Mutant, mutate};
 use super::quorum_recovery::EPOCHS_SKIPPED;
 use super::{ControllerError, Decision, protection, registered_broker, topic_by_id};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::mutant as simulated;
+use crate::mutant::{Mutant, mutate};
 
 const TIERED: &str = "tiered";
 
@@ -94,9 +91,7 @@ pub fn commit_tier(
         if pointer == old {
             return Ok(pointer);
         }
-        if mutate!(commit.change == TierChange::Override, OverrideKeepsLogs => false)
-            && !pointer.is_copy
-        {
+        if commit.change == TierChange::Override && !pointer.is_copy {
             give_up_logs(now, &mut pointer)?;
             records.push(now.record(topic_id, partition));
         }
@@ -130,7 +125,7 @@ fn pointer_of(partition: &PartitionImage) -> TierPointer {
 
 fn check_leader(now: &PartitionImage, node: NodeId, epoch: LeaderEpoch) -> Result<(), Refused> {
     let leads = (now.leader, now.leader_epoch) == (Some(node), epoch);
-    if mutate!(leads, simulated::Mutant::TierCommitUnfenced => true) {
+    if mutate!(leads, TierCommitUnfenced => true) {
         return Ok(());
     }
     Err((ErrorCode::NotLeader, "the leader epoch is over"))
@@ -144,7 +139,7 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     } else {
         Use::Records
     };
-    if mutate!(used != meant, CommitAfterDrop => false) {
+    if used != meant {
         return Err((ErrorCode::Busy, "the topic's settings have changed"));
     }
     if is_trim {
@@ -165,19 +160,16 @@ fn moved(old: &TierPointer, commit: &TierCommit, used: Use) -> Result<TierPointe
     if new.manifest == old.manifest {
         return Ok(old.clone());
     }
-    if new.round <= old.round
-        || (commit.change == TierChange::Round
-            && mutate!(new.round - old.round > 1, RoundSkipped => false))
-    {
+    if new.round <= old.round || (commit.change == TierChange::Round && new.round - old.round > 1) {
         return Err((ErrorCode::PreconditionFailed, "another round was committed"));
     }
-    if old.has_records() && mutate!(new.end < old.end, StoredEndGoesBack => false) {
+    if old.has_records() && new.end < old.end {
         return Err((
             ErrorCode::PreconditionFailed,
             "the manifest lacks stored records",
         ));
     }
-    Ok(if mutate!(new.is_copy, RoundUndoesTrim => true) {
+    Ok(if new.is_copy {
         new.clone()
     } else {
         trimmed(new.clone(), old.start)
@@ -258,7 +250,7 @@ pub(super) fn with_settings(
         .partitions
         .iter()
         .any(|one| pointer_of(one).has_records());
-    if mutate!(has_records, SettingDropsRecords => false) {
+    if has_records {
         let name = &topic.name;
         return Err(refused(format!(
             "topic {name} may have records that exist only in the store, so it must stay tiered and cannot be compacted: \
@@ -344,7 +336,7 @@ pub fn private_store() -> ControllerError {
 
 /// Until a recovery is complete, the copy of a compacted topic has records that no log has.
 fn check_recovered(topic: &TopicImage) -> Result<(), ControllerError> {
-    if mutate!(!topic.is_being_recovered(), DroppedDuringRecovery => true) {
+    if !topic.is_being_recovered() {
         return Ok(());
     }
     let name = &topic.name;

@@ -217,7 +217,7 @@ pub fn alter_topic_config(
         changes,
     }];
     records.extend(pointers);
-    let becomes_synced = mutate!(durability == DurabilityChange::ToSynced, SyncedAtOnce => false);
+    let becomes_synced = durability == DurabilityChange::ToSynced;
     if becomes_synced {
         records.push(MetadataRecord::TopicSettled {
             id: topic.id,

@@ -17,7 +17,6 @@ use highwater_protocol::messages::{GroupEngine, GroupState};
 use super::draft::{Draft, new_group};
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
-use super::mutant::{Mutant, mutate};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, MemberId, Turn, refusal};
@@ -314,7 +313,7 @@ impl<'a, 't> Classic<'a, 't> {
             for protocol in &member.protocols {
                 match consumer_protocol::subscribed(&protocol.metadata, self.turn.at.cluster) {
                     Some(topics) => subscribed.extend(topics),
-                    None => mutate!(return Ok(None), UnreadableSubscriptionIgnored => continue),
+                    None => return Ok(None),
                 }
             }
         }
@@ -413,10 +412,10 @@ pub(super) fn state(stored: &StoredGroup, live: &LiveGroup) -> ClassicState {
     match &stored.value {
         Some(value) if !stored.members.is_empty() => {
             // The stored assignments may be those of an earlier generation.
-            let is_old = value.target_epoch < value.epoch;
-            match mutate!(is_old, OldAssignmentIsStable => false) {
-                true => ClassicState::Completing,
-                false => ClassicState::Stable,
+            if value.target_epoch < value.epoch {
+                ClassicState::Completing
+            } else {
+                ClassicState::Stable
             }
         }
         _ => ClassicState::Empty,

@@ -13,7 +13,6 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::DeletedGroup;
 
 use super::limits::GROUPS_MAX;
-use super::mutant::{Mutant, mutate};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
@@ -236,7 +235,7 @@ impl Rounds {
             return false;
         }
         self.emptied += long_ids::weight(group_id);
-        mutate!(self.emptied <= EMPTY_KEPT_MAX, EmptyGroupsUnbounded => true)
+        self.emptied <= EMPTY_KEPT_MAX
     }
 }
 
@@ -269,7 +268,7 @@ fn is_unused(Group { stored, live }: &Group, horizon: Option<Timestamp>, turn: &
 }
 
 fn has_expired(last_use: Timestamp, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
-    if mutate!(horizon < Some(last_use), DowntimeExpiresOffsets => false) {
+    if horizon < Some(last_use) {
         return false;
     }
     let retention = i64::try_from(turn.settings.offsets_retention_ms).unwrap_or(i64::MAX);

@@ -14,7 +14,6 @@ use super::draft::{Draft, new_member};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
 use super::limits::{check_name, check_profiles, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
-use super::mutant::{Mutant, mutate};
 use super::rebalances::RebalanceReason;
 use super::stored::StoredGroup;
 use super::subscription::subscribe;
@@ -98,7 +97,7 @@ pub(super) fn heartbeat(
         // A second copy of a join would free the partitions that the first one has assigned.
         let is_copy = request.number == session.heartbeat && request.intent == GroupIntent::Join;
         let is_late = (request.number < session.heartbeat || is_copy) && request.number != 0;
-        if mutate!(is_late, LateHeartbeatCounts => false) {
+        if is_late {
             return Err(overtaken());
         }
         session.heartbeat = session.heartbeat.max(request.number);

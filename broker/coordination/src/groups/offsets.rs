@@ -49,7 +49,6 @@ pub(super) fn resolve_advance(request: &mut OffsetCommitRequest, stored: Option<
     let Some(stored) = nobody.and(stored) else {
         return;
     };
-    mutate!(AdvanceRewinds => return);
     // A commit would discard these, and their transaction may be committed already.
     let pending: BTreeSet<TopicPartition> = stored.pending.keys().map(|(_, at)| *at).collect();
     for topic in &mut request.topics {
@@ -191,10 +190,7 @@ pub(super) fn commit(
         })
         .collect();
     let replaced_pending = match (&request.transaction, stored) {
-        (None, Some(stored)) => mutate!(
-            without_pending(stored, &partitions, &request.group_id),
-            EarlierOffsetReturns => Vec::new()
-        ),
+        (None, Some(stored)) => without_pending(stored, &partitions, &request.group_id),
         _ => Vec::new(),
     };
     let bytes: usize = records
@@ -328,7 +324,7 @@ fn committer<'a>(
     // `UnknownMember`, Kafka's clients report a failed commit and stay in the group.
     let is_final = dialect == Dialect::Kafka
         && request.transaction.is_none()
-        && mutate!(sender.member_epoch == member.epoch, PresentEpochIsStale => false);
+        && sender.member_epoch == member.epoch;
     let not_owner = match is_final {
         true => ErrorCode::UnknownMember,
         false => ErrorCode::StaleMemberEpoch,
@@ -349,7 +345,6 @@ fn classic_committer(
         );
         return Err(refusal(ErrorCode::IllegalGeneration, message));
     }
-    mutate!(ClassicCommitUnchecked => return Ok(Committer::Anybody));
     // `IllegalGeneration` makes a consumer drop all its partitions, but a transactional producer knows no milder error.
     let not_owner = match in_transaction {
         true => ErrorCode::IllegalGeneration,

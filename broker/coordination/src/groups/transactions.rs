@@ -12,7 +12,6 @@ use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::limits::{pending_bytes, record_bytes};
-use super::mutant::{Mutant, mutate};
 use super::origin::is_replaced;
 use super::stored::StoredGroup;
 use super::turn::{GroupId, Turn, refusal};
@@ -117,7 +116,7 @@ impl Producers {
         // With the first version of the protocol, the next transaction has the same epoch. So only the time tells whether the
         // marker was that of the commit's transaction: then no other one would end the pending offset.
         let may_be_over = |ended: &Ended| verified_from.is_some_and(|from| from <= ended.seen);
-        if mutate!(ended.is_some_and(may_be_over), CommitAfterMarker => false) {
+        if ended.is_some_and(may_be_over) {
             return Err(refusal(
                 ErrorCode::Busy,
                 "a transaction of the producer has just ended: send the offsets again if they belong to the next one",
@@ -133,8 +132,7 @@ impl Producers {
                 if pending.producer_epoch > *producer_epoch {
                     return Err(fenced(pending.producer_epoch));
                 }
-                let is_older = pending.producer_epoch < *producer_epoch;
-                if mutate!(is_older, PendingOffsetReplaced => false) {
+                if pending.producer_epoch < *producer_epoch {
                     return Err(refusal(
                         ErrorCode::ConcurrentTransactions,
                         "the marker of the producer's last transaction has not arrived yet",
@@ -189,10 +187,7 @@ impl Producers {
                 if pending.producer_epoch >= end.producer_epoch && !is_own {
                     continue;
                 }
-                let is_replaced = mutate!(
-                    is_replaced(&pending.committed, stored.offsets.get(at)),
-                    EarlierOffsetReturns => false
-                );
+                let is_replaced = is_replaced(&pending.committed, stored.offsets.get(at));
                 if end.result == TransactionResult::Commit && !is_replaced {
                     turn.write(GroupRecord::Offset {
                         group_id: group_id.to_string(),
@@ -211,7 +206,7 @@ impl Producers {
         }
         // A coordinator that was replaced lacks the offsets that its successor has stored. Only a commit proves that there are
         // none, so the marker writes a tombstone for a key that never has a value.
-        if mutate!(!has_written, EmptyMarkerNotWritten => false) {
+        if !has_written {
             turn.write(GroupRecord::PendingOffset {
                 group_id: String::new(),
                 producer_id: end.producer_id,

@@ -5,7 +5,6 @@
 use highwater_protocol::messages::PartHealth;
 
 use super::Condition;
-use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 use crate::timers::{HOLD_ROUNDS_MAX, HOLD_ROUNDS_MIN, PROBATION_HOLDS, SLOW_ROUNDS};
@@ -135,9 +134,7 @@ impl Gauge {
     /// Ends a round. `others_ms` is the latency of comparable parts, if they show that slowness would be this part's own.
     pub(super) fn judge(&mut self, is_down: bool, others_ms: Option<u64>) {
         // The parts that this one is compared with may fall silent too, and that is no recovery.
-        let is_down = is_down
-            || (self.trouble == Some(Condition::Down)
-                && mutate!(!self.has_answered, HealthMutant::SilenceIsRecovery => false));
+        let is_down = is_down || (self.trouble == Some(Condition::Down) && !self.has_answered);
         self.has_answered = false;
         let exceeds = |factor: u64| {
             self.is_slower()
@@ -155,10 +152,7 @@ impl Gauge {
             let is_held = self.good_rounds <= self.hold_rounds;
             // The hold counts from now, but the part is not said to work again while it has stalled lately. A link that loses
             // packets has quick rounds, and the parts that a disk is compared with have slow ones.
-            let has_stalled = mutate!(
-                self.window_ms.iter().any(|ms| self.is_stall(*ms)),
-                HealthMutant::StallingPartRecovers => false
-            );
+            let has_stalled = self.window_ms.iter().any(|ms| self.is_stall(*ms));
             let condition = match self.trouble {
                 Some(Condition::Slow) if has_stalled => Condition::Slow,
                 _ => Condition::Held,
@@ -167,10 +161,7 @@ impl Gauge {
             return;
         }
         if self.trouble.is_none() {
-            let is_relapse = mutate!(
-                self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS),
-                HealthMutant::RelapseIsForgiven => false
-            );
+            let is_relapse = self.good_rounds <= self.hold_rounds * (1 + PROBATION_HOLDS);
             let doubled = if is_relapse { self.hold_rounds * 2 } else { 0 };
             self.hold_rounds = doubled.clamp(HOLD_ROUNDS_MIN, HOLD_ROUNDS_MAX);
         }

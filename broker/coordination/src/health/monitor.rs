@@ -13,7 +13,6 @@ use super::gauge::Gauge;
 use super::throughput::{Completed, Throughput};
 use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
-use crate::health::mutant::Mutant as HealthMutant;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 use crate::timers::{FRESH_ROUNDS, ROUNDS_PER_PATIENCE, Timers};
@@ -297,7 +296,7 @@ impl Monitor {
 
     fn judge_disk(&mut self) {
         // The probe waits behind this broker's own work, which would only fill the disk of a successor instead.
-        if mutate!(self.throughput.is_busy(), HealthMutant::BusyDiskIsAccused => false) {
+        if self.throughput.is_busy() {
             self.disk.judge(false, None);
             return;
         }
@@ -316,10 +315,7 @@ impl Monitor {
         // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
         let is_accused = self.peers.values().any(|peer| {
             let back = peer.link_to(me, round);
-            mutate!(
-                back.is_some_and(|back| back.condition == Condition::Down),
-                HealthMutant::SlowDiskHidesCut => false
-            )
+            back.is_some_and(|back| back.condition == Condition::Down)
         });
         // Probes are answered by threads that also append, and so may wait for a disk. If this broker's is slow, so may
         // theirs be, unless the comparison has shown that they are not.
@@ -336,10 +332,7 @@ impl Monitor {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
-            let is_mutual = mutate!(
-                peer.link_to(me, round).is_some_and(|back| back.is_slower),
-                HealthMutant::BusyBrokerIsAccused => true
-            );
+            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower);
             peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
         }
     }
@@ -367,6 +360,5 @@ fn compared(latency_ms: u64) -> u64 {
 }
 
 fn padding(bytes: usize) -> Bytes {
-    let bytes = mutate!(bytes.min(PADDING_BYTES_MAX), HealthMutant::ProbesAreSmall => 0);
-    Bytes::from_static(&ZEROS[..bytes])
+    Bytes::from_static(&ZEROS[..bytes.min(PADDING_BYTES_MAX)])
 }

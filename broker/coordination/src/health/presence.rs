@@ -7,7 +7,6 @@
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 
 use super::{Fitness, Outlook};
-use crate::health::mutant::Mutant as HealthMutant;
 use crate::lease::LeaseState;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
@@ -101,16 +100,10 @@ impl Presence {
             facts.outlook.fitness == Fitness::Unfit && unanswered_ms >= self.timers.cut_off_ms();
         // The controller will fence it anyway.
         let is_shut_out = facts.outlook.is_shut_out && unanswered_ms >= self.timers.shut_out_ms();
-        let is_recent = self.state == State::Current
-            && mutate!(
-                facts.published >= self.missed,
-                HealthMutant::OldPositionGuidesClients => true
-            );
+        let is_recent = self.state == State::Current && facts.published >= self.missed;
         Stance {
             sends_heartbeats: !is_silent,
-            sends_pings: !is_silent
-                && mutate!(!is_cut_off, HealthMutant::CutOffBrokerPings => true)
-                && mutate!(!is_shut_out, HealthMutant::ShutOutBrokerPings => true),
+            sends_pings: !is_silent && !is_cut_off && !is_shut_out,
             guides_clients: mutate!(is_recent, LostBrokerGuidesClients => true),
         }
     }

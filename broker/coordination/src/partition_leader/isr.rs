@@ -216,7 +216,6 @@ impl PartitionLeader {
                 follower.broker = *broker;
             }
         }
-        mutate!(SettingsBeforeIsr => wrong::apply_settings(self, view));
         self.written_means = view.written_means;
         if view.partition_epoch >= self.partition_epoch {
             // Every change of the minimum is a change of the partition.
@@ -392,15 +391,5 @@ impl PartitionLeader {
             is_in_doubt: false,
             doubted,
         });
-    }
-}
-
-/// What mutants do in place of the code above.
-mod wrong {
-    use super::{PartitionLeader, PartitionView};
-
-    pub(super) fn apply_settings(leader: &mut PartitionLeader, view: &PartitionView) {
-        (leader.isr_min, leader.written_means) = (view.isr_min, view.written_means);
-        leader.advance();
     }
 }

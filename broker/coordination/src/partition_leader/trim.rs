@@ -3,7 +3,6 @@
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::{AckState, Follower, FollowerFetch, PartitionLeader};
-use crate::mutant::{Mutant, mutate};
 
 impl PartitionLeader {
     /// Records a log start that this leader or a predecessor may acknowledge to a client.
@@ -35,7 +34,7 @@ impl PartitionLeader {
         };
         if self.followers.keys().copied().all(has_start) {
             AckState::Done
-        } else if mutate!(self.isr.len() < self.isr_min, TrimmedWithoutEligible => false) {
+        } else if self.isr.len() < self.isr_min {
             AckState::NotEnoughReplicas
         } else if self.maximal_isr().all(has_start) {
             AckState::Done
@@ -64,6 +63,6 @@ impl PartitionLeader {
     }
 
     pub(super) fn has_trimmed(&self, follower: &Follower) -> bool {
-        mutate!(follower.log_start >= self.trimmed_to, JoinsWithDeletedRecords => true)
+        follower.log_start >= self.trimmed_to
     }
 }

@@ -5,8 +5,6 @@ highwater_protocol::mutants! {
     SettledBeforeCommit,
     /// The coordinator accepts the writes of an earlier load.
     LoadDoesNotFence,
-    /// The coordinator accepts a write although it has lost the one before.
-    BaseNotChecked,
     /// The pages of a write with an unknown outcome are not sent again.
     UnconfirmedPageForgotten,
     /// The next record of a key is ready before its predecessor is committed as done.
@@ -21,10 +19,6 @@ highwater_protocol::mutants! {
     LateVerdictCounts,
     /// A record that has crashed workers is delivered with others.
     SuspectNotAlone,
-    /// All brokers give a share consumer the last attempts of their suspects at once.
-    LastAttemptsCoincide,
-    /// A partition takes new records beyond the room that the coordinator has granted.
-    RoomIgnored,
     /// A record that retention or a trim has deleted is not counted as expired.
     ExpiredNotCounted,
     /// A record that compaction has removed is not counted as expired.

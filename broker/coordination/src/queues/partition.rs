@@ -153,7 +153,6 @@ impl QueuePartition {
     /// How many records can be added.
     #[must_use]
     pub fn room_left(&self) -> usize {
-        mutate!(RoomIgnored => return usize::MAX);
         match self.dirty.len() + self.writes.pages() {
             DIRTY_PAGES_MAX.. => 0,
             _ => (self.room as usize).saturating_sub(self.entries.len()),
@@ -279,7 +278,7 @@ impl QueuePartition {
     fn begin_last_pause(&mut self, index: usize, holder: Holder, rank: usize, now: Moment) -> bool {
         let entry = self.entries[index];
         let is_last = entry.attempts.saturating_add(1) >= self.settings.attempts;
-        if !mutate!(is_last, LastAttemptsCoincide => false) || !self.paused.insert(entry.offset) {
+        if !is_last || !self.paused.insert(entry.offset) {
             return false;
         }
         let has_survived = entry.holder == Some(holder);

@@ -12,7 +12,6 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{Transaction, TransactionState, TransactionVersion};
 
-use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest};
 use super::rules::{identity, refusal};
 use crate::shard::ShardRefusal;
@@ -47,7 +46,7 @@ impl LastConnection {
         }
         let last = self.0.filter(|(of, _)| *of == asked);
         let is_outdated = last.is_some_and(|(_, last)| connection < last);
-        if mutate!(is_outdated, OutdatedConnectionCounts => false) {
+        if is_outdated {
             return refusal(
                 OUTDATED_CONNECTION,
                 "the producer has used a later connection",
@@ -57,7 +56,7 @@ impl LastConnection {
         let would_end = is_end
             && transaction.state == TransactionState::Ongoing
             && transaction.version == TransactionVersion::One;
-        if would_end && mutate!(last.is_none(), UnknownConnectionCounts => false) {
+        if would_end && last.is_none() {
             return refusal(
                 ErrorCode::CoordinatorLoading,
                 "the transaction began at another coordinator: send the request again",

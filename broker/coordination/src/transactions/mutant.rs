@@ -23,20 +23,4 @@ highwater_protocol::mutants! {
     TimeoutForgotten,
     /// Requests of the next transaction are not held, but applied to the one that is being ended.
     NothingHeld,
-    /// A topic that is locked for a restore becomes part of a transaction, which then cannot end before the restore.
-    LockedTopicAdded,
-    /// A mirror becomes part of a transaction, which then cannot end before the mirror is promoted.
-    MirrorAdded,
-    /// A request of version 1 counts although its producer has used a later connection: it can end the next transaction.
-    OutdatedConnectionCounts,
-    /// A new coordinator lets the first request that it sees end a transaction of version 1, however late it is.
-    UnknownConnectionCounts,
-    /// After a transaction timeout, a version 1 producer gets an abortable error instead of `ProducerFenced`.
-    TimeoutDoesNotFence,
-    /// A version 1 request with a foreign producer id gets `ProducerFenced` instead of `TransactionNotFound`.
-    ForeignIdIsFenced,
-    /// An end of version 1 leaves a transaction of version 2 its epoch: partitions refuse its markers.
-    ResumedEndKeepsEpoch,
-    /// An end of version 1 that is repeated for a transaction of version 2 is refused, although the transaction has that result.
-    ResumedEndNotRepeated,
 }

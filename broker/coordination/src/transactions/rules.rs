@@ -294,14 +294,14 @@ fn add(
             let message = format!("topic {name} is internal: only coordinators write to it");
             return refusal(ErrorCode::InvalidTopic, message);
         }
-        if mutate!(topic.configs.contains_key(MIRROR_ID), MirrorAdded => false) {
+        if topic.configs.contains_key(MIRROR_ID) {
             let message = format!(
                 "topic {name} is a mirror, and is read-only until `highwater mirror promote`"
             );
             return refusal(ErrorCode::InvalidTopic, message);
         }
         // It takes no marker, so the transaction could not end before the restore. Clients wait as for a new topic.
-        if mutate!(topic.configs.contains_key(RESTORE_ID), LockedTopicAdded => false) {
+        if topic.configs.contains_key(RESTORE_ID) {
             let message = format!("topic {name} is being restored from a backup");
             return refusal(ErrorCode::UnknownTopicId, message);
         }

@@ -25,7 +25,6 @@ use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest, Reply};
 use super::rules::{
     self, Circumstances, Outcome, decided, identity, is_foreign, last_identity, next_identity,
@@ -39,7 +38,7 @@ const FENCED: &str = "the transaction was aborted after its timeout, or another 
 fn is_repeated_end(transaction: &Transaction, asked: Identity, result: TransactionResult) -> bool {
     transaction.version == TransactionVersion::Two
         && last_identity(transaction) == Some(asked)
-        && mutate!(transaction.state.result() == Some(result), ResumedEndNotRepeated => false)
+        && transaction.state.result() == Some(result)
 }
 
 /// Checks the sender of a request of version 1. Other requests pass.
@@ -68,14 +67,14 @@ pub(super) fn check_sender(
         | ProducerRequest::Verify { identity, .. } => *identity,
         _ => return Ok(()),
     };
-    if mutate!(is_foreign(transaction, asked.producer_id), ForeignIdIsFenced => false) {
+    if is_foreign(transaction, asked.producer_id) {
         return refusal(
             ErrorCode::TransactionNotFound,
             "the transactional id has another producer id",
         );
     }
     let is_in_force = asked == identity(transaction) || asked == next_identity(transaction);
-    if mutate!(!is_in_force, TimeoutDoesNotFence => false) {
+    if !is_in_force {
         return refusal(ErrorCode::ProducerFenced, FENCED);
     }
     Ok(())
@@ -96,7 +95,7 @@ pub(super) fn end(
     }
     let is_open = transaction.state == TransactionState::Ongoing;
     let is_resumed = is_open && transaction.version == TransactionVersion::Two;
-    if mutate!(is_resumed, ResumedEndKeepsEpoch => false) {
+    if is_resumed {
         return rules::end(transaction, asked, result, at);
     }
     if is_open {

@@ -3,3 +3,4 @@
 
 mod planners;
 mod replication;
+mod scenarios;

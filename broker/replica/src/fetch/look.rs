@@ -328,7 +328,7 @@ impl Found {
             Strictness::Answer => bytes <= bounds.left,
             Strictness::AnswerAndPartition => bytes <= bounds.room(),
         };
-        if mutate!(fits, LaterBatchExceedsLimit => true) || self.bytes == 0 {
+        if fits || self.bytes == 0 {
             return true;
         }
         self.misses += 1;

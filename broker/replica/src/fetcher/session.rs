@@ -71,9 +71,7 @@ impl Session {
     /// Takes the partitions about which the next request has to decide.
     pub(super) fn take_due(&mut self, source: &Source) -> BTreeSet<Key> {
         // This request replaces the reports that are due. If it is lost, the session ends, and a full fetch follows.
-        let reports = source.reports().take();
-        self.due
-            .extend(mutate!(reports, DueReportDropped => BTreeSet::new()));
+        self.due.extend(source.reports().take());
         self.due.extend(source.unreported().take());
         std::mem::take(&mut self.due)
     }
@@ -119,11 +117,7 @@ impl Session {
             id: self.id,
             round: self.round,
         };
-        let forgotten = std::mem::take(&mut self.forgotten);
-        draft.name(
-            session,
-            mutate!(forgotten, LeaverNotForgotten => BTreeSet::new()),
-        );
+        draft.name(session, std::mem::take(&mut self.forgotten));
     }
 
     /// Makes the leader answer soon, so that the next fetch can have further amendments.

@@ -58,7 +58,7 @@ impl Fence {
         newest: &mut Sent,
         coordinator_epoch: LeaderEpoch,
         key: Key,
-    ) -> Result<Option<LeaderEpoch>, Refusal> {
+    ) -> Result<LeaderEpoch, Refusal> {
         let Some(epoch) = self.epochs.get(&key) else {
             let message = "the fence names no leader epoch for the partition";
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
@@ -69,6 +69,6 @@ impl Fence {
             return Err(Refusal::new(ErrorCode::CoordinatorFenced, message));
         }
         *newest = sent;
-        Ok(mutate!(Some(*epoch), MarkerInAnyEpoch => None))
+        Ok(*epoch)
     }
 }

@@ -16,7 +16,6 @@ use highwater_protocol::transaction_record::TransactionVersion;
 
 use super::fence::{Arrivals, Fence};
 use crate::key::Key;
-use crate::mutant::{Mutant, mutate};
 use crate::refusal::Refusal;
 use crate::shard::not_coordinator;
 
@@ -55,7 +54,7 @@ pub fn write_all(
             match &fence {
                 Some(fence) if marker.version == TransactionVersion::One => {
                     let newest = newest.as_deref_mut().ok_or_else(not_coordinator)?;
-                    fence.admit(newest, marker.coordinator_epoch, key)
+                    fence.admit(newest, marker.coordinator_epoch, key).map(Some)
                 }
                 _ => Ok(None),
             }
@@ -105,7 +104,7 @@ fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), R
         return Err(not_coordinator());
     }
     match present {
-        Some(present) if mutate!(found < present, MarkerOfFormerCoordinator => false) => {
+        Some(present) if found < present => {
             let message =
                 format!("coordinator epoch {found} is outdated: the present one is {present}");
             Err(Refusal::new(ErrorCode::CoordinatorFenced, message))

@@ -276,9 +276,6 @@ impl Partition {
         if leaders > settled && own.start < own.end {
             return Ok(mutate!(false, StaleLogContinued => true));
         }
-        mutate!(FillsMixed => if leaders <= settled {
-            return Ok(true);
-        });
         // From here on it may get values whose tombstones are before the old settled end.
         self.log.settle_at(leaders.max(own.end))?;
         Ok(true)
@@ -293,10 +290,7 @@ impl Partition {
         };
         // Markers are removed only below the settled end. The last stable offset alone does not show that a marker is below
         // the high watermark: after a loss of power, the leader's high watermark may be older than its producer snapshot.
-        let ended_before = mutate!(
-            result.last_stable.min(settled),
-            LaterMarkerTakenForLost => result.last_stable
-        );
+        let ended_before = result.last_stable.min(settled);
         // Transactions that are older than the leader's log start do not hold back its last stable offset.
         let ended = result.log_start..ended_before;
         let open = self.log.open_transactions(usize::MAX);
@@ -341,11 +335,8 @@ impl Partition {
         let end = self.log.end();
         // Now this log reaches the high watermark, and so has every marker that there is. Until now the leader cannot have
         // taken it for in sync, so it may be emptied.
-        let lacks_marker = end >= result.high_watermark
-            && mutate!(
-                self.may_lack_marker(asked.position.log_end, result),
-                LostMarkerAwaited => false
-            );
+        let lacks_marker =
+            end >= result.high_watermark && self.may_lack_marker(asked.position.log_end, result);
         if lacks_marker {
             return Ok(false);
         }

@@ -15,7 +15,6 @@ use highwater_storage::{AppendError, IdempotentAppend, StorageError};
 use thiserror::Error;
 
 use super::{Partition, Role, State};
-use crate::mutant::{Mutant, mutate};
 
 /// The parameters for becoming leader.
 #[derive(Debug)]
@@ -183,7 +182,7 @@ impl Partition {
             }
             state.is_renewing = matches!(state.role, Role::Leader(_))
                 && !restarts
-                && mutate!(lead.epoch.get() - state.epoch.get() == 1, AckAcrossOtherLeader => true);
+                && lead.epoch.get() - state.epoch.get() == 1;
             state.give_up_role(&self.log);
             if !state.is_renewing {
                 state.led_since = lead.epoch;
@@ -201,7 +200,7 @@ impl Partition {
             Ok(()) => None,
             // The log is as good as before, and the epoch is valid in memory. Another leader would have a
             // disk that is as full, or would lack records.
-            Err(error) if mutate!(error.is_transient(), FullDiskIsDamage => false) => {
+            Err(error) if error.is_transient() => {
                 tracing::warn!(
                     topic = %self.topic, partition = %self.partition, leader_epoch = %lead.epoch, %error,
                     "no appends until the leader epoch can be written"
@@ -216,7 +215,7 @@ impl Partition {
         };
         // An epoch that commits older records, or gives some up, counts in an unclean election even without records of its own.
         let decides = lead.view.recovering || self.high_watermark() < self.log.end();
-        if mutate!(decides, DecidingEpochNotKept => false) {
+        if decides {
             self.log.keep_epoch();
         }
         let mut state = self.state.lock();
@@ -348,8 +347,7 @@ impl Partition {
         let Role::Leader(leader) = &mut state_now.role else {
             return Err(PartitionAppendError::NotLeader);
         };
-        let is_other_epoch = expected.is_some_and(|expected| expected != leader.epoch());
-        if mutate!(is_other_epoch, DecisionInAnyEpoch => false) {
+        if expected.is_some_and(|expected| expected != leader.epoch()) {
             return Err(PartitionAppendError::NotLeader);
         }
         if let Some(reason) = &state_now.unwritten_epoch {
@@ -369,14 +367,6 @@ impl Partition {
         }
         // A duplicate waits like its first attempt: an acknowledgement says that the records are safe.
         let ack = leader.on_appended(appended.end_offset(), acks);
-        let ack = mutate!(
-            ack,
-            DuplicateNotAwaited => if appended.is_duplicate() {
-                AckWhen::Now
-            } else {
-                ack
-            }
-        );
         let has_followers = leader.has_followers();
         // With `acks=0` no producer waits, but readers do. In a `replicated` topic nobody waits for the disk.
         let wants_sync = leader.waits_for_disk();
@@ -418,8 +408,7 @@ impl Partition {
             // After another leader, an offset that was not committed may have another record.
             _ => match (&state.led_before, when) {
                 (Some((epochs, committed)), AckWhen::Committed(end))
-                    if epochs.contains(&epoch)
-                        && mutate!(end <= *committed, FormerLeaderAcknowledgesAll => true) =>
+                    if epochs.contains(&epoch) && end <= *committed =>
                 {
                     Acknowledgement::Done
                 }
@@ -462,7 +451,7 @@ impl Partition {
         let log_start = log_start.ok_or(FollowerRefusal::Tiered)?;
         // If the tier has earlier records, `start_for` has compared the epochs.
         let starts_earlier = follower_start.is_some_and(|start| start < log_start);
-        if mutate!(starts_earlier, TrimHidesDivergence => false)
+        if starts_earlier
             && leader.cannot_confirm(fetch, log_start, || self.log.epoch_at(log_start))
             && log_start == self.log_start()
             && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchAnswer::Records)

@@ -56,13 +56,7 @@ impl Partition {
         }
         let resumes = match leader.check_fetch(fetch, start, |epoch| self.epoch_end(epoch)) {
             Err(FetchRefusal::OutOfRange) => fetch.offset < start,
-            Ok(FetchAnswer::Records) => {
-                mutate!(
-                    leader.must_resume(fetch, is_empty, &log),
-                    UnconfirmedFollowerContinued =>
-                        is_empty && leader.must_resume(fetch, is_empty, &log)
-                )
-            }
+            Ok(FetchAnswer::Records) => leader.must_resume(fetch, is_empty, &log),
             Ok(FetchAnswer::Diverging(_)) | Err(_) => false,
         };
         (!resumes).then_some(start)
@@ -110,16 +104,13 @@ impl Partition {
         let at = producers.offset();
         let _removal = self.tier.removal.write();
         let waits = Ok(Followed::Refused(ErrorCode::OffsetTiered));
-        let is_allowed =
-            is_paused || mutate!(self.config().tiered == Tiered::On, PausedFollowerResumes => true);
+        let is_allowed = is_paused || self.config().tiered == Tiered::On;
         if !self.uses_tier() || !is_allowed || at < own.log_end {
             return waits;
         }
         // If the store is not shared, this log and the leader's store may be the only two copies.
         let has_records = own.log_end > own.log_start.max(result.log_start);
-        if has_records
-            && mutate!(self.tier_verified_end() < own.log_end, ResumedUnverified => false)
-        {
+        if has_records && self.tier_verified_end() < own.log_end {
             if self.tier.wanted.swap(own.log_end.get(), Ordering::AcqRel) != own.log_end.get() {
                 tracing::info!(
                     topic = %self.topic, partition = %self.partition, end = %own.log_end,
@@ -145,7 +136,7 @@ impl Partition {
 
     /// Empties a log that agrees with the leader's only before `at`.
     pub(super) fn empty_from(&self, at: Offset) -> Result<(), FollowError> {
-        if self.uses_tier() && mutate!(at < self.log.log_start(), CutForgetsProducers => false) {
+        if self.uses_tier() && at < self.log.log_start() {
             // The producers at that offset are unknown. From here the leader sends all records, or an offer.
             let start = self.tier().map_or(Offset::ZERO, |pointer| pointer.start);
             return self.restart(start.min(at));
@@ -155,7 +146,7 @@ impl Partition {
 
     /// Restarts the log at `at`, which is in the same batch as its start. A tiered log keeps the producers before that batch.
     pub(super) fn restart_at_own_start(&self, at: Offset) -> Result<(), FollowError> {
-        if mutate!(self.uses_tier(), CutForgetsProducers => false) {
+        if self.uses_tier() {
             let (producers, _) = self.log.producers_at(self.log.log_start())?;
             if let Some(producers) = producers.moved_to(at) {
                 return self.resume(&producers);

@@ -174,9 +174,7 @@ impl Partition {
         let agrees = match &self.state.lock().role {
             Role::Leader(_) => true,
             // Eviction would remove the epochs that show where a log diverges.
-            Role::Follower(follower) => {
-                mutate!(follower.has_agreed(), EvictedBeforeAgreement => true)
-            }
+            Role::Follower(follower) => follower.has_agreed(),
             Role::Idle => false,
         };
         (is_evicting && agrees)

@@ -4,7 +4,6 @@ use std::fmt;
 
 use highwater_protocol::error_code::ErrorCode;
 
-use crate::mutant::{Mutant, mutate};
 use crate::refusal::Refusal;
 
 /// The last step before a response: without a lease, another broker may already be the coordinator, and this one may have
@@ -13,7 +12,7 @@ use crate::refusal::Refusal;
 /// # Errors
 /// `NotCoordinator`
 pub fn check_lease<T>(outcome: Result<T, Refusal>, has_lease: bool) -> Result<T, Refusal> {
-    if mutate!(has_lease, AnsweredWithoutLease => true) {
+    if has_lease {
         outcome
     } else {
         Err(not_coordinator())

@@ -13,7 +13,6 @@ use highwater_replica::refusal::Refusal;
 
 use crate::access::parts::sift;
 use crate::access::{Guard, Guarded, Rights};
-use crate::mutant::{Mutant, mutate};
 
 /// Makes the result of a topic in which every partition has the refusal, and these other fields.
 macro_rules! each_partition {
@@ -34,10 +33,7 @@ impl Guarded for m::ProduceRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ProduceResponse> {
         // Not the refusal of the whole request, which a request without acknowledgements must not get.
         let transaction = match &self.transactional_id {
-            Some(id) => mutate!(
-                rights.check(Write, (TransactionalId, id)),
-                TransactionalIdNotChecked => Ok(())
-            ),
+            Some(id) => rights.check(Write, (TransactionalId, id)),
             _ => Ok(()),
         };
         let refused = sift(
@@ -113,7 +109,7 @@ impl Guarded for m::ExtendedFetchRequest {
         let checked_at = rights.index();
         Ok(Some(Box::new(move |rights, response| {
             // A fetch can wait for minutes. A caller that has lost the right meanwhile gets no records.
-            if mutate!(rights.index() != checked_at, WaitingFetchKeepsRight => false) {
+            if rights.index() != checked_at {
                 for topic in &mut response.base.topics {
                     if let Err(refusal) = rights.check_topic(Read, topic.topic_id) {
                         let redirects = &mut response.redirects;
@@ -222,9 +218,7 @@ impl Guarded for m::MetadataRequest {
         let Some(names) = &mut self.topics else {
             return Ok(Some(Box::new(|rights, response| {
                 let topics = &mut response.topics;
-                topics.retain(|topic| {
-                    mutate!(rights.may(Describe, (Topic, &topic.name)), ListsShowAll => true)
-                });
+                topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));
             })));
         };
         once(names);

@@ -13,7 +13,6 @@ use highwater_storage::pinned::reach;
 use crate::admin::{AdminError, Visitor};
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The file in the data directory whose token is an administrator, from this machine only. A reader of this file has the data
@@ -40,7 +39,7 @@ pub(super) fn bearer(
     let applied = shared.quorum.applied();
     let identities = applied.image.security().identities();
     let stored = identities.token_by_digest(&digest);
-    let has_expired = |end| mutate!(shared.clock.of_machine() >= end, TokensNeverExpire => false);
+    let has_expired = |end| shared.clock.of_machine() >= end;
     let caller = |name, is_local_administrator: bool| {
         Ok(Arc::new(Caller {
             principal: Principal::User(name),

@@ -26,7 +26,6 @@ use crate::api::{Peer, carry_out, refusal};
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
-use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// The pause before the first repetition. It doubles with each further one.
@@ -167,7 +166,7 @@ impl Delivery<'_> {
         partitions: Vec<ProducePartition>,
     ) -> Result<ProduceResponse, Refusal> {
         let request = ProduceRequest {
-            acks: mutate!(Acks::All, HttpAcknowledgedByLeader => Acks::Leader),
+            acks: Acks::All,
             timeout_ms: u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX),
             topics: vec![ProduceTopic {
                 topic_id: self.topic_id,
@@ -175,10 +174,7 @@ impl Delivery<'_> {
             }],
             transactional_id: None,
         };
-        let origin = mutate!(
-            self.origin.clone(),
-            HttpDeliveredAsAdministrator => wrong::as_administrator(self.origin.clone())
-        );
+        let origin = self.origin.clone();
         if leader != self.shared.node_id {
             let timeout = self.patience + TRANSIT;
             let answer = forward(self.links, leader, Some(&origin), &request, timeout).await;
@@ -263,16 +259,6 @@ fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
             ErrorCode::NotLeader,
             format!("broker {leader}, which leads the partition, cannot be reached: {error}"),
         ),
-    }
-}
-
-/// What mutants do in place of the code above.
-mod wrong {
-    use super::{Arc, Origin};
-
-    pub(super) fn as_administrator(mut origin: Origin) -> Origin {
-        Arc::make_mut(&mut origin.caller).is_local_administrator = true;
-        origin
     }
 }
 

@@ -16,7 +16,6 @@ use super::list::ELEMENTS_MAX;
 use super::{Gateway, codes};
 use crate::api::{Client, Peer};
 use crate::auth::caller::Origin;
-use crate::mutant::internal::{Mutant, mutate};
 use crate::net::connection::memory_quotas;
 use crate::net::connection::throttle::Throttle;
 use crate::net::pace::{Direction, Pace};
@@ -80,10 +79,7 @@ impl Session {
         let (budget, share) = self.gateway.memory(shared);
         let mut memory = Reservation::empty(share);
         let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
-        mutate!(
-            wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?,
-            HttpQuotaIgnored => ()
-        );
+        wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?;
         let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
         let mut pace = Pace::new(Direction::Sending);
         loop {

@@ -24,7 +24,6 @@ use super::{Progress, Proof, Session};
 use crate::api::refusal;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// A refusal waits for this time, and for up to twice as long in addition.
@@ -201,7 +200,7 @@ impl Attempt {
     /// Comes before a password is checked: a right guess must not stand out from the refused ones.
     fn check_turn(&self, user: &str) -> Result<(), Denial> {
         let failures = &self.shared.logins.failures;
-        if mutate!(failures.allows(self.ip(), user, Instant::now()), GuessesNotLimited => true) {
+        if failures.allows(self.ip(), user, Instant::now()) {
             return Ok(());
         }
         Err(Denial::NotNow(

@@ -32,7 +32,6 @@ use crate::api::Peer;
 use crate::api::producer_turns::{Fingerprint, Turn};
 use crate::api::refusal;
 use crate::api::verification::{check_partitions, check_partitions_for_kafka};
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.
@@ -137,10 +136,7 @@ impl Transaction {
         outcomes: &mut Outcomes,
     ) -> Option<Unwritten> {
         let producer = self.producer.filter(|_| !self.writes.is_empty())?;
-        let is_checked = mutate!(
-            shared.config.security_mode() == SecurityMode::On,
-            OpenTransactionsShared => false
-        );
+        let is_checked = shared.config.security_mode() == SecurityMode::On;
         let mut unwritten = Unwritten {
             claimed: is_checked.then(|| peer.producer_turns.fingerprint(&self.transactional_id)),
             turn: peer.producer_turns.enter(producer.producer_id),

@@ -28,7 +28,6 @@ use super::validation::{Demand, QuickCheck};
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
 use crate::api::decompression::{MESSAGE_BYTES_FOR_ANY_BATCH, Opened};
 use crate::api::{Peer, refusal};
-use crate::mutant::{Mutant, internal, mutate};
 use crate::shared::Shared;
 
 /// The timestamp of a record that has none.
@@ -112,12 +111,8 @@ impl Rules {
 
     /// Whether the header would hide the largest timestamp of its records. An append time replaces that anyway.
     fn is_misleading(&self, header: &BatchHeader, newest: Timestamp) -> bool {
-        let is_wrong = mutate!(
-            header.max_timestamp != newest,
-            internal::Mutant::MaxTimestampTrusted => false
-        );
         self.timestamps == TimestampPolicy::Create
-            && (is_wrong || header.timestamp_type != TimestampType::Create)
+            && (header.max_timestamp != newest || header.timestamp_type != TimestampType::Create)
     }
 }
 
@@ -219,7 +214,7 @@ impl AtFault {
 
     /// In a compacted topic, records without a key would stay for ever.
     fn refuse_as_keyless(self, partition: &Partition) -> Result<(), Rejection> {
-        if mutate!(self.indexes.is_empty(), KeylessAccepted => true) {
+        if self.indexes.is_empty() {
             return Ok(());
         }
         let topic = partition.topic();

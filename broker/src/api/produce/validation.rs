@@ -30,7 +30,6 @@ use super::postponed::on_own_thread;
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
 use crate::api::decompression::Decompression;
 use crate::api::refusal;
-use crate::mutant::internal::{Mutant, mutate};
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
 
@@ -233,7 +232,7 @@ impl Pass {
             topic: self.topic.name.as_str(),
             demand: self.demand,
             subjects: &known.subjects,
-            is_current: mutate!(known.as_of >= Some(self.arrived), NewSchemaRefused => true),
+            is_current: known.as_of >= Some(self.arrived),
             parsed: &parsed,
             memory_bytes: demanded.validation_bytes,
         });

@@ -28,7 +28,6 @@ use tokio::time::Instant;
 use super::SILENCE_MAX;
 use crate::auth::certificates::{Certificates, Credential};
 use crate::cluster::addresses::Addresses;
-use crate::mutant::internal::{Mutant, mutate};
 
 /// The defaults of `cluster.session.timeout` and `cluster.election.timeout`, which the built-in time limits suit.
 const USUAL_SESSION: Duration = Duration::from_secs(6);
@@ -188,7 +187,7 @@ impl Dialing {
             answer.map(|answer| answer.directory)
         });
         let found = *found.await?;
-        if mutate!(found == expected, ReplacedDirectoryVotes => true) {
+        if found == expected {
             return Ok(());
         }
         Err(RequestError::Refused {

@@ -9,7 +9,6 @@ use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
 
 use super::throttle::{account_of, holders};
 use crate::api::Peer;
-use crate::mutant::{Mutant, mutate};
 use crate::resources::admission::QuotaShare;
 use crate::shared::Shared;
 
@@ -21,7 +20,7 @@ pub(crate) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
     let image = shared.metadata.published().load();
     let quotas = image.security().quotas();
     let is_closed = shared.config.security_mode() == SecurityMode::On;
-    if mutate!(!is_closed && quotas.is_empty(), MemoryNotLimited => true) {
+    if !is_closed && quotas.is_empty() {
         return Vec::new();
     }
     let shares = holders(shared, &image, peer).into_iter();

@@ -21,7 +21,6 @@ use tracing::info;
 
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 use crate::resources::quotas::{Payers, Seat};
 use crate::shared::Shared;
 
@@ -180,7 +179,7 @@ impl Throttle {
             // Its bytes are counted with its response.
             wait = wait.max(peer.payers.charge(QuotaLimit::FetchBytes, 0));
         }
-        if mutate!(wait.is_zero(), QuotaOnlyAnnounced => true) {
+        if wait.is_zero() {
             return Ok(Some(frame));
         }
         report_hold(shared, peer, wait);

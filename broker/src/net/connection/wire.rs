@@ -20,7 +20,6 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use super::Dialect;
 use crate::auth::caller::Caller;
 use crate::auth::certificates::{Certificates, Credential};
-use crate::mutant::{Mutant, mutate};
 use crate::net::handshake::{self, Failure, Port};
 use crate::net::slots::Slot;
 use crate::shared::Shared;
@@ -88,10 +87,7 @@ impl Wire {
                 return Ok(Self::plain(stream));
             }
             if let Dialect::Kafka(listener) = dialect
-                && mutate!(
-                    shared.config.takes_plain_text_logins(listener),
-                    PlainTextOnEveryListener => true
-                )
+                && shared.config.takes_plain_text_logins(listener)
             {
                 return Ok(Self::plain(stream));
             }

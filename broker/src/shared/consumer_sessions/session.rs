@@ -22,7 +22,6 @@ use highwater_replica::progress::Watch;
 use uuid::Uuid;
 
 use crate::auth::caller::Caller;
-use crate::mutant::{Mutant, mutate};
 
 /// Memory of a partition in a session: its entries in three maps, its mark and its waiter.
 const PARTITION_BYTES: usize = 512;
@@ -218,8 +217,7 @@ impl Session {
 
     fn is_reviewed(&self, circumstances: &Circumstances, now: Moment) -> bool {
         self.reviewed.as_ref().is_some_and(|(at, before)| {
-            let is_same = mutate!(before == circumstances, FetchSessionKeepsRight => true);
-            is_same && now.millis_since(*at) < REVIEW_MS
+            before == circumstances && now.millis_since(*at) < REVIEW_MS
         })
     }
 
@@ -296,10 +294,7 @@ impl Session {
             if let Some(place) = self.places.get(&key)
                 && let Some(entry) = self.entries.get(place)
             {
-                mutate!(
-                    self.pending.insert(entry.turn, place.clone()),
-                    FetchSessionMissesRecords => ()
-                );
+                self.pending.insert(entry.turn, place.clone());
             }
         }
     }
@@ -339,8 +334,7 @@ impl Session {
             }
             // Records in the store may have to be loaded first.
             let local = partition.log().log_start()..end;
-            is_due |= bytes_min == 1
-                && mutate!(local.contains(&entry.asked.offset), FetchSessionSkipsLoad => true);
+            is_due |= bytes_min == 1 && local.contains(&entry.asked.offset);
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),
@@ -442,7 +436,7 @@ impl Session {
         let Some(entry) = self.entries.get_mut(&place) else {
             return true;
         };
-        if mutate!(has_records, FetchSessionStarves => false) {
+        if has_records {
             self.last_turn += 1;
             entry.turn = self.last_turn;
         }

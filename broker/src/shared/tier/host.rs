@@ -19,7 +19,6 @@ use super::commits::Commits;
 use super::owner::Owner;
 use super::store::{TierStore, is_of_cluster};
 use crate::cluster::lease;
-use crate::mutant::{Mutant, mutate};
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
 
@@ -63,8 +62,7 @@ impl BrokerHost {
 
 impl Host for BrokerHost {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        if mutate!(!self.store.is_directory(), VanishedMountWritten => true) || is_of_cluster(name)
-        {
+        if !self.store.is_directory() || is_of_cluster(name) {
             return self.store.put(name, parts).await;
         }
         self.confirm_owner().await?;

@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 use highwater_replica::key::Key;
 use parking_lot::{Condvar, Mutex};
 
-use crate::mutant::internal::{Mutant, mutate};
-
 /// What a pass holds while it runs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Needs {
@@ -106,7 +104,7 @@ impl Passes {
                 total.memory_bytes += other.memory_bytes;
                 total.disk_bytes += other.disk_bytes;
             }
-            let is_free = mutate!(!state.running.contains_key(&key), CompactionsOverlap => true);
+            let is_free = !state.running.contains_key(&key);
             let fits =
                 is_free && total.memory_bytes <= self.memory_bytes && has_room(total.disk_bytes);
             if fits || state.running.is_empty() {

@@ -25,7 +25,6 @@ use tracing::warn;
 
 use crate::api::cluster_client::ClusterClient;
 use crate::api::queues::ask_broker;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -215,9 +214,6 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
 async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierError> {
     let image = shared.metadata.image();
     let is_own = |one: &Listed| one.cluster == shared.cluster_id;
-    mutate!(FormerOwnerHidesCatalog => if earlier.iter().any(is_own) {
-        return Ok(true);
-    });
     if earlier.last().is_none_or(is_own) {
         return Ok(true);
     }

@@ -12,7 +12,6 @@ use highwater_tier::{Host as _, StoreError, names};
 use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 /// Bounds of the pause while the store fails or has no owner.
@@ -99,7 +98,7 @@ async fn is_other_store(shared: &Shared, was_owner: bool) -> Result<bool, StoreE
             read => return read.map(|_| false),
         }
     }
-    Ok(!names.is_empty() || mutate!(was_owner, VanishedMountClaimed => false))
+    Ok(!names.is_empty() || was_owner)
 }
 
 fn some_manifests(image: &ClusterImage) -> Vec<String> {

@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::tell_controller;
-use crate::mutant::{Mutant, mutate};
 use crate::shared::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -35,10 +34,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
     loop {
         sleep(INTERVAL).await;
-        let delay = mutate!(
-            shared.agreed().config.tier.sweep_delay,
-            PurgeMissesLateUploads => Duration::ZERO
-        );
+        let delay = shared.agreed().config.tier.sweep_delay;
         // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
         let first = if shared.config.has_private_store() {
             Duration::ZERO

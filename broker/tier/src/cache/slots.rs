@@ -22,7 +22,6 @@ use super::{CacheLimits, Charge, Lent, Load, Miss, Reader};
 use crate::error::TierError;
 use crate::index::Index;
 use crate::manifest::Entry;
-use crate::mutant::{Mutant, mutate};
 
 pub(super) mod waits;
 
@@ -124,7 +123,7 @@ impl Slot {
             return false;
         };
         let is_kept = self.is_claimed(now) && now.millis_since(loaded.at) < CLAIM_MS;
-        !self.is_lent() && mutate!(!is_kept, CacheDropsUnread => true)
+        !self.is_lent() && !is_kept
     }
 }
 
@@ -197,14 +196,13 @@ impl Slots {
         }
         self.has_news |= std::mem::replace(claim, now.plus_millis(CLAIM_MS)) <= now;
         if need < slot.turn.0 {
-            let id = mutate!(reader.id, LoadsNotInTurns => 0);
-            let turn = self.turns.entry(id).or_default();
+            let turn = self.turns.entry(reader.id).or_default();
             *turn = self.turn.max(*turn) + 1;
             (slot.turn, slot.since, self.has_news) = ((need, *turn), now, true);
         }
         let timeout = self.limits.timeout;
         let waited_ms = u128::from(now.millis_since(slot.since));
-        if mutate!(waited_ms < timeout.as_millis(), ReadersWaitForEver => true) {
+        if waited_ms < timeout.as_millis() {
             return Err(Miss::Loading);
         }
         Err(Miss::Unavailable(match (&slot.failure, &slot.stage) {
@@ -312,7 +310,7 @@ impl Slots {
         let loaded = self.want(reader, spot, Work::Blocks(*entry, index, blocks), Need::Now)?;
         let lent = Lent {
             bytes: loaded.bytes.slice(skipped..),
-            _charge: mutate!(Some(loaded.charge), CacheForgetsResponses => None),
+            _charge: loaded.charge,
         };
         Ok((loaded.index, Bytes::from_owner(lent)))
     }

@@ -11,7 +11,6 @@ use super::doubts::{Doubts, RETENTION, TIERED, pointer_of};
 use super::{Catalog, CatalogTopic};
 use crate::error::TierError;
 use crate::host::Host;
-use crate::mutant::{Mutant, mutate};
 use crate::names;
 
 async fn has_objects(host: &impl Host, topic: TopicId) -> Result<bool, TierError> {
@@ -65,7 +64,6 @@ impl Catalog {
         }
         for stored in &before.topics {
             let id = stored.id;
-            mutate!(CatalogHidesTopics => continue);
             if !stored.is_tiered() || image.has_tier_purge(id) {
                 continue;
             }

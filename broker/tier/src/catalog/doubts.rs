@@ -12,7 +12,6 @@ use highwater_protocol::messages::TierPointer;
 use highwater_replica::key::Key;
 
 use super::{Catalog, CatalogTopic};
-use crate::mutant::{Mutant, mutate};
 
 pub(super) const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 /// A doubt about this setting stands for deletions that the metadata lacks. An operator rejects them by changing it.
@@ -107,7 +106,7 @@ impl Doubts {
         image: &ClusterImage,
         defaults: &TopicConfig,
     ) {
-        let Some(catalog) = mutate!(newest, RestoredMetadataTrusted => None) else {
+        let Some(catalog) = newest else {
             *self = Self::default();
             return;
         };

@@ -45,7 +45,7 @@ impl Keeper {
         let is_used = self.partition.config().tiered != Tiered::Off || view.pointer.round > 0;
         let is_restoring =
             !self.is_copy() && self.upload_bound() > view.pointer.end.max(view.local_start);
-        let is_open = mutate!(!self.is_locked(), CopyReplacedWhileLocked => true) || is_restoring;
+        let is_open = !self.is_locked() || is_restoring;
         view.leads_in.is_some() && is_used && is_open
     }
 
@@ -145,7 +145,7 @@ impl Keeper {
         has_lost: bool,
     ) -> Result<bool, TierError> {
         let ((epoch, round), highest) = (term, listing.highest_round());
-        if mutate!(highest <= round, StalePointerTrusted => true) {
+        if highest <= round {
             return Ok(false);
         }
         let proven = host.proven_round(self.partition.key());
@@ -166,7 +166,7 @@ impl Keeper {
             if is_off || newer.is_copy != self.is_copy() {
                 why = "the topic had other settings then";
                 remedy = "set `tiered` and `cleanup.policy` as they were";
-            } else if is_stale && mutate!(agrees, AdoptedWithoutAgreement => true) {
+            } else if is_stale && agrees {
                 self.commit(host, epoch, TierChange::Adopt, pointer, true)
                     .await?;
                 return match self.view().pointer.round > round {

@@ -20,7 +20,6 @@ use crate::load::{
 };
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, mutate};
 use crate::names;
 
 mod readable;
@@ -280,7 +279,7 @@ impl<H: Host> Check<'_, H> {
             Err(error) => (vec![error], None),
         };
         // A recovery has no pointer, and finds the manifest by the footer.
-        let size = mutate!(self.listing.sizes.get(&place.object), FooterUnchecked => None);
+        let size = self.listing.sizes.get(&place.object);
         if let (Some(_), Some(&size)) = (&rest, size)
             && discover::<Manifest>(host, key, (place.object, size), Trailer::Manifest)
                 .await?

@@ -8,7 +8,6 @@ use highwater_replica::refusal::Refusal;
 
 use super::{Keeper, State, View};
 use crate::error::TierError;
-use crate::mutant::{Mutant, mutate};
 
 fn hopeless(message: &str) -> Refusal {
     TierError::refused(ErrorCode::PreconditionFailed, message).into()
@@ -64,7 +63,6 @@ impl Keeper {
 
     /// Whether a recovery would find the records before `end`. Until an audit, the pointer proves nothing.
     fn is_stored(&self, state: &State, view: &View, end: Offset) -> bool {
-        mutate!(FlushTrustsPointer => return view.pointer.end >= end);
         let Some(manifest) = state.manifest(view).filter(|_| state.lost.is_empty()) else {
             return false;
         };

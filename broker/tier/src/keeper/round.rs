@@ -66,7 +66,7 @@ impl Keeper {
             self.partition.last_stable(),
             UploadBeyondStable => self.partition.high_watermark()
         );
-        mutate!(stable.min(self.partition.log().durable_end()), UploadBeyondDurable => stable)
+        stable.min(self.partition.log().durable_end())
     }
 
     /// Compaction may have removed tombstones before this offset, so a copy cannot be continued from there.
@@ -148,8 +148,7 @@ impl Keeper {
 
     fn continues_copy(&self, state: &State, view: &View, copy: &Manifest, now: Timestamp) -> bool {
         let log = self.partition.log();
-        let is_same_log = mutate!(self.has_end_of(copy), CopyAppendedToOtherLog => true);
-        if !is_same_log || self.settled_end() > copy.end || !state.lost.is_empty() {
+        if !self.has_end_of(copy) || self.settled_end() > copy.end || !state.lost.is_empty() {
             return false;
         }
         // The pointer has the sum of the entries, unless it was trimmed since its round.

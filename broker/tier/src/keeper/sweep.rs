@@ -11,7 +11,6 @@ use super::{Keeper, State, View, millis};
 use crate::error::TierError;
 use crate::host::Host;
 use crate::listing::delete;
-use crate::mutant::{Mutant, mutate};
 
 /// A round waits for at most this many deletions.
 const OBJECTS_MAX: usize = 128;
@@ -22,7 +21,7 @@ impl Keeper {
         if state.manifest(view).is_none() || !state.lost.is_empty() || self.is_locked() {
             return Vec::new();
         }
-        let delay = mutate!(millis(self.limits.sweep_delay), SweepWithoutDelay => 0);
+        let delay = millis(self.limits.sweep_delay);
         let ripe = state
             .dead
             .iter()

@@ -13,7 +13,6 @@ use crate::error::TierError;
 use crate::host::Host;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::mutant::{Mutant, mutate};
 
 /// What retention by size must read from the local log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,7 +44,7 @@ fn part_of(entry: &Entry) -> SegmentInfo {
 
 /// Where the local records begin that count beside the pieces.
 fn pending_start(view: &View) -> Offset {
-    mutate!(view.pointer.end, RetentionCountsTwice => Offset::ZERO).max(view.local_start)
+    view.pointer.end.max(view.local_start)
 }
 
 impl Keeper {
@@ -275,10 +274,7 @@ impl Keeper {
         manifests: &Manifests,
     ) -> Result<(), TierError> {
         let pointer = self.view().pointer;
-        mutate!(
-            manifests.load(host, self.partition.key(), &pointer).await?,
-            VerifiedWithoutReading => ()
-        );
+        manifests.load(host, self.partition.key(), &pointer).await?;
         if pointer.has_records() && self.view().pointer.has_records() {
             self.partition.on_tier_verified(pointer.end);
         }
@@ -288,7 +284,7 @@ impl Keeper {
     /// Whether the log may be all that is left of some stored records.
     fn must_keep(&self, view: &View) -> bool {
         let state = self.state.lock();
-        if mutate!(state.lost.is_empty(), LostPieceEvicted => true) {
+        if state.lost.is_empty() {
             return state.conflict(view).is_some();
         }
         state

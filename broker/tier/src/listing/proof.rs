@@ -66,7 +66,6 @@ pub(crate) async fn list_twice(
     prefix: &str,
 ) -> Result<Vec<(String, u64)>, StoreError> {
     let mut sizes = BTreeMap::from_iter(host.list(prefix).await?);
-    mutate!(OneListingIsComplete => return Ok(sizes.into_iter().collect()));
     for (name, size) in host.list(prefix).await? {
         let known = sizes.entry(name).or_default();
         *known = size.max(*known);

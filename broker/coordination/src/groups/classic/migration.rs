@@ -21,7 +21,6 @@ use crate::groups::limits::{
     ASSIGNMENTS_BYTES_MAX, LARGEST_STEP_BYTES, PARTITIONS_MAX, member_bytes,
 };
 use crate::groups::live::LiveGroup;
-use crate::groups::mutant::{Mutant, mutate};
 use crate::groups::rebalances::RebalanceReason;
 use crate::groups::stored::{StoredGroup, owned_by};
 use crate::groups::turn::{GroupId, Turn, refusal};
@@ -46,7 +45,7 @@ fn not_upgradable(reason: &str) -> ShardRefusal {
 /// Classic members name their topics. A partition that this broker's metadata lacks would drop out of an assignment or a
 /// report, and be free for others once the metadata arrives.
 fn check_known(has_unknown: bool) -> Result<(), ShardRefusal> {
-    if mutate!(!has_unknown, UnknownPartitionsAreFree => true) {
+    if !has_unknown {
         return Ok(());
     }
     let message = "a classic member has a partition that the coordinator does not know: the coordinator's metadata is outdated, or the group has not rebalanced since the topic was deleted";
@@ -101,9 +100,10 @@ pub(in crate::groups) fn upgrade(
     let mut bytes_before = 0;
     for (id, member, subscription, assigned) in members {
         // A cooperative member may still read what it owned when it joined, although the leader has assigned it to nobody.
-        let revoking = subscription.owned.into_iter();
-        let revoking =
-            revoking.filter(|at| mutate!(taken.insert(*at), UpgradeFreesRevoked => false));
+        let revoking = subscription
+            .owned
+            .into_iter()
+            .filter(|at| taken.insert(*at));
         let next = MemberValue {
             epoch,
             previous_epoch: epoch,
@@ -193,7 +193,7 @@ pub(in crate::groups) fn downgrade<'a>(
 ) -> Option<Draft<'a>> {
     let members = || stored.all_members().map(|(_, member)| member);
     if !members().all(is_classic)
-        || mutate!(stored.state() != GroupState::Stable, DowngradeBeforeStable => false)
+        || stored.state() != GroupState::Stable
         || members().any(|member| check_partitions(member, cluster).is_err())
     {
         return None;

@@ -21,7 +21,6 @@ use crate::groups::heartbeat::{
     check_room, finish, instance_in_use, unknown_member, want_the_same,
 };
 use crate::groups::live::Session;
-use crate::groups::mutant::{Mutant, mutate};
 use crate::groups::rebalances::RebalanceReason;
 use crate::groups::turn::{MemberId, refusal};
 use crate::groups::{GroupReply, assignment};
@@ -106,10 +105,7 @@ impl Classic<'_, '_> {
         if assignment::due(&draft, live, turn).is_some_and(|due| due <= turn.at.now) {
             assignment::assign(&mut draft, live, turn);
         }
-        let owned: Vec<TopicPartition> = mutate!(
-            owned.into_iter().collect(),
-            ClassicReportIgnored => Vec::new()
-        );
+        let owned: Vec<TopicPartition> = owned.into_iter().collect();
         release(&mut draft, id, &owned);
         advance(&mut draft, id, Some(&owned));
         let joined = ClassicJoined {

@@ -120,7 +120,7 @@ impl Queues {
                 return Err(fenced("the queue was reset or loaded again")),
                 LoadDoesNotFence => ()
             );
-        } else if mutate!(state.serial < write.base, BaseNotChecked => false) {
+        } else if state.serial < write.base {
             return Err(fenced("the coordinator has lost an earlier write"));
         } else if state.serial >= write.serial {
             return Err(refusal(

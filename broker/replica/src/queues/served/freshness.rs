@@ -5,8 +5,6 @@
 
 use highwater_coordination::moment::Moment;
 
-use crate::mutant::{Mutant, mutate};
-
 /// Settings are valid for this time after the request for them began, in ms.
 pub const SETTINGS_VALID_MS: u64 = 5000;
 
@@ -33,7 +31,7 @@ impl Freshness {
     }
 
     pub(crate) fn is_valid(&self, now: Moment) -> bool {
-        mutate!(now < self.valid_until, OldSettingsUsed => true)
+        now < self.valid_until
     }
 }
 

@@ -1,12 +1,10 @@
-//! Scenarios of early fencings that need several rare events at once. Each returns whether it goes well.
+//! Scenarios of early fencings that need several rare events at once.
 //!
 //! There are four brokers, unless a scenario says otherwise. Broker 1 is the controller, and broker 2 falls silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordination::active_controller::{
-    ActiveController, Inquired, PolicySettings, Situation, Tick,
-};
+use highwater_coordination::active_controller::{ActiveController, Inquired, Situation, Tick};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{ControllerError, Decision};
 use highwater_coordination::lease::{LeaseChange, LeaseState, after_heartbeat, is_watched};
@@ -18,11 +16,10 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
 use highwater_protocol::metadata_version::WITNESSES;
-use highwater_simulation::plan::Plan;
 
-use super::{applied, joined, registered, registration};
+use super::{POLICY, applied, joined, registered, registration};
 
-const SESSION_MS: u64 = 6000;
+const SESSION_MS: u64 = POLICY.session_ms;
 const TIMEOUT_MS: u64 = 1200;
 const ROUND_MS: u64 = 200;
 
@@ -59,15 +56,11 @@ impl Scene {
     }
 
     fn of(brokers: u8, timeout_ms: Option<u64>) -> Self {
-        let settings = PolicySettings {
-            session_ms: SESSION_MS,
-            ..Plan::of(0).policy
-        };
         let mut scene = Self {
             image: ClusterImage::default(),
             index: 0,
             now_ms: 1,
-            policy: ActiveController::new(id(1), IncarnationId::from_bytes([1; 16]), settings),
+            policy: ActiveController::new(id(1), IncarnationId::from_bytes([1; 16]), POLICY),
             brokers: BTreeMap::new(),
             cut: BTreeSet::new(),
         };
@@ -276,17 +269,19 @@ impl Scene {
     }
 }
 
-pub(super) fn a_heartbeat_comes_before_the_turn() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     let asked = scene.inquire(2).unwrap();
     scene.beat(2);
     scene.decide(&asked);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// The new process of broker 3 knows nothing of the ban.
-pub(super) fn a_witness_restarts_before_the_turn() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_witness_restarts_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     let asked = scene.inquire(2).unwrap();
@@ -294,11 +289,12 @@ pub(super) fn a_witness_restarts_before_the_turn() -> bool {
     scene.beat(3);
     scene.isolate(2, &[3]);
     scene.decide(&asked);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// The new process of broker 3 knows nothing of the ban, and has only the metadata before the fencing.
-pub(super) fn a_witness_restarts_after_the_fencing() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_witness_restarts_after_the_fencing() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     let (index, before) = (scene.index, scene.image.clone());
@@ -307,11 +303,12 @@ pub(super) fn a_witness_restarts_after_the_fencing() -> bool {
     scene.broker(3).witness.on_image(index, &before);
     scene.cut.remove(&(2, 3));
     scene.ping(2);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// Broker 3 is fenced by the report of its death, and its last vouch has not run out.
-pub(super) fn the_last_witness_that_vouches_is_killed() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_the_last_witness_that_vouches_is_killed() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[3]);
     let report = ReportDeathRequest {
@@ -321,48 +318,53 @@ pub(super) fn the_last_witness_that_vouches_is_killed() -> bool {
     };
     scene.turn(|policy, now| policy.decide_death(now, &report));
     scene.try_to_fence(2);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// Brokers 2 and 3 reach only each other, and neither knows that broker 3 is fenced.
-pub(super) fn a_broker_that_was_fenced_early_still_vouches() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_broker_that_was_fenced_early_still_vouches() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(3, &[]);
     assert!(scene.try_to_fence(3));
     scene.isolate(2, &[3]);
     scene.try_to_fence(2);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// Among five brokers, 2 and 3 reach only each other. The other three suffice to fence broker 2.
-pub(super) fn two_of_five_brokers_vouch_for_each_other() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_two_of_five_brokers_vouch_for_each_other() {
     let mut scene = Scene::of(5, Some(TIMEOUT_MS));
     scene.isolate(3, &[2]);
     scene.isolate(2, &[3]);
     assert!(scene.try_to_fence(2));
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// Broker 2 knows of four brokers, so the vouch of broker 3 holds its lease. It would not if broker 5 had only restarted.
-pub(super) fn a_fifth_broker_joins_while_two_are_cut_off() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_fifth_broker_joins_while_two_are_cut_off() {
     let mut restarted = Scene::of(5, Some(TIMEOUT_MS));
     assert!(restarted.fences_with_a_new_witness() && restarted.is_safe());
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.commit(&[joined(id(5), 5)]);
     scene.fences_with_a_new_witness();
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// It sends no pings, and its lease needs no vouch.
-pub(super) fn a_broker_without_a_failover_timeout_is_cut_off() -> bool {
+#[test]
+fn no_fenced_broker_has_a_lease_if_a_broker_without_a_failover_timeout_is_cut_off() {
     let mut scene = Scene::new(None);
     scene.isolate(2, &[]);
     scene.try_to_fence(2);
-    scene.is_safe()
+    assert!(scene.is_safe());
 }
 
 /// Broker 2 has only paused, and has records that the copy of its directory lacks.
-pub(super) fn a_copy_waits_during_an_early_fencing() -> bool {
+#[test]
+fn a_copy_waits_during_an_early_fencing() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     assert!(scene.try_to_fence(2));
@@ -371,5 +373,8 @@ pub(super) fn a_copy_waits_during_an_early_fencing() -> bool {
         ..registration(id(2), 9)
     };
     let answer = scene.ask(|policy, now| policy.decide_registration(now, &copy, &|_| false));
-    matches!(answer, Err(ControllerError::DuplicateBroker { .. }))
+    assert!(matches!(
+        answer,
+        Err(ControllerError::DuplicateBroker { .. })
+    ));
 }

@@ -6,7 +6,8 @@ use highwater_protocol::messages::EpochSpan;
 use super::*;
 
 /// The disk of broker 1 has undone a truncation, so its log ends in an epoch of which nothing was committed.
-pub(super) fn a_log_that_contains_no_other_is_not_confirmed() -> bool {
+#[test]
+fn a_log_that_contains_no_other_is_not_confirmed() {
     let outline = |epoch, end| {
         let (epoch, end) = (LeaderEpoch::new(epoch), Offset::new(end));
         LogOutline {
@@ -18,11 +19,15 @@ pub(super) fn a_log_that_contains_no_other_is_not_confirmed() -> bool {
     };
     let (undone, right) = (outline(2, 15), outline(1, 14));
     let [one, two, three] = [1, 2, 3].map(NodeId::new);
-    confirmed(&[(one, &undone), (two, &right), (three, &right)]) == Some(two)
+    assert_eq!(
+        confirmed(&[(one, &undone), (two, &right), (three, &right)]),
+        Some(two)
+    );
 }
 
 /// All three brokers of a partition are killed, and report that to a new controller one after the other.
-pub(super) fn brokers_that_die_together_all_stay_eligible() -> bool {
+#[test]
+fn brokers_that_die_together_all_stay_eligible() {
     let mut image = on_three_nodes(3);
     for number in 1..=3_u8 {
         let (node_id, epoch) = (NodeId::new(number.into()), BrokerEpoch::new(number.into()));
@@ -50,5 +55,5 @@ pub(super) fn brokers_that_die_together_all_stay_eligible() -> bool {
         let records = policy.decide_death(&now, &report).unwrap().records;
         image = applied(image, &records);
     }
-    image.topic("t").unwrap().partitions[0].elr == nodes
+    assert_eq!(image.topic("t").unwrap().partitions[0].elr, nodes);
 }
