@@ -51,7 +51,6 @@ pub(crate) mod log_level;
 pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;
-mod old_forms;
 mod open_transactions;
 pub(crate) mod own_registry;
 mod produce;
@@ -180,8 +179,6 @@ pub(crate) struct Peer {
     pub(crate) payers: Payers,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
-    /// Set by Hello: the client reads another layout of DescribeCluster.
-    pub(crate) is_legacy_client: bool,
     /// Its login, which sets `caller` when it is complete.
     pub(crate) login: Login,
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
@@ -266,7 +263,6 @@ impl Peer {
             // `..Self::default()` would allocate the shared parts above, only to drop them.
             is_beyond_limits: false,
             is_forwarded: false,
-            is_legacy_client: false,
             login: Login::default(),
             began_long_poll: false,
             decompressed: 0,
@@ -334,7 +330,7 @@ macro_rules! answer_each {
         /// Passes a request to its handler.
         fn answer(incoming: Incoming<'_>) -> Answer {
             match incoming.api {
-                $( Api::$name => incoming.decoded::<m::$request>(Call::guarded), )*
+                $( Api::$name => incoming.answer::<m::$request>(), )*
                 api => unreachable!("{api} has no row in the table from which it was made"),
             }
         }
@@ -350,30 +346,7 @@ macro_rules! answer_each {
     (@Leader) => { Handle::handle };
     (@Coordinator) => { coordinated::CoordinatorRequest::coordinate };
 }
-highwater_protocol::for_each_extended_api!(answer_each);
-
-/// `Released => Extended;` lets code in this broker pass a released struct to the handler of its extension.
-macro_rules! answer_as_extended {
-    ($( $released:ident => $extended:ident; )*) => {$(
-        impl Answered for m::$released {
-            fn answer(self, call: Call<'_, Self>) -> Answer {
-                let Call { shared, peer, reply, held } = call;
-                let reply = Reply::<m::$extended>::translated(move |shared, result| match result {
-                    Ok(response) => reply.ok(shared, response.base),
-                    Err(refusal) => reply.refuse(shared, refusal),
-                });
-                m::$extended::from(self).answer(Call { shared, peer, reply, held })
-            }
-        }
-    )*};
-}
-
-answer_as_extended! {
-    AlterQueueRequest => ExtendedAlterQueueRequest;
-    DescribeQueueRequest => ExtendedDescribeQueueRequest;
-    LeaseRequest => ExtendedLeaseRequest;
-    StoreQueueRequest => ExtendedStoreQueueRequest;
-}
+highwater_protocol::for_each_api!(answer_each);
 
 /// Decodes a frame and hands it to its handler.
 pub(crate) fn dispatch(
@@ -457,7 +430,7 @@ pub(crate) fn dispatch(
     }
     let held = input.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
-        old_forms::answer(Incoming {
+        answer(Incoming {
             shared,
             peer,
             api,
@@ -482,8 +455,8 @@ struct Incoming<'a> {
     input: Decoder,
 }
 
-impl<'a> Incoming<'a> {
-    fn decoded<R: Answered>(self, pass_on: fn(Call<'a, R>, R) -> Answer) -> Answer {
+impl Incoming<'_> {
+    fn answer<R: Answered>(self) -> Answer {
         let Self {
             shared,
             peer,
@@ -509,8 +482,7 @@ impl<'a> Incoming<'a> {
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }
         // On a link between brokers, the rule of the API decides.
-        if let Some(joining) =
-            (&request as &dyn Any).downcast_ref::<m::ExtendedJoinClusterRequest>()
+        if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
             && peer.origin().link.is_none()
             && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
         {
@@ -523,7 +495,7 @@ impl<'a> Incoming<'a> {
             reply: Reply::to(sender),
             held,
         };
-        pass_on(call, request)
+        call.guarded(request)
     }
 }
 

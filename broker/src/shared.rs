@@ -193,6 +193,8 @@ impl Shared {
             node_id: Some(self.node_id),
             listeners: self.listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
+            may_replace: false,
+            returns: false,
         }
     }
 

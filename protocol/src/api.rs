@@ -3,22 +3,18 @@
 //! Brokers use the rows to dispatch, reject and forward requests; brokers and clients use them to decide whether a request
 //! can be repeated.
 
-pub(crate) mod table;
+mod table;
 
 use std::fmt;
 
 pub use self::table::Api;
 use crate::codec::Wire;
-use crate::compat::old_forms::OldForm;
 use crate::ids::NodeId;
 
 /// The body of a request, with the type of its response.
 pub trait Request: Wire + fmt::Debug + PartialEq {
     /// The API of the request.
     const API: Api;
-    /// How to send the request to a broker that does not know its API.
-    #[doc(hidden)]
-    const OLD_FORM: Option<OldForm<Self>> = None;
     /// The body of the response.
     type Response: Wire + fmt::Debug + PartialEq;
 

@@ -7,7 +7,6 @@
 //! `wire_struct!` declares a message and derives [`Wire`] from the same list of fields, so that
 //! encoder and decoder cannot disagree. A field added later stands at the end with `since N`: peers
 //! that negotiated a lower version neither send nor expect it, and a decoder fills in its default.
-//! An exhaustive struct that has been released gets such a field with `extended_struct!`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -16,15 +15,23 @@ use crate::ids::TopicNameError;
 use crate::schema::{Schema, Type};
 
 mod declare;
-mod extend;
 mod values;
 
 pub(crate) use declare::{wire_enum, wire_struct};
-pub(crate) use extend::extended_struct;
 
 /// Version of one API's request and response bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiVersion(pub u16);
+
+/// A byte that must be 0. In the requests of release 0.3.0, another value asks for another operation, so it must not be ignored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Reserved;
+
+impl serde::Serialize for Reserved {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_u8(0)
+    }
+}
 
 /// Why bytes are not the message that they were meant to be.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

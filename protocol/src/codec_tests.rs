@@ -250,28 +250,3 @@ mod versions {
         assert_eq!(fields[1], new);
     }
 }
-
-#[test]
-fn adding_fields_to_a_response_keeps_its_older_versions_wire_compatible() {
-    use crate::messages::{ExtendedReplicaLogsResponse, ReplicaLogsResponse};
-    use crate::sample::Sample;
-
-    fn convert<A: Wire, B: Wire>(value: &A, version: ApiVersion) -> B {
-        let mut out = Encoder::new();
-        value.encode(&mut out, version);
-        let mut input = Decoder::new(out.into_bytes());
-        let converted = B::decode(&mut input, version).unwrap();
-        input.finish().unwrap();
-        converted
-    }
-
-    for seed in 0..20 {
-        let extended = ExtendedReplicaLogsResponse::sample(&mut crate::random::Random::new(seed));
-        for version in [ApiVersion(1), ApiVersion(2)] {
-            let released: ReplicaLogsResponse = convert(&extended, version);
-            assert_eq!(released, extended.base);
-            let again: ExtendedReplicaLogsResponse = convert(&released, version);
-            assert_eq!(again, released.into());
-        }
-    }
-}

@@ -12,7 +12,7 @@ mod vector_tests;
 use std::path::{Path, PathBuf};
 
 use crate::api::Api;
-use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use crate::metadata_record::MetadataRecord;
 use crate::partitioner::murmur2;
 use crate::schema::Schema;
 

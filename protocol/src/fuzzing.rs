@@ -17,15 +17,15 @@ use crate::frame::{
     decode_request_header, decode_response_header,
 };
 use crate::ids::Timestamp;
-use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use crate::metadata_record::MetadataRecord;
 use crate::metadata_version::MetadataVersions;
-use crate::queue_record::ExtendedOffsetsRecord;
+use crate::queue_record::OffsetsRecord;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};
 use crate::record_batch::{
     Batches, first_batch, inspect_producer_batch, seal, set_create_time, verify_batch,
     verify_producer_batch,
 };
-use crate::schema_record::ExtendedSchemaRecord;
+use crate::schema_record::SchemaRecord;
 use crate::transaction_record::TransactionRecord;
 
 /// A target: its name, which is also the name of its corpus directory, and its function.
@@ -166,7 +166,7 @@ pub fn metadata_record(data: &[u8]) {
 /// On a bug.
 pub fn group_record(data: &[u8]) {
     if let Some((key, value)) = key_and_value(data)
-        && let Ok(record) = ExtendedOffsetsRecord::decode(&key, value.as_ref())
+        && let Ok(record) = OffsetsRecord::decode(&key, value.as_ref())
     {
         assert_eq!((record.key(), record.value()), (key, value), "{record:?}");
     }
@@ -190,7 +190,7 @@ pub fn transaction_record(data: &[u8]) {
 /// On a bug.
 pub fn schema_record(data: &[u8]) {
     if let Some((key, value)) = key_and_value(data)
-        && let Ok(record) = ExtendedSchemaRecord::decode(&key, value.as_ref())
+        && let Ok(record) = SchemaRecord::decode(&key, value.as_ref())
     {
         assert_eq!((record.key(), record.value()), (key, value), "{record:?}");
     }

@@ -16,7 +16,6 @@
 //!   syntax for settings, [`variable`] the values of environment variables
 //! - [`fuzzing`] what must hold of any bytes whatever
 //! - [`mutants`] rules that tests can break
-//! - [`api_key`] and [`legacy_cluster`] exist only for programs of earlier releases
 //!
 //! Nothing here opens a file or a socket, or knows the time.
 //!
@@ -28,7 +27,6 @@ pub mod api;
 pub mod batch_builder;
 pub mod codec;
 pub mod compacted_batch;
-mod compat;
 pub mod compression;
 pub mod control_batch;
 #[cfg(test)]
@@ -76,7 +74,3 @@ pub mod variable;
 mod varint;
 #[doc(hidden)]
 pub mod views;
-
-#[doc(hidden)]
-pub use compat::old_forms;
-pub use compat::{api_key, legacy_cluster};

@@ -65,7 +65,7 @@ impl crate::sample::Sample for Masked {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use crate::metadata_record::MetadataRecord;
 
     #[test]
     fn secrets_are_masked_in_debug_and_json_output() {

@@ -123,13 +123,7 @@ pub use throttles::*;
 pub use tier::*;
 pub use tier_recovery::*;
 pub use tokens::*;
-pub use transaction_markers::{
-    FencedPartition, MarkerFence, TransactionMarker, TransactionMarkerResult,
-    VerifyTransactionRequest, VerifyTransactionResponse,
-    WriteMarkersRequest as FencedMarkersRequest, WriteMarkersResponse,
-};
+pub use transaction_markers::*;
 pub use transactions::*;
 pub use users::*;
 pub use witness::*;
-
-pub use crate::compat::unfenced_markers::WriteMarkersRequest;

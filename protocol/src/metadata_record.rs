@@ -89,19 +89,19 @@ fn version_to_write(since: &[u16], in_force: MetadataVersion) -> u16 {
 /// metadata on, version 2 from `b` on. A field `name: Type [from 2]` exists from version 2 of the record on;
 /// read from version 1 it has its default.
 macro_rules! metadata_records {
-    ($(#[$attribute:meta])* $enum:ident $(
+    ($(
         $(#[$doc:meta])*
         $name:ident = $kind:literal, since [$($since:literal),+] {
             $( $(#[$field_doc:meta])* $field:ident: $ty:ty $([from $from:literal])?, )*
         }
     )*) => {
-        $(#[$attribute])*
+        /// A change of the cluster's metadata.
         #[derive(Debug, Clone, PartialEq, Eq)]
-        pub enum $enum {
+        pub enum MetadataRecord {
             $( $(#[$doc])* $name { $( $(#[$field_doc])* $field: $ty, )* }, )*
         }
 
-        impl $enum {
+        impl MetadataRecord {
             /// Number and name of every kind.
             pub const KINDS: &[(u16, &'static str)] = &[$( ($kind, stringify!($name)), )*];
 
@@ -180,23 +180,7 @@ macro_rules! metadata_records {
     };
 }
 
-/// Declares both enums of records. Programs match the released one without a wildcard, so it gets no further kinds.
-macro_rules! released_and_later {
-    (released { $($released:tt)* } later { $($later:tt)* }) => {
-        metadata_records! {
-            /// A change of the cluster's metadata, of the kinds up to `metadata.version` 11. Later kinds are internal.
-            MetadataRecord $($released)*
-        }
-        metadata_records! {
-            /// A change of the cluster's metadata. It is hidden, so that a stored record can get further fields.
-            #[doc(hidden)]
-            #[non_exhaustive]
-            ExtendedMetadataRecord $($released)* $($later)*
-        }
-    };
-}
-
-released_and_later! { released {
+metadata_records! {
     /// A topic was created, with all of its partitions.
     TopicCreated = 1, since [1] {
         /// The topic id.
@@ -433,7 +417,6 @@ released_and_later! { released {
         /// The lowest id that is still free.
         next: u32,
     }
-} later {
     /// A topic gets more replicas as brokers join, or no longer does.
     TopicGrowthChanged = 34, since [13] {
         /// The topic.
@@ -455,7 +438,7 @@ released_and_later! { released {
         /// The time of the deletion.
         at: Timestamp,
     }
-} }
+}
 
 #[cfg(test)]
 #[path = "metadata_record_tests.rs"]

@@ -9,13 +9,13 @@ proptest! {
     #[test]
     fn every_kind_of_record_round_trips(seed: u64) {
         let mut source = Random::new(seed);
-        for (kind, name) in ExtendedMetadataRecord::KINDS {
-            let record = ExtendedMetadataRecord::sample(*kind, &mut source);
+        for (kind, name) in MetadataRecord::KINDS {
+            let record = MetadataRecord::sample(*kind, &mut source);
             let bytes = record.encode(MetadataVersions::KNOWN.highest).unwrap();
             prop_assert_eq!(&bytes[..4], &[0, *kind as u8, 0, 1][..], "{}", name);
-            prop_assert_eq!(ExtendedMetadataRecord::decode(bytes.clone()), Ok(record));
+            prop_assert_eq!(MetadataRecord::decode(bytes.clone()), Ok(record));
             for end in 0..bytes.len() {
-                prop_assert!(ExtendedMetadataRecord::decode(bytes.slice(..end)).is_err());
+                prop_assert!(MetadataRecord::decode(bytes.slice(..end)).is_err());
             }
         }
     }
@@ -70,8 +70,8 @@ fn records_are_encoded_for_the_active_metadata_version() {
 /// Whatever a new build writes while the first version is in force, the first build reads.
 #[test]
 fn every_record_kind_encodes_at_the_newest_metadata_version_but_not_at_zero() {
-    for (kind, name) in ExtendedMetadataRecord::KINDS {
-        let record = ExtendedMetadataRecord::sample(*kind, &mut Random::new(1));
+    for (kind, name) in MetadataRecord::KINDS {
+        let record = MetadataRecord::sample(*kind, &mut Random::new(1));
         let newest = record.encode(MetadataVersions::KNOWN.highest);
         assert!(newest.is_ok(), "{name}");
         let none = record.encode(MetadataVersion::new(0));
@@ -81,7 +81,7 @@ fn every_record_kind_encodes_at_the_newest_metadata_version_but_not_at_zero() {
 
 #[test]
 fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
-    let decode = |bytes: &'static [u8]| ExtendedMetadataRecord::decode(Bytes::from_static(bytes));
+    let decode = |bytes: &'static [u8]| MetadataRecord::decode(Bytes::from_static(bytes));
     let unknown = MetadataRecordError::UnknownKind { kind: 256 };
     assert_eq!(decode(&[1, 0, 0, 1]), Err(unknown));
     for version in [0, 2] {
@@ -92,7 +92,7 @@ fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
             version: version.into(),
             version_max: 1,
         };
-        assert_eq!(ExtendedMetadataRecord::decode(value.into()), Err(unknown));
+        assert_eq!(MetadataRecord::decode(value.into()), Err(unknown));
     }
     let cut = decode(&[0, 2, 0, 1, 7]);
     assert!(matches!(cut, Err(MetadataRecordError::Damaged(_))));
@@ -105,7 +105,7 @@ fn the_released_enum_and_its_extension_have_the_same_bytes_for_each_kind() {
     for (kind, name, ..) in MetadataRecord::LAYOUTS {
         let released = MetadataRecord::sample(*kind, &mut Random::new(1));
         let bytes = released.encode(newest).unwrap();
-        let extended = ExtendedMetadataRecord::decode(bytes.clone()).unwrap();
+        let extended = MetadataRecord::decode(bytes.clone()).unwrap();
         assert_eq!(extended.encode(newest).unwrap(), bytes, "{name}");
         assert_eq!(MetadataRecord::decode(bytes), Ok(released));
     }

@@ -86,6 +86,10 @@ pub enum QueueRecord {
     Partition(String, TopicPartition, Option<QueuePartitionValue>),
     /// A page of unfinished records.
     Page(QueuePageKey, Option<Bytes>),
+    /// The bits of a page of handled dead letters.
+    Handled(HandledLettersKey, Option<Bytes>),
+    /// A member.
+    Member(QueueMemberKey, Option<QueueMemberValue>),
 }
 
 impl QueueRecord {
@@ -97,6 +101,8 @@ impl QueueRecord {
                 shard_record::encode_key(PARTITION, &OffsetKey { group_id, at })
             }
             Self::Page(key, _) => shard_record::encode_key(PAGE, key),
+            Self::Handled(key, _) => shard_record::encode_key(HANDLED, key),
+            Self::Member(key, _) => shard_record::encode_key(MEMBER, key),
         }
     }
 
@@ -104,12 +110,13 @@ impl QueueRecord {
         match self {
             Self::Queue(_, value) => encode(value.as_ref()),
             Self::Partition(_, _, value) => encode(value.as_ref()),
-            Self::Page(_, value) => encode(value.as_ref()),
+            Self::Page(_, value) | Self::Handled(_, value) => encode(value.as_ref()),
+            Self::Member(_, value) => encode(value.as_ref()),
         }
     }
 }
 
-/// A record of `__offsets` as of `metadata.version` 6. [`ExtendedOffsetsRecord`] has the later kinds too.
+/// A record of `__offsets`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OffsetsRecord {
     /// Of a consumer group.
@@ -155,6 +162,11 @@ impl OffsetsRecord {
                 let runs = decode_bytes(PAGE, value)?;
                 QueueRecord::Page(shard_record::decode_key(key)?, runs)
             }
+            HANDLED => {
+                let bits = decode_bytes(HANDLED, value)?;
+                QueueRecord::Handled(shard_record::decode_key(key)?, bits)
+            }
+            MEMBER => QueueRecord::Member(shard_record::decode_key(key)?, decode(MEMBER, value)?),
             _ => return GroupRecord::decode(key, value).map(Self::Group),
         }))
     }
@@ -207,82 +219,6 @@ impl From<&QueueMember> for QueueMemberValue {
     }
 }
 
-/// A [`QueueRecord`], or a record of a later kind. A value of `None` is a tombstone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ExtendedQueueRecord {
-    /// A kind of `metadata.version` 6.
-    Base(QueueRecord),
-    /// The bits of a page of handled dead letters, from version 9 on.
-    Handled(HandledLettersKey, Option<Bytes>),
-    /// A member, from version 9 on.
-    Member(QueueMemberKey, Option<QueueMemberValue>),
-}
-
-impl From<QueueRecord> for ExtendedQueueRecord {
-    fn from(record: QueueRecord) -> Self {
-        Self::Base(record)
-    }
-}
-
-/// Any record of `__offsets`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ExtendedOffsetsRecord {
-    /// Of a consumer group.
-    Group(GroupRecord),
-    /// Of a queue.
-    Queue(ExtendedQueueRecord),
-}
-
-impl ExtendedOffsetsRecord {
-    /// The key of the record in the log.
-    #[must_use]
-    pub fn key(&self) -> Bytes {
-        match self {
-            Self::Group(record) => record.key(),
-            Self::Queue(record) => match record {
-                ExtendedQueueRecord::Base(record) => record.key(),
-                ExtendedQueueRecord::Handled(key, _) => shard_record::encode_key(HANDLED, key),
-                ExtendedQueueRecord::Member(key, _) => shard_record::encode_key(MEMBER, key),
-            },
-        }
-    }
-
-    /// The value; `None` is a tombstone.
-    #[must_use]
-    pub fn value(&self) -> Option<Bytes> {
-        match self {
-            Self::Group(record) => record.value(),
-            Self::Queue(record) => match record {
-                ExtendedQueueRecord::Base(record) => record.value(),
-                ExtendedQueueRecord::Handled(_, bits) => encode(bits.as_ref()),
-                ExtendedQueueRecord::Member(_, value) => encode(value.as_ref()),
-            },
-        }
-    }
-
-    /// Decodes a record. It shares no memory with the key and the value.
-    ///
-    /// # Errors
-    /// [`UnreadableRecord`] when a newer build wrote it, or when it is damaged.
-    pub fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Self, UnreadableRecord> {
-        Ok(Self::Queue(match shard_record::kind_of(key)? {
-            HANDLED => {
-                let bits = decode_bytes(HANDLED, value)?;
-                ExtendedQueueRecord::Handled(shard_record::decode_key(key)?, bits)
-            }
-            MEMBER => {
-                ExtendedQueueRecord::Member(shard_record::decode_key(key)?, decode(MEMBER, value)?)
-            }
-            _ => match OffsetsRecord::decode(key, value)? {
-                OffsetsRecord::Group(record) => return Ok(Self::Group(record)),
-                OffsetsRecord::Queue(record) => record.into(),
-            },
-        }))
-    }
-}
-
 fn encode(value: Option<&impl Wire>) -> Option<Bytes> {
     value.map(|value| shard_record::encode_value(VERSION, value))
 }
@@ -304,18 +240,18 @@ mod tests {
     use super::*;
     use crate::ids::PartitionId;
 
-    fn check(record: ExtendedQueueRecord, key: &[u8], value: &[u8]) {
-        let record = ExtendedOffsetsRecord::Queue(record);
+    fn check(record: QueueRecord, key: &[u8], value: &[u8]) {
+        let record = OffsetsRecord::Queue(record);
         let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         assert_eq!(record.key(), key);
         assert_eq!(record.value().unwrap(), value);
-        let read = ExtendedOffsetsRecord::decode(&key, Some(&value));
+        let read = OffsetsRecord::decode(&key, Some(&value));
         assert_eq!(read, Ok(record));
         for cut in 0..value.len() {
-            let read = ExtendedOffsetsRecord::decode(&key, Some(&value.slice(..cut)));
+            let read = OffsetsRecord::decode(&key, Some(&value.slice(..cut)));
             assert!(matches!(read, Err(UnreadableRecord::Damaged(_))), "{cut}");
         }
-        let tombstone = ExtendedOffsetsRecord::decode(&key, None).unwrap();
+        let tombstone = OffsetsRecord::decode(&key, None).unwrap();
         assert_eq!((tombstone.key(), tombstone.value()), (key, None));
     }
 
@@ -330,7 +266,7 @@ mod tests {
             number: 3,
         };
         check(
-            ExtendedQueueRecord::Handled(key, Some(Bytes::from_static(&[5]))),
+            QueueRecord::Handled(key, Some(Bytes::from_static(&[5]))),
             b"\0\x09\0\x01qiiiiiiiiiiiiiiii\0\0\0\x02\0\0\0\0\0\0\0\x03",
             b"\0\x01\0\0\0\x01\x05",
         );
@@ -349,7 +285,7 @@ mod tests {
             topics: vec![TopicName::new("t").unwrap()],
         };
         check(
-            ExtendedQueueRecord::Member(key, Some(value)),
+            QueueRecord::Member(key, Some(value)),
             b"\0\x0a\0\x01q\0\x01m",
             b"\0\x01\x01\0\x01r\0\x01n\0\x01h\0\0\0\x01\0\x01t",
         );

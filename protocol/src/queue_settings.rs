@@ -333,6 +333,7 @@ impl AlterQueueRequest {
             redriven: Vec::new(),
             needs_no_members: false,
             validate_only: false,
+            handled: Vec::new(),
         }
     }
 }

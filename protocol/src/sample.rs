@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::api::Request;
+use crate::codec::Reserved;
 use crate::error_code::ErrorCode;
 use crate::ids::{
     BrokerEpoch, ClusterId, DirectoryId, GroupEpoch, IncarnationId, LeaderEpoch, MetadataVersion,
@@ -44,6 +45,7 @@ macro_rules! sample_with {
 }
 sample_with! {
     bool: |source| source.below(2) == 1;
+    Reserved: |_source| Self;
     LeaderEpoch: |source| Self::new(u32::sample(source));
     NodeId: |source| Self::new(u32::sample(source));
     PartitionId: |source| Self::new(u32::sample(source));

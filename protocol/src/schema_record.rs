@@ -140,6 +140,8 @@ pub enum SchemaRecord {
     Version(VersionKey, Option<VersionValue>),
     /// The settings of a subject. Those of the empty one are the defaults.
     Settings(String, Option<SubjectSettings>),
+    /// The setting `normalize` of a subject. Even its tombstone needs [`crate::metadata_version::SCHEMA_VALIDATION`].
+    Normalize(String, Option<bool>),
 }
 
 impl SchemaRecord {
@@ -150,6 +152,7 @@ impl SchemaRecord {
             Self::Schema(id, _) => encode_key(SCHEMA, id),
             Self::Version(key, _) => encode_key(VERSION, key),
             Self::Settings(subject, _) => encode_key(SETTINGS, subject),
+            Self::Normalize(subject, _) => encode_key(NORMALIZE, subject),
         }
     }
 
@@ -163,6 +166,7 @@ impl SchemaRecord {
             Self::Schema(_, schema) => Some(encode(&**schema)),
             Self::Version(_, value) => value.as_ref().map(encode),
             Self::Settings(_, value) => value.as_ref().map(encode),
+            Self::Normalize(_, value) => value.as_ref().map(encode),
         }
     }
 
@@ -182,58 +186,9 @@ impl SchemaRecord {
             },
             VERSION => Ok(Self::Version(decode_key(key)?, of(VERSION, value)?)),
             SETTINGS => Ok(Self::Settings(decode_key(key)?, of(SETTINGS, value)?)),
+            NORMALIZE => Ok(Self::Normalize(decode_key(key)?, of(NORMALIZE, value)?)),
             kind => Err(UnreadableRecord::Kind(kind)),
         }
-    }
-}
-
-/// Any record of the log. [`SchemaRecord`] is exhaustive, so further kinds are here.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum ExtendedSchemaRecord {
-    /// The setting `normalize` of a subject. Even its tombstone needs [`crate::metadata_version::SCHEMA_VALIDATION`].
-    Normalize(String, Option<bool>),
-    /// A record that every build with a registry reads.
-    #[serde(untagged)]
-    Base(SchemaRecord),
-}
-
-impl From<SchemaRecord> for ExtendedSchemaRecord {
-    fn from(record: SchemaRecord) -> Self {
-        Self::Base(record)
-    }
-}
-
-impl ExtendedSchemaRecord {
-    /// The key of the record in the log.
-    #[must_use]
-    pub fn key(&self) -> Bytes {
-        match self {
-            Self::Normalize(subject, _) => encode_key(NORMALIZE, subject),
-            Self::Base(record) => record.key(),
-        }
-    }
-
-    /// The value; `None` is a tombstone.
-    #[must_use]
-    pub fn value(&self) -> Option<Bytes> {
-        match self {
-            Self::Normalize(_, value) => value.map(|value| shard_record::encode_value(1, &value)),
-            Self::Base(record) => record.value(),
-        }
-    }
-
-    /// Decodes a record.
-    ///
-    /// # Errors
-    /// [`UnreadableRecord`] when a newer build wrote it, or when it is damaged.
-    pub fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Self, UnreadableRecord> {
-        if shard_record::kind_of(key)? != NORMALIZE {
-            return SchemaRecord::decode(key, value).map(Self::Base);
-        }
-        let value = value.map(|value| shard_record::decode_value(NORMALIZE, 1, value));
-        Ok(Self::Normalize(decode_key(key)?, value.transpose()?))
     }
 }
 
@@ -248,14 +203,11 @@ mod tests {
             (Some(false), Some(vec![0, 1, 0])),
             (None, None),
         ] {
-            let record = ExtendedSchemaRecord::Normalize("s".to_owned(), setting);
+            let record = SchemaRecord::Normalize("s".to_owned(), setting);
             let (key, value) = (record.key(), record.value());
             assert_eq!(key.to_vec(), [0, 4, 0, 1, b's']);
             assert_eq!(value, stored.map(Bytes::from));
-            assert_eq!(
-                ExtendedSchemaRecord::decode(&key, value.as_ref()),
-                Ok(record)
-            );
+            assert_eq!(SchemaRecord::decode(&key, value.as_ref()), Ok(record));
         }
     }
 }

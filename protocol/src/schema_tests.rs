@@ -11,7 +11,7 @@ use crate::api::{Api, ApiVisitor, Request};
 use crate::error_code::ErrorCode;
 use crate::limits;
 use crate::messages::HELLO_MAGIC;
-use crate::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use crate::metadata_record::MetadataRecord;
 use crate::schema::{Schema, Type};
 
 /// Compares a file of this crate with what it should be. With `HIGHWATER_TEST_BLESS` set it is written anew.
@@ -34,11 +34,7 @@ struct TypeNames;
 impl ApiVisitor for TypeNames {
     type Output = (&'static str, &'static str);
     fn visit<R: Request>(self) -> Self::Output {
-        // An extension has the name of its released struct.
-        let last = |path: &'static str| {
-            let name = path.rsplit("::").next().unwrap();
-            name.strip_prefix("Extended").unwrap_or(name)
-        };
+        let last = |path: &'static str| path.rsplit("::").next().unwrap();
         let response = std::any::type_name::<R::Response>();
         (last(std::any::type_name::<R>()), last(response))
     }

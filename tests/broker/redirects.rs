@@ -51,20 +51,19 @@ fn create(leader: &mut RawClient, name: &str, replicas: [u32; 3]) -> TopicId {
     topic_id
 }
 
-fn fetch(topic_id: TopicId, rack: &str, offset: u64) -> m::ExtendedFetchRequest {
-    let base = fetch_request(
+fn fetch(topic_id: TopicId, rack: &str, offset: u64) -> m::FetchRequest {
+    let mut request = fetch_request(
         topic_id,
         PartitionId::ZERO,
         Offset::new(offset),
         WAIT_MS.into(),
     );
-    let mut request = m::ExtendedFetchRequest::from(base);
     request.rack = Some(rack.to_owned());
     request
 }
 
 /// The error, whether there are records, and the node of a redirect.
-fn outline(response: &m::ExtendedFetchResponse) -> (ErrorCode, bool, Option<u32>) {
+fn outline(response: &m::FetchResponse) -> (ErrorCode, bool, Option<u32>) {
     let result = &response.topics[0].partitions[0];
     let redirect = response.redirects.first().map(|one| one.node_id.get());
     (result.error, !result.records.is_empty(), redirect)
@@ -98,12 +97,12 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack_which_wakes_it_at_each_c
     for bytes_min in [1, 1000] {
         let end = leader.append_value(id, b"before").get() + 1;
         let mut request = fetch(id, NEAR, end);
-        request.base.bytes_min = bytes_min;
+        request.bytes_min = bytes_min;
         let began = Instant::now();
         follower.send(&request);
         follower.assert_served();
         leader.append_value(id, &[7; 1000]);
-        let answer = follower.any_answer::<m::ExtendedFetchRequest>().unwrap();
+        let answer = follower.any_answer::<m::FetchRequest>().unwrap();
         assert_eq!(outline(&answer), served);
         assert!(began.elapsed() < WAIT);
     }

@@ -1,7 +1,7 @@
 //! Transactions with real brokers, at the level of the protocol.
 
 use highwater_broker::EmbeddedBroker;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_body;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
@@ -144,7 +144,7 @@ async fn ending_a_transaction_takes_effect_in_all_of_its_partitions() {
     let mut errors = std::collections::BTreeMap::new();
     for _ in 0..20 {
         let ((correlation, error), body) = client.receive().unwrap();
-        let body: ProduceResponse = decode_body(body, ApiKey::Produce.versions().1).unwrap();
+        let body: ProduceResponse = decode_body(body, Api::Produce.versions().1).unwrap();
         errors.insert(correlation, (error, body.topics[0].partitions[0].error));
     }
     let accepted = (ErrorCode::None, ErrorCode::None);

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::compression::Compression;

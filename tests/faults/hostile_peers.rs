@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedCluster;
 use highwater_config::BrokerConfig;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionId, StartNumber,

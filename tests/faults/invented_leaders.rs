@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{
     RaftAppendRequest, RaftBallot, RaftEntry, RaftEntryKind, RaftLogId, RaftMembership, RaftNode,

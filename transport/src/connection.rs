@@ -25,7 +25,6 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::compat::encode_old_form;
 use crate::dialer::{Dialer, Greeting, Line, OnSilence, malformed};
 use crate::error::{CallFault, RequestError};
 use crate::holds::Holds;
@@ -78,15 +77,10 @@ impl Answer {
     /// Decodes the body; byte strings in it are slices of the receive buffer.
     ///
     /// # Errors
-    /// [`RequestError::MalformedAnswer`]
+    /// [`CallFault::MalformedAnswer`]
     pub fn decode<R: Request>(self) -> Result<R::Response, RequestError> {
-        let decoded = match R::OLD_FORM {
-            Some(old) if old.api == self.api => (old.decode)(self.body, self.version),
-            _ => {
-                debug_assert_eq!(self.api, R::API);
-                decode_body(self.body, self.version)
-            }
-        };
+        debug_assert_eq!(self.api, R::API);
+        let decoded = decode_body(self.body, self.version);
         decoded.map_err(|source| malformed(&self.address, self.api, source))
     }
 }
@@ -143,7 +137,6 @@ struct Encoded {
     frame: Vec<Bytes>,
     bytes: usize,
     correlation: CorrelationId,
-    /// The API of the frame, which for an old form is not that of the request.
     api: Api,
     version: ApiVersion,
 }
@@ -394,15 +387,10 @@ impl Inner {
 
     fn encode<R: Request>(&self, request: &R) -> Result<Encoded, RequestError> {
         let correlation = self.pending.next_correlation();
-        let (api, version, frame) = match self.greeting.version_of(R::API) {
-            Some(version) => (
-                R::API,
-                version,
-                encode_request(request, version, correlation),
-            ),
-            None => encode_old_form(&self.greeting, request, correlation)
-                .ok_or_else(|| self.failed(R::API, CallFault::NoCommonVersion))?,
-        };
+        let api = R::API;
+        let version = self.greeting.version_of(api);
+        let version = version.ok_or_else(|| self.failed(api, CallFault::NoCommonVersion))?;
+        let frame = encode_request(request, version, correlation);
         let bytes = frame.iter().map(Bytes::len).sum::<usize>() - LENGTH_BYTES;
         let bytes_max = self.greeting.frame_bytes_max;
         if bytes > bytes_max {

@@ -202,7 +202,10 @@ impl Dialer {
                     message,
                 },
             },
-            RequestError::MalformedAnswer { source, .. } => foreign(source.to_string()),
+            RequestError::Call {
+                fault: CallFault::MalformedAnswer(source),
+                ..
+            } => foreign(source.to_string()),
             other => foreign(other.to_string()),
         })?;
         let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;

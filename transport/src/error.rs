@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::api::Api;
-use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::DecodeError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId};
@@ -181,27 +180,6 @@ pub enum RequestError {
         /// Whether the request may have been sent, completely or partly.
         sent: bool,
     },
-    /// Too many requests were in flight to this broker until the time limit. The request was not
-    /// sent.
-    #[error("{api:?} was not sent to {address} within {} ms: too many requests are in flight", after.as_millis())]
-    NotSent {
-        /// Address of the broker.
-        address: Arc<str>,
-        /// The API of the request.
-        api: ApiKey,
-        /// The time limit.
-        after: Duration,
-    },
-    /// There was no response in time.
-    #[error("{address} did not respond to {api:?} within {} ms", after.as_millis())]
-    TimedOut {
-        /// Address of the broker.
-        address: Arc<str>,
-        /// The API of the request.
-        api: ApiKey,
-        /// The time limit.
-        after: Duration,
-    },
     /// The broker refused the request as a whole.
     #[error("{message} ({code})")]
     Refused {
@@ -209,24 +187,6 @@ pub enum RequestError {
         code: ErrorCode,
         /// The error message.
         message: String,
-    },
-    /// The response is invalid.
-    #[error("{address} sent an invalid response to {api:?}: {source}")]
-    MalformedAnswer {
-        /// Address of the broker.
-        address: Arc<str>,
-        /// The API of the request.
-        api: ApiKey,
-        /// The reason.
-        source: DecodeError,
-    },
-    /// Client and broker support no common version of this API.
-    #[error("{address} and this client have no common version of {api:?}")]
-    NoCommonVersion {
-        /// Address of the broker.
-        address: Arc<str>,
-        /// The API.
-        api: ApiKey,
     },
     /// The request is larger than the broker accepts; it was not sent.
     #[error("the request is {bytes} bytes; {address} accepts at most {bytes_max}")]
@@ -238,8 +198,7 @@ pub enum RequestError {
         /// The limit.
         bytes_max: usize,
     },
-    /// A request failed, and its API has no [`ApiKey`] for the variant of that failure. [`Self::is_timed_out`] and
-    /// [`Self::has_no_common_version`] cover all APIs.
+    /// The request was not sent in time, had no response in time or an invalid one, or the broker lacks its API.
     #[error("{api} to {address} failed: {fault}")]
     #[non_exhaustive]
     Call {
@@ -271,22 +230,39 @@ pub enum CallFault {
 }
 
 impl RequestError {
+    /// A [`Self::Call`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn of_call(address: Arc<str>, api: Api, fault: CallFault) -> Self {
+        Self::Call {
+            address,
+            api,
+            fault,
+        }
+    }
+
     /// Whether the request was sent, and had no response in time.
     #[must_use]
     pub const fn is_timed_out(&self) -> bool {
-        match self {
-            Self::Call { fault, .. } => matches!(fault, CallFault::TimedOut(_)),
-            other => matches!(other, Self::TimedOut { .. }),
-        }
+        matches!(
+            self,
+            Self::Call {
+                fault: CallFault::TimedOut(_),
+                ..
+            }
+        )
     }
 
     /// Whether the request was not sent because the broker lacks its API, as one of an older release may.
     #[must_use]
     pub const fn has_no_common_version(&self) -> bool {
-        match self {
-            Self::Call { fault, .. } => matches!(fault, CallFault::NoCommonVersion),
-            other => matches!(other, Self::NoCommonVersion { .. }),
-        }
+        matches!(
+            self,
+            Self::Call {
+                fault: CallFault::NoCommonVersion,
+                ..
+            }
+        )
     }
 
     /// Whether the same request can succeed later.
@@ -294,14 +270,12 @@ impl RequestError {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect(error) => error.is_retriable(),
-            Self::ConnectionLost { .. } | Self::NotSent { .. } | Self::TimedOut { .. } => true,
+            Self::ConnectionLost { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
             Self::Call { fault, .. } => {
                 matches!(fault, CallFault::NotSent(_) | CallFault::TimedOut(_))
             }
-            Self::MalformedAnswer { .. } | Self::NoCommonVersion { .. } | Self::TooLarge { .. } => {
-                false
-            }
+            Self::TooLarge { .. } => false,
         }
     }
 
@@ -310,16 +284,12 @@ impl RequestError {
     pub fn may_have_committed(&self) -> bool {
         match self {
             Self::ConnectionLost { sent, .. } => *sent,
-            Self::TimedOut { .. } | Self::MalformedAnswer { .. } => true,
             Self::Refused { code, .. } => code.may_have_committed(),
             Self::Call { fault, .. } => matches!(
                 fault,
                 CallFault::TimedOut(_) | CallFault::MalformedAnswer(_)
             ),
-            Self::Connect(_)
-            | Self::NotSent { .. }
-            | Self::NoCommonVersion { .. }
-            | Self::TooLarge { .. } => false,
+            Self::Connect(_) | Self::TooLarge { .. } => false,
         }
     }
 
@@ -329,11 +299,7 @@ impl RequestError {
         match self {
             Self::Connect(error) => error.code(),
             Self::ConnectionLost { .. } => "ConnectionLost",
-            Self::NotSent { .. } => "NotSent",
-            Self::TimedOut { .. } => "TimedOut",
             Self::Refused { code, .. } => code.name(),
-            Self::MalformedAnswer { .. } => "MalformedAnswer",
-            Self::NoCommonVersion { .. } => "UnsupportedVersion",
             Self::TooLarge { .. } => "FrameTooLarge",
             Self::Call { fault, .. } => match fault {
                 CallFault::NotSent(_) => "NotSent",

@@ -16,7 +16,6 @@
 //!   +- holds           the time for which quotas have held requests back
 //!   +- silence         decides when to give up a broker that no longer responds
 //! spin           waits awake for the next message while that pays; for clients and for a broker's network threads
-//! compat         what only programs and brokers of earlier releases need
 //! runtimes       for servers: runtimes that outlast a limit of threads
 //! accepted, timed_stream    for servers: limits on the connections of strangers, and on writes that nobody reads
 //! ```
@@ -29,7 +28,6 @@
 
 mod accepted;
 mod buffers;
-mod compat;
 mod connection;
 mod dialer;
 mod encryption;

@@ -1,7 +1,5 @@
 //! Tests of a connection over real sockets. Each test plays the broker.
 
-mod old_brokers;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -82,14 +80,10 @@ fn dialer() -> Dialer {
 
 /// Both ends of a connection after Hello.
 async fn connect(dialer: &Dialer) -> (Arc<Connection>, Broker) {
-    connect_offering(dialer, Api::ALL, 1).await
+    connect_offering(dialer, Api::ALL).await
 }
 
-async fn connect_offering(
-    dialer: &Dialer,
-    apis: &[Api],
-    version_max: u16,
-) -> (Arc<Connection>, Broker) {
+async fn connect_offering(dialer: &Dialer, apis: &[Api]) -> (Arc<Connection>, Broker) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = Arc::from(listener.local_addr().expect("bound").to_string());
     let accepting = async {
@@ -101,7 +95,7 @@ async fn connect_offering(
         let apis = apis.iter().map(|api| ApiRange {
             api: api.code(),
             version_min: 1,
-            version_max,
+            version_max: 1,
         });
         let hello = HelloResponse {
             cluster_id: ClusterId::random(),
@@ -126,6 +120,14 @@ fn ask(connection: &Arc<Connection>) -> JoinHandle<Result<RaftProbeResponse, Req
 }
 
 #[tokio::test]
+async fn a_request_is_not_sent_to_a_broker_that_lacks_its_api() {
+    let (connection, _broker) = connect_offering(&dialer(), &[Api::Hello]).await;
+    let error = ask(&connection).await.unwrap().unwrap_err();
+    assert!(error.has_no_common_version(), "{error}");
+    assert!(!error.is_retriable() && !error.may_have_committed());
+}
+
+#[tokio::test]
 async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
     let (connection, mut broker) = connect(&dialer()).await;
     let _answered = ask(&connection);
@@ -138,7 +140,7 @@ async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
 
     let error = connection.call(&QUESTION, Duration::from_millis(10)).await;
     let error = error.expect_err("there is no room");
-    assert!(matches!(error, RequestError::NotSent { .. }), "{error}");
+    assert_eq!(error.code(), "NotSent", "{error}");
     assert!(!error.may_have_committed());
 
     let waiting = ask(&connection);
@@ -147,6 +149,8 @@ async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
         term,
         leader: None,
         last: None,
+        unproven_ms: None,
+        required: None,
     };
     broker.answer(first, &response).await;
     let (next, _) = broker.request().await;

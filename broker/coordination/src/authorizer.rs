@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{Acl, AclOperation, AclPattern, AclPermission, ResourceKind};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 const USER: &str = "User";
 const GROUP: &str = "Group";

@@ -376,7 +376,7 @@ impl<'a> Board<'a> {
 #[cfg(test)]
 mod tests {
     use highwater_protocol::ids::{TopicId, TopicName};
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
     use crate::cluster_image::PartitionImage;

@@ -34,6 +34,9 @@ fn beat(id: u32) -> BrokerHeartbeatRequest {
         log_bytes: 5,
         disk_free_bytes: 6,
         disk_total_bytes: 7,
+        clock: None,
+        disk: None,
+        settings: None,
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::ConfigEntry;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::AGREED_SETTINGS;
 
 use crate::cluster_image::ClusterImage;

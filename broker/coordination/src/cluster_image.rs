@@ -26,7 +26,7 @@ use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ProducerId, TopicId, TopicName,
 };
 use highwater_protocol::messages::{ConfigEntry, TierPointer};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::SCHEMAS;
 
 use self::brokers::has_clients;
@@ -541,7 +541,6 @@ impl ClusterImage {
                     self.broker_settings.set(*node_id, settings);
                 }
             }
-            _ => return Err(ApplyError::UnknownKind),
         }
         Ok(())
     }

@@ -25,7 +25,7 @@
 //! - [`quorum_recovery`] the metadata of a new quorum when the old one is lost permanently
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId, TopicId};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::reassignment::partitions_of;

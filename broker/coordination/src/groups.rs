@@ -67,7 +67,7 @@ pub use consistency::Inconsistency;
 pub use cuts::{Cuts, UncleanElection};
 pub use describe::{GroupGauges, GroupUse};
 pub use highwater_protocol::group_record::GroupRecord;
-pub use highwater_protocol::queue_record::ExtendedOffsetsRecord;
+pub use highwater_protocol::queue_record::OffsetsRecord;
 pub use rebalances::{RebalanceReason, Rebalances};
 pub use request::{GroupReply, GroupRequest};
 pub use sight::MemberUser;
@@ -473,11 +473,8 @@ impl Groups {
             }
             self.drop_if_empty(group_id);
         }
-        let of_groups = turn.records.into_iter().map(ExtendedOffsetsRecord::Group);
-        let of_queues = turn
-            .queue_records
-            .into_iter()
-            .map(ExtendedOffsetsRecord::Queue);
+        let of_groups = turn.records.into_iter().map(OffsetsRecord::Group);
+        let of_queues = turn.queue_records.into_iter().map(OffsetsRecord::Queue);
         Decision {
             records: of_groups.chain(of_queues).collect(),
             replies: turn.replies,
@@ -492,7 +489,7 @@ impl Machine for Groups {
     type Settings = GroupSettings;
     type Request = GroupRequest;
     type Reply = GroupReply;
-    type Record = ExtendedOffsetsRecord;
+    type Record = OffsetsRecord;
 
     fn new(settings: &GroupSettings) -> Self {
         Self {
@@ -550,11 +547,10 @@ impl Machine for Groups {
         }
     }
 
-    fn apply(&mut self, record: ExtendedOffsetsRecord) {
+    fn apply(&mut self, record: OffsetsRecord) {
         let record = match record {
-            ExtendedOffsetsRecord::Group(record) => record,
-            ExtendedOffsetsRecord::Queue(record) => return self.queues.apply(record),
-            other => unreachable!("this build decodes {other:?}, so it must apply it"),
+            OffsetsRecord::Group(record) => record,
+            OffsetsRecord::Queue(record) => return self.queues.apply(record),
         };
         self.rebalances.written();
         self.rounds.on_change();
@@ -722,7 +718,7 @@ fn not_written() -> ShardRefusal {
     )
 }
 
-impl ShardRecord for ExtendedOffsetsRecord {
+impl ShardRecord for OffsetsRecord {
     fn key(&self) -> Bytes {
         Self::key(self)
     }

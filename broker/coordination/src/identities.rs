@@ -8,7 +8,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{PasswordKeys, ScramHash};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 /// Maximum number of deleted users that are remembered. Beyond it, the earliest deletion is forgotten.
 const DELETED_MAX: usize = 100_000;

@@ -165,7 +165,7 @@ fn changed_brokers(before: &ClusterImage, after: &ClusterImage) -> BTreeSet<Node
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
     use crate::controller::test_cluster::created;

@@ -157,6 +157,7 @@ mod tests {
             may_shut_down: false,
             session_timeout_ms,
             metadata_index: 7,
+            medians: None,
         }
     }
 

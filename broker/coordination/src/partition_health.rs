@@ -102,7 +102,7 @@ impl LeaderEvents {
 #[cfg(test)]
 mod tests {
     use highwater_protocol::ids::{LeaderEpoch, PartitionId, TopicId, TopicName};
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
     use crate::controller::test_cluster::{nodes, replay};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use highwater_protocol::messages::{Quota, QuotaEntity, QuotaLimit};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 /// The values of one entity, by [`QuotaLimit`].
 pub type Limits = [Option<u64>; QuotaLimit::ALL.len()];

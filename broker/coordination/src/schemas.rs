@@ -11,8 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_protocol::schema_record::{
-    Digest, ExtendedSchemaRecord, Level, Mode, SchemaRecord, StoredSchema, SubjectSettings,
-    VersionValue,
+    Digest, Level, Mode, SchemaRecord, StoredSchema, SubjectSettings, VersionValue,
 };
 
 pub use self::change::{Basis, Change, Done, Import, Refused, Registration, Wanted};
@@ -234,7 +233,7 @@ impl Machine for Schemas {
     type Settings = usize;
     type Request = Change;
     type Reply = Result<Done, Refused>;
-    type Record = ExtendedSchemaRecord;
+    type Record = SchemaRecord;
 
     fn new(&bytes_max: &usize) -> Self {
         Self {
@@ -253,22 +252,19 @@ impl Machine for Schemas {
         decision
     }
 
-    fn apply(&mut self, record: ExtendedSchemaRecord) {
-        use ExtendedSchemaRecord::{Base, Normalize};
+    fn apply(&mut self, record: SchemaRecord) {
         self.applied += 1;
         match record {
-            Base(SchemaRecord::Schema(id, schema)) => self.apply_schema(id, &schema),
-            Base(SchemaRecord::Version(at, value)) => {
+            SchemaRecord::Schema(id, schema) => self.apply_schema(id, &schema),
+            SchemaRecord::Version(at, value) => {
                 self.apply_version(at.subject, at.version, value);
             }
-            Base(SchemaRecord::Settings(subject, own)) => {
+            SchemaRecord::Settings(subject, own) => {
                 apply_setting(&mut self.settings, &mut self.bytes, subject, own);
             }
-            Normalize(subject, own) => {
+            SchemaRecord::Normalize(subject, own) => {
                 apply_setting(&mut self.normalize, &mut self.bytes, subject, own);
             }
-            // A kind that this build does not know fails to decode.
-            _ => {}
         }
     }
 
@@ -287,7 +283,7 @@ impl Machine for Schemas {
     }
 }
 
-impl ShardRecord for ExtendedSchemaRecord {
+impl ShardRecord for SchemaRecord {
     fn key(&self) -> Bytes {
         self.key()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::authorizer::Acls;
 use crate::identities::Identities;

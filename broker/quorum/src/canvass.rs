@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use highwater_protocol::messages::ExtendedRaftProbeResponse;
+use highwater_protocol::messages::RaftProbeResponse;
 
 use super::elections::is_majority;
 use super::mutant::{Mutant, mutate};
@@ -60,12 +60,7 @@ impl<'a> Canvass<'a> {
     }
 
     /// Counts the answer of a voter, which supports nobody in a later term than `term_max`.
-    pub(super) fn count(
-        &mut self,
-        voter: u64,
-        answer: Option<&ExtendedRaftProbeResponse>,
-        term_max: u64,
-    ) {
+    pub(super) fn count(&mut self, voter: u64, answer: Option<&RaftProbeResponse>, term_max: u64) {
         let Some(answer) = answer else {
             self.possible.remove(&voter);
             self.silent.insert(voter);
@@ -175,18 +170,14 @@ mod tests {
         LogId::new(CommittedLeaderId::new(3, 1), index)
     }
 
-    fn answer(
-        last: u64,
-        leader: Option<u32>,
-        unproven_ms: Option<u64>,
-    ) -> ExtendedRaftProbeResponse {
-        let mut answer = ExtendedRaftProbeResponse::from(RaftProbeResponse {
+    fn answer(last: u64, leader: Option<u32>, unproven_ms: Option<u64>) -> RaftProbeResponse {
+        RaftProbeResponse {
             term: 3,
             leader: leader.map(NodeId::new),
             last: Some(log_id_out(entry(last))),
-        });
-        answer.unproven_ms = unproven_ms;
-        answer
+            unproven_ms,
+            required: None,
+        }
     }
 
     #[test]

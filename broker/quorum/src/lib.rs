@@ -84,9 +84,9 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
-    ExtendedRaftProbeResponse, RaftAppendOutcome, RaftAppendRequest, RaftAppendResponse,
-    RaftBallot, RaftProbeRequest, RaftProbeResponse, RaftSnapshotRequest, RaftSnapshotResponse,
-    RaftVoteRequest, RaftVoteResponse,
+    RaftAppendOutcome, RaftAppendRequest, RaftAppendResponse, RaftBallot, RaftProbeRequest,
+    RaftProbeResponse, RaftSnapshotRequest, RaftSnapshotResponse, RaftVoteRequest,
+    RaftVoteResponse,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
@@ -594,10 +594,7 @@ impl Quorum {
     }
 
     /// Reports this node's knowledge of a leader to another voter.
-    pub fn on_probe(
-        &self,
-        request: &RaftProbeRequest,
-    ) -> Result<ExtendedRaftProbeResponse, Refusal> {
+    pub fn on_probe(&self, request: &RaftProbeRequest) -> Result<RaftProbeResponse, Refusal> {
         self.check_target(request.target)?;
         let leads = self.leadership.borrow().map(|_| self.me);
         let leader = leads.or_else(|| self.leader_contact.within(self.election_timeout));
@@ -606,15 +603,14 @@ impl Quorum {
             Some(_) => self.log.last_id(),
             None => self.outgoing.demanded(self.log.last_id()),
         };
-        let mut response = ExtendedRaftProbeResponse::from(RaftProbeResponse {
+        let millis = |left: Duration| u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+        Ok(RaftProbeResponse {
             term: self.term(),
             leader,
             last: last.map(wire::log_id_out),
-        });
-        let millis = |left: Duration| u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-        response.unproven_ms = self.proof.wait_left().map(millis);
-        response.required = self.proof.required().map(wire::log_id_out);
-        Ok(response)
+            unproven_ms: self.proof.wait_left().map(millis),
+            required: self.proof.required().map(wire::log_id_out),
+        })
     }
 
     /// Stops the node. Pending requests are answered or fail, and the log is closed.

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::RaftRecords;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{oneshot, watch};

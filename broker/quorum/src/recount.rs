@@ -10,9 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::{
-    ExtendedRaftProbeRequest, ExtendedRaftProbeResponse, RaftProbeRequest,
-};
+use highwater_protocol::messages::{RaftProbeRequest, RaftProbeResponse};
 use parking_lot::Mutex;
 
 use super::canvass::Canvass;
@@ -52,12 +50,12 @@ impl Recount {
     }
 
     /// The answer of a voter, if it gives one in time.
-    pub(super) async fn probe(&self, voter: u64) -> (u64, Option<ExtendedRaftProbeResponse>) {
+    pub(super) async fn probe(&self, voter: u64) -> (u64, Option<RaftProbeResponse>) {
         let target = node_id(voter);
-        let request = ExtendedRaftProbeRequest::from(RaftProbeRequest {
+        let request = RaftProbeRequest {
             target,
             from: self.me,
-        });
+        };
         let timeout = timers::round_trip_max(self.election_timeout);
         (voter, self.peers.call(target, &request, timeout).await.ok())
     }

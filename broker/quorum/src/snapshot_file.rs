@@ -18,9 +18,7 @@ use bytes::Bytes;
 use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
 use highwater_protocol::codec::{DecodeError, Decoder, Encoder, Wire};
 use highwater_protocol::messages::{RaftLogId, RaftMembership};
-use highwater_protocol::metadata_record::{
-    ExtendedMetadataRecord as MetadataRecord, MetadataRecordError,
-};
+use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
 use highwater_storage::is_transient;
 use highwater_storage::pinned::reach;

@@ -11,9 +11,7 @@ use std::sync::Arc;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::RaftRecords;
-use highwater_protocol::metadata_record::{
-    ExtendedMetadataRecord as MetadataRecord, MetadataRecordError,
-};
+use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::pinned::reach;
 use openraft::storage::RaftStateMachine;

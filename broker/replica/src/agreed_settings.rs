@@ -110,7 +110,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
 

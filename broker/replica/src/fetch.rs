@@ -21,9 +21,7 @@ use std::time::Duration;
 use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::ids::LeaderEpoch;
-use highwater_protocol::messages::{
-    ExtendedFetchRequest, FetchRedirect, FetchRequest, FetchTopicResult,
-};
+use highwater_protocol::messages::{FetchRedirect, FetchRequest, FetchTopicResult};
 use highwater_storage::FileRange;
 
 use crate::dirty_keys::DirtyKeys;
@@ -133,7 +131,7 @@ impl Fetches<'_> {
     /// # Errors
     /// The request does not continue the follower's session, which is over.
     pub fn answer(&self, request: FetchRequest, now: Moment) -> Result<Fetch, Refusal> {
-        self.answer_from(request.into(), Locality::Unknown, now)
+        self.answer_from(request, Locality::Unknown, now)
     }
 
     /// Like [`Self::answer`], with reads from followers. `locality` stands for the rack in the request.
@@ -142,13 +140,14 @@ impl Fetches<'_> {
     /// Those of [`Self::answer`].
     pub fn answer_from(
         &self,
-        request: ExtendedFetchRequest,
+        mut request: FetchRequest,
         locality: Locality,
         now: Moment,
     ) -> Result<Fetch, Refusal> {
         self.note_readers(&request, now);
-        let forgotten = request.forgotten;
-        let mut request = request.base;
+        // The request is kept while it waits, and does not need these lists then.
+        request.with_readers = Vec::new();
+        let forgotten = std::mem::take(&mut request.forgotten);
         request.bytes_max = request.bytes_max.min(self.bytes_max);
         request.bytes_min = request.bytes_min.min(request.bytes_max);
         if let Some(replica) = &request.replica
@@ -178,7 +177,7 @@ impl Fetches<'_> {
     }
 
     /// Records the partitions that consumers read from the follower that sends this request.
-    fn note_readers(&self, request: &ExtendedFetchRequest, now: Moment) {
+    fn note_readers(&self, request: &FetchRequest, now: Moment) {
         let Some(replica) = &request.replica else {
             return;
         };

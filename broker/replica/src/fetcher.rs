@@ -22,7 +22,7 @@ use highwater_coordination::backlog::Answered;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
-use highwater_protocol::messages::{ExtendedFetchRequest, FetchPartitionResult, FetchResponse};
+use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
 use tracing::{debug, error, warn};
 
 use crate::following::{self, Lane, Source, Standing};
@@ -111,7 +111,7 @@ pub struct Situation {
 #[derive(Debug)]
 pub enum Next {
     /// Send this request.
-    Fetch(Box<ExtendedFetchRequest>, Sent),
+    Fetch(Box<FetchRequest>, Sent),
     /// There is nothing to request for so many ms, unless other partitions are followed.
     Pause(u64),
 }

@@ -21,7 +21,7 @@ use highwater_coordination::transactions::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::messages::{
-    FencedMarkersRequest, FencedPartition, MarkerFence, ProducerIdentity, TransactionMarker,
+    FencedPartition, MarkerFence, ProducerIdentity, TransactionMarker, WriteMarkersRequest,
     WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::{TransactionTopic, TransactionVersion};
@@ -81,7 +81,7 @@ pub struct Delivery {
     /// The broker.
     pub to: NodeId,
     /// The request.
-    pub request: FencedMarkersRequest,
+    pub request: WriteMarkersRequest,
     /// The numbers of the transactions, in the order of the request.
     numbers: Vec<u64>,
 }
@@ -307,7 +307,7 @@ impl MarkerSender {
         }
         Delivery {
             to,
-            request: FencedMarkersRequest {
+            request: WriteMarkersRequest {
                 coordinator: self.coordinator,
                 fence: fence_of(&all, cluster, now),
                 markers: all,
@@ -372,7 +372,7 @@ mod tests {
     use highwater_protocol::messages::{
         GroupPartitionResult, GroupTopicResult, TransactionMarkerResult,
     };
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
     use highwater_protocol::transaction_record::TransactionResult;
 
     use super::*;

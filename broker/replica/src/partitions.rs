@@ -10,8 +10,8 @@ use highwater_coordination::partition_leader::is_suspension;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    EpochSpan, ExtendedReplicaLogsResponse, LogHistory, PartitionsOfTopic, ReplicaLog,
-    ReplicaLogsRequest, ReplicaLogsResponse, ReplicaToRebuild,
+    EpochSpan, LogHistory, PartitionsOfTopic, ReplicaLog, ReplicaLogsRequest, ReplicaLogsResponse,
+    ReplicaToRebuild,
 };
 use highwater_storage::{Changes, Engine, Log};
 use parking_lot::{Mutex, RwLock};
@@ -294,16 +294,17 @@ impl Partitions {
         &self,
         request: &ReplicaLogsRequest,
         broker_epoch: BrokerEpoch,
-    ) -> ExtendedReplicaLogsResponse {
+    ) -> ReplicaLogsResponse {
         let asked = request.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|partition| (topic.topic_id, *partition))
         });
         let (logs, histories) = asked.map(|key| self.replica_log(key)).unzip();
-        let mut response =
-            ExtendedReplicaLogsResponse::from(ReplicaLogsResponse { broker_epoch, logs });
-        response.histories = histories;
-        response
+        ReplicaLogsResponse {
+            broker_epoch,
+            logs,
+            histories,
+        }
     }
 
     fn replica_log(&self, key: Key) -> (ReplicaLog, LogHistory) {

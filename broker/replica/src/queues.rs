@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Time, check_settlements};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{TopicId, TopicName};
@@ -371,6 +372,7 @@ impl LedQueue {
             due.push(Errand::Store(StoreQueueRequest {
                 queue: self.name.to_string(),
                 partitions,
+                reserved: Reserved,
             }));
         }
         due

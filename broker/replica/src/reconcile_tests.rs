@@ -7,7 +7,7 @@ use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId,
 };
 use highwater_protocol::messages::{Acks, ConfigChange};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_storage::sim_disk::SimDisk;
 use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tempfile::TempDir;

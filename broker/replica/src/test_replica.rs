@@ -24,7 +24,7 @@ use highwater_protocol::messages::{
     Acks, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchTopic, Isolation,
     Listener,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, set_transactional};
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
@@ -485,6 +485,7 @@ impl Replica {
                 topic_id: key().0,
                 partitions: vec![asked],
             }],
+            ..FetchRequest::default()
         };
         let fetches = self.fetches();
         let mut fetch = fetches.answer(request, (self.now)()).unwrap();

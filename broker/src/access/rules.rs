@@ -50,7 +50,7 @@ whole! {
         true => rights.check_node(None),
         false => rights.check(Describe, CLUSTER),
     };
-    ExtendedDescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
+    DescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
     SetLogLevelRequest => |request, rights| rights.check_change(&json!({ "log_level": request }));
     AlterThrottlesRequest => |request, rights| rights.check_settings_change(&Json(request));
     // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
@@ -61,7 +61,7 @@ whole! {
     };
     AlterVotersRequest, DrainNodeRequest, RemoveNodeRequest, MoveReplicasRequest, ElectLeadersRequest,
     RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
-    AlterQuotasRequest, SetReplicasRequest, DropTierRequest, ExtendedCheckTierRequest, ExtendedRecoverTierRequest
+    AlterQuotasRequest, SetReplicasRequest, DropTierRequest, CheckTierRequest, RecoverTierRequest
         => |request, rights| rights.check_change(&Json(request));
     FlushTierRequest, SaveCatalogRequest => |request, rights| rights.check_change(&Json(request));
     RecoverTopicRequest => |request, rights| rights.check_change(&Json(&request.topic));
@@ -71,12 +71,12 @@ whole! {
         rights.check_change(&json!({ "name": request.name, "user": request.user, "expires": request.expires }))
     };
 
-    ExtendedJoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
-    DiscoverRequest, RegisterBrokerRequest, ExtendedBrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
-    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, ExtendedRaftProbeRequest, ExtendedReplicaLogsRequest, FencedMarkersRequest,
+    JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
+    DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
+    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
-    RaftResignRequest, ExtendedWitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
-    ExtendedStoreQueueRequest, AllocateSchemaIdsRequest, RemindQueueRequest, QueueHoldsRequest, ProbeLinkRequest
+    RaftResignRequest, WitnessRequest, CommitTierRequest, LoadQueueRequest, StoreQueueRequest, AppendDeadLettersRequest,
+    AllocateSchemaIdsRequest, RemindQueueRequest, QueueHoldsRequest, ProbeLinkRequest
         => |_, rights| rights.check_node(None);
 }
 

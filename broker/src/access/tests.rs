@@ -7,9 +7,9 @@ mod kafka;
 mod kafka_acls;
 mod native;
 pub(crate) mod nodes;
-mod old_forms;
 mod producers;
 mod queues;
+mod reserved;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::messages::{
-    DescribeLoadRequest, DescribeSettingsRequest, DescribeTierRequest,
-    ExtendedDescribeSettingsRequest, LOAD_STEP_MS, LoadDetail,
+    DescribeLoadRequest, DescribeSettingsRequest, DescribeTierRequest, LOAD_STEP_MS, LoadDetail,
 };
 use serde::Deserialize;
 
@@ -54,9 +54,11 @@ pub(super) async fn load(
 }
 
 pub(super) async fn settings(visit: Extension<Visit>) -> Reply {
-    let request = DescribeSettingsRequest { reserved: false };
-    let request = ExtendedDescribeSettingsRequest::from(request);
-    Ok(Json(visit.ask(request).await?.base).into_response())
+    let request = DescribeSettingsRequest {
+        reserved: false,
+        also_reserved: Reserved,
+    };
+    Ok(Json(visit.ask(request).await?).into_response())
 }
 
 pub(super) async fn tier(app: AppState, visit: Extension<Visit>) -> Reply {

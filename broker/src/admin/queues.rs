@@ -107,6 +107,7 @@ async fn state(client: &ClusterClient, name: &str) -> Result<m::DescribeQueueRes
     let request = m::DescribeQueueRequest {
         queue: name.to_owned(),
         pages_of: Vec::new(),
+        with_handled: false,
     };
     client.ask_coordinator(KIND, name, &request, Ok).await
 }

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::quorum_members::Members;
-use highwater_protocol::frame::encode_response;
-use highwater_protocol::legacy_cluster::LegacyCluster;
 use highwater_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use highwater_replica::refusal::Refusal;
 
@@ -23,20 +21,7 @@ impl Handle for DescribeClusterRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let (shared, local) = (Arc::clone(call.shared), call.peer.local);
         let asker = call.peer.asker();
-        let described = describe(Arc::clone(&shared), local, asker, self);
-        if !call.peer.is_legacy_client {
-            return call.later(described);
-        }
-        let reply = call.reply;
-        let answer = async move {
-            match described.await {
-                Ok(cluster) => reply.ok_encoded(&shared, cluster, |cluster, version, id| {
-                    encode_response(&LegacyCluster::from(cluster), version, id)
-                }),
-                Err(refusal) => reply.refuse(&shared, refusal),
-            }
-        };
-        Answer::Later(Box::pin(answer), call.held)
+        call.later(describe(shared, local, asker, self))
     }
 }
 

@@ -14,8 +14,7 @@ use highwater_coordination::locality::Locality;
 use highwater_protocol::codec::{ApiVersion, is_shared};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ExtendedFetchRequest, ExtendedFetchResponse, FetchRequest, FetchResponse, FetchTopicResult,
-    Isolation, QuotaLimit,
+    FetchRequest, FetchResponse, FetchTopicResult, Isolation, QuotaLimit,
 };
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::{Fetch, Fetches, NEVER_WAITS};
@@ -72,7 +71,7 @@ pub(super) fn cold_reads() -> Arc<Semaphore> {
     COLD_READS.with(Arc::clone)
 }
 
-impl Handle for ExtendedFetchRequest {
+impl Handle for FetchRequest {
     fn handle(mut self, mut call: Call<'_, Self>) -> Answer {
         // The rule of the API has not checked the topics of such a request.
         if self.replica.is_none()
@@ -90,7 +89,7 @@ impl Handle for ExtendedFetchRequest {
         if self.replica.is_none() {
             return fetch(shared, peer, self, reply);
         }
-        let outlook = shared.fetches().outlook(&self.base, lease::now());
+        let outlook = shared.fetches().outlook(&self, lease::now());
         let handle = move |shared: &Arc<Shared>, peer: &mut Peer| fetch(shared, peer, self, reply);
         answer_in_session(shared, peer, Lane::Followers, outlook, handle)
     }
@@ -99,15 +98,15 @@ impl Handle for ExtendedFetchRequest {
 fn fetch(
     shared: &Arc<Shared>,
     peer: &mut Peer,
-    mut request: ExtendedFetchRequest,
-    reply: Reply<ExtendedFetchRequest>,
+    mut request: FetchRequest,
+    reply: Reply<FetchRequest>,
 ) -> Answer {
-    request.base.bytes_max = request.bytes_max.min(peer.fetch_bytes_max());
+    request.bytes_max = request.bytes_max.min(peer.fetch_bytes_max());
     let mut wait = Wait::of(&request, peer);
     if wait.longest.is_zero() && !wait.is_for_follower {
         // Only for a load, and only until there is any record.
-        request.base.wait_ms_max = 1;
-        request.base.bytes_min = request.bytes_min.min(1);
+        request.wait_ms_max = 1;
+        request.bytes_min = request.bytes_min.min(1);
     }
     let rack = request.rack.as_deref().filter(|_| !wait.is_for_follower);
     let locality = locality(shared, peer, rack.unwrap_or_default());
@@ -376,7 +375,7 @@ async fn bring_in(
     wait: Wait,
     mut had_lease: bool,
     cold_limit: Option<Arc<Semaphore>>,
-    reply: Reply<ExtendedFetchRequest>,
+    reply: Reply<FetchRequest>,
 ) -> Response {
     let is_for_follower = wait.is_for_follower;
     // An identical fetch that came later must wait on if this one gives up, and must not get what was read before it came.
@@ -419,7 +418,7 @@ fn respond(
     fetch: Fetch,
     is_for_follower: bool,
     had_lease: bool,
-    reply: Reply<ExtendedFetchRequest>,
+    reply: Reply<FetchRequest>,
 ) -> Response {
     let mut answer = fetch.finish(&shared.fetch_sessions);
     // Check the lease after reading, so that a broker that was suspended in between sends nothing stale.
@@ -441,11 +440,12 @@ fn respond(
         false => shared.metrics.delivered(delivery),
     }
     reply.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
-    let mut response = ExtendedFetchResponse::from(FetchResponse {
+    let response = FetchResponse {
         throttle_ms: reply.payers.throttle_ms(QuotaLimit::FetchBytes),
         topics: answer.topics,
-    });
-    response.redirects = answer.redirects;
+        redirects: answer.redirects,
+        session_id: None,
+    };
     let records = response
         .topics
         .iter()

@@ -11,7 +11,7 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{
-    AclOperation, ConsumerSession, ExtendedFetchRequest, FetchRequest, FetchTopic, ResourceKind,
+    AclOperation, ConsumerSession, FetchRequest, FetchTopic, ResourceKind,
 };
 use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
@@ -26,9 +26,9 @@ use crate::shared::consumer_sessions::{Asked, Claim, Session, Size, TopicRef};
 
 /// Answers a request, whose field `session` has been moved to `named`.
 pub(super) fn answer(
-    request: ExtendedFetchRequest,
+    request: FetchRequest,
     named: ConsumerSession,
-    call: Call<'_, ExtendedFetchRequest>,
+    call: Call<'_, FetchRequest>,
 ) -> Answer {
     let Call {
         shared,
@@ -65,10 +65,10 @@ pub(super) fn answer(
 fn proceed(
     shared: &Arc<Shared>,
     peer: &mut Peer,
-    (request, named): (ExtendedFetchRequest, &ConsumerSession),
+    (request, named): (FetchRequest, &ConsumerSession),
     limits: FetchLimits,
     now: Moment,
-    reply: Reply<ExtendedFetchRequest>,
+    reply: Reply<FetchRequest>,
     mut session: Box<Session>,
 ) -> Answer {
     let partitions_before = session.size().partitions;
@@ -152,7 +152,7 @@ fn update(
     shared: &Shared,
     peer: &Peer,
     session: &mut Session,
-    request: &ExtendedFetchRequest,
+    request: &FetchRequest,
     limits: FetchLimits,
     now: Moment,
 ) {
@@ -190,7 +190,7 @@ fn pending_fetch(
     session: &mut Session,
     limits: FetchLimits,
     rack: Option<String>,
-) -> ExtendedFetchRequest {
+) -> FetchRequest {
     // Another broker may lead any of the partitions by now, so each gets a result.
     if !shared.lease.is_valid() {
         session.make_all_pending();
@@ -204,24 +204,21 @@ fn pending_fetch(
             partitions: partitions.collect(),
         }
     });
-    let mut request = ExtendedFetchRequest::from(FetchRequest {
-        replica: None,
-        wait_ms_max: 0,
-        bytes_min: 0,
+    FetchRequest {
         bytes_max: limits.bytes_max,
         isolation: limits.isolation,
         topics: topics.collect(),
-    });
-    request.rack = rack;
-    request
+        rack,
+        ..FetchRequest::default()
+    }
 }
 
 /// Carries out a fetch with the rights of this moment, and responds. With a session, it must be the [`pending_fetch`].
 fn read(
     shared: &Arc<Shared>,
     peer: &mut Peer,
-    request: ExtendedFetchRequest,
-    reply: Reply<ExtendedFetchRequest>,
+    request: FetchRequest,
+    reply: Reply<FetchRequest>,
     session: Option<Box<Session>>,
 ) -> Answer {
     translated(shared, peer, 0, request, move |shared, result| {

@@ -28,10 +28,10 @@ async fn a_native_session_returns_only_named_partitions_and_those_with_news() {
     let (mut id, mut round) = (0, 0);
     // Returns the number of each result, and whether it has records.
     let mut fetch = async |offsets: Vec<(u32, u64)>, forgotten: Option<u32>| {
-        let mut base = test_requests::fetch(topic_id, 0, 1 << 20);
-        let model = base.topics[0].partitions.remove(0);
+        let mut request = test_requests::fetch(topic_id, 0, 1 << 20);
+        let model = request.topics[0].partitions.remove(0);
         for (partition, offset) in offsets {
-            base.topics[0].partitions.push(m::FetchPartition {
+            request.topics[0].partitions.push(m::FetchPartition {
                 partition: PartitionId::new(partition),
                 offset: Offset::new(offset),
                 ..model
@@ -42,7 +42,6 @@ async fn a_native_session_returns_only_named_partitions_and_those_with_news() {
             topic_id,
             partitions,
         }];
-        let mut request = m::ExtendedFetchRequest::from(base);
         request.session = Some(m::ConsumerSession {
             id,
             round,
@@ -52,7 +51,6 @@ async fn a_native_session_returns_only_named_partitions_and_those_with_news() {
         id = response.session_id.unwrap();
         round += 1;
         let results = response
-            .base
             .topics
             .into_iter()
             .flat_map(|topic| topic.partitions);

@@ -6,7 +6,6 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::hold_notice;
 use highwater_protocol::ids::{ClusterId, NodeId};
-use highwater_protocol::legacy_cluster::is_legacy_client;
 use highwater_protocol::messages::{
     ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse, QuotaLimit,
 };
@@ -127,8 +126,6 @@ fn greet(
     if let Some(node) = request.node_id {
         shared.peers.heard_from(node);
     }
-    let correlation = reply.correlation();
-    peer.is_legacy_client = correlation.is_some_and(|id| is_legacy_client(request, id));
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),

@@ -10,8 +10,8 @@ use std::time::Duration;
 use highwater_config::{BrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    BrokerSetting, DescribeLoadRequest, DescribeSettingsResponse, DumpDiagnosticsRequest,
-    DumpDiagnosticsResponse, ExtendedDescribeSettingsRequest, ExtendedDescribeSettingsResponse,
+    BrokerSetting, DescribeLoadRequest, DescribeSettingsRequest, DescribeSettingsResponse,
+    DumpDiagnosticsRequest, DumpDiagnosticsResponse,
 };
 
 use self::scrape::scrape;
@@ -37,13 +37,14 @@ impl Handle for DescribeLoadRequest {
     }
 }
 
-impl Handle for ExtendedDescribeSettingsRequest {
+impl Handle for DescribeSettingsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let settings = settings(&call.shared.config, &call.shared.origins);
-        let base = DescribeSettingsResponse { settings };
-        let mut response = ExtendedDescribeSettingsResponse::from(base);
-        response.log_level = Some(log_level::describe(call.shared));
-        call.now(response)
+        let log_level = Some(log_level::describe(call.shared));
+        call.now(DescribeSettingsResponse {
+            settings,
+            log_level,
+        })
     }
 }
 

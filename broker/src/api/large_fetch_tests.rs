@@ -8,9 +8,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{PartitionId, TopicId};
-use highwater_protocol::messages::{
-    ConsumerSession, ExtendedFetchRequest, FetchPartition, FetchRequest,
-};
+use highwater_protocol::messages::{ConsumerSession, FetchPartition, FetchRequest};
 use highwater_replica::fetch::Outlook;
 use tokio::time::timeout;
 
@@ -93,8 +91,8 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
     let (topic_id, _) = create(shared, "delete").await;
     for (count, goes_aside) in [(Outlook::FEW, false), (Outlook::FEW + 1, true)] {
         // Each response repeats the errors of unknown partitions, which saves the test from creating them.
-        let mut base = fetch_of(topic_id, 1);
-        let partitions = &mut base.topics[0].partitions;
+        let mut request = fetch_of(topic_id, 1);
+        let partitions = &mut request.topics[0].partitions;
         let model = partitions.remove(0);
         for number in 0..count as u32 {
             let partition = PartitionId::new(10 + number);
@@ -105,19 +103,18 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
             round,
             forgotten: Vec::new(),
         };
-        let mut request = ExtendedFetchRequest::from(base);
         request.session = Some(session(0, 0));
         let first = call_as(None, shared, &request).await.unwrap();
         request.session = Some(session(first.session_id.unwrap(), 1));
-        request.base.topics.clear();
+        request.topics.clear();
 
         let mut consumer = peer(Caller::default(), None);
         let answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
         assert_eq!(consumer.lent_turns.is_some(), goes_aside);
         let response = timeout(PATIENCE, answer.into_response()).await.unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
-        let fetched = decoded::<ExtendedFetchRequest>(response).unwrap();
-        assert_eq!(fetched.base.topics[0].partitions.len(), count);
+        let fetched = decoded::<FetchRequest>(response).unwrap();
+        assert_eq!(fetched.topics[0].partitions.len(), count);
     }
     broker.shutdown().await.unwrap();
 }

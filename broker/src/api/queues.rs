@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::queues::{QueueReply, QueueRequest};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
@@ -87,12 +88,12 @@ macro_rules! in_one_part {
 }
 
 in_one_part! {
-    ExtendedDescribeQueueRequest => Describe;
+    DescribeQueueRequest => Describe;
     QueueHeartbeatRequest => Heartbeat, client_name, client_host;
     LoadQueueRequest => Load;
 }
 
-impl CoordinatorRequest for m::ExtendedAlterQueueRequest {
+impl CoordinatorRequest for m::AlterQueueRequest {
     type Machine = Groups;
 
     fn shards(coordinators: &Coordinators) -> &Shards<Groups> {
@@ -106,7 +107,7 @@ impl CoordinatorRequest for m::ExtendedAlterQueueRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::ExtendedAlterQueueResponse, Refusal> {
+    ) -> Result<m::AlterQueueResponse, Refusal> {
         reply!(only(outcomes), Alter)
     }
 
@@ -125,7 +126,7 @@ impl CoordinatorRequest for m::ExtendedAlterQueueRequest {
     }
 }
 
-impl CoordinatorRequest for m::ExtendedStoreQueueRequest {
+impl CoordinatorRequest for m::StoreQueueRequest {
     type Machine = Groups;
 
     fn shards(coordinators: &Coordinators) -> &Shards<Groups> {
@@ -133,7 +134,9 @@ impl CoordinatorRequest for m::ExtendedStoreQueueRequest {
     }
 
     fn parts(self, _: &Peer) -> Vec<(String, GroupRequest)> {
-        let m::StoreQueueRequest { queue, partitions } = self.base;
+        let m::StoreQueueRequest {
+            queue, partitions, ..
+        } = self;
         partitions
             .into_iter()
             .map(|write| part(QueueRequest::Store(queue.clone(), write)))
@@ -143,10 +146,11 @@ impl CoordinatorRequest for m::ExtendedStoreQueueRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::ExtendedStoreQueueResponse, Refusal> {
+    ) -> Result<m::StoreQueueResponse, Refusal> {
         let mut response = m::StoreQueueResponse {
             definition: None,
             partitions: Vec::new(),
+            reserved: Reserved,
         };
         for (_, outcome) in outcomes {
             let (error, message, room) = match reply!(outcome, Store) {
@@ -162,7 +166,7 @@ impl CoordinatorRequest for m::ExtendedStoreQueueRequest {
                 room,
             });
         }
-        Ok(response.into())
+        Ok(response)
     }
 }
 

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use highwater_protocol::messages::{
-    ExtendedRaftProbeRequest, RaftAppendRequest, RaftResignRequest, RaftSnapshotRequest,
-    RaftVoteRequest,
+    RaftAppendRequest, RaftProbeRequest, RaftResignRequest, RaftSnapshotRequest, RaftVoteRequest,
 };
 
 use super::{Answer, Call, Handle};
@@ -32,7 +31,7 @@ impl Handle for RaftSnapshotRequest {
     }
 }
 
-impl Handle for ExtendedRaftProbeRequest {
+impl Handle for RaftProbeRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
         call.later(async move { quorum.on_probe(&self) })

@@ -1,10 +1,10 @@
 //! ReplicaLogs: the log ends of this broker's replicas, independent of their leaders.
 
-use highwater_protocol::messages::ExtendedReplicaLogsRequest;
+use highwater_protocol::messages::ReplicaLogsRequest;
 
 use super::{Answer, Call, Handle};
 
-impl Handle for ExtendedReplicaLogsRequest {
+impl Handle for ReplicaLogsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let broker_epoch = call.shared.broker_epoch();
         let logs = call.shared.partitions.replica_logs(&self, broker_epoch);

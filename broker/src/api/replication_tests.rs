@@ -105,6 +105,8 @@ impl Broker {
             node_id: Some(FOLLOWER),
             listeners: listeners.clone(),
             metadata_versions: MetadataVersions::KNOWN,
+            may_replace: false,
+            returns: false,
         };
         call(self.shared(), &join).await;
         self.shared().quorum.pretend_stored(FOLLOWER);
@@ -158,6 +160,7 @@ impl Broker {
         let request = WriteMarkersRequest {
             coordinator: PartitionId::ZERO,
             markers,
+            fence: None,
         };
         let written = call(self.shared(), &request).await.markers.into_iter();
         written

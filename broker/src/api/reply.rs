@@ -3,7 +3,6 @@
 
 use std::time::Instant;
 
-use bytes::Bytes;
 use highwater_protocol::api::{AnsweredBy, Api, Repeat, Request};
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
@@ -87,26 +86,8 @@ impl<R: Request> Reply<R> {
         }
     }
 
-    /// The correlation id of a request in Highwater's protocol.
-    pub(super) fn correlation(&self) -> Option<CorrelationId> {
-        match &self.to {
-            To::Client(sender) => Some(sender.correlation),
-            To::Translator(_) => None,
-        }
-    }
-
     /// The response.
-    pub(super) fn ok(self, shared: &Shared, response: R::Response) -> Response {
-        self.ok_encoded(shared, response, encode_response)
-    }
-
-    /// The response, of which `encode` makes the frame for a client.
-    pub(super) fn ok_encoded(
-        self,
-        shared: &Shared,
-        mut response: R::Response,
-        encode: impl FnOnce(&R::Response, ApiVersion, CorrelationId) -> Vec<Bytes>,
-    ) -> Response {
+    pub(super) fn ok(self, shared: &Shared, mut response: R::Response) -> Response {
         if let Some((origin, amend)) = self.amendment {
             amend(&Rights::of(shared, &origin, R::API.name()), &mut response);
         }
@@ -117,7 +98,7 @@ impl<R: Request> Reply<R> {
         shared
             .metrics
             .request_answered(R::API, sender.received.elapsed());
-        let slices = encode(&response, sender.version, sender.correlation);
+        let slices = encode_response(&response, sender.version, sender.correlation);
         match R::API.repeat() {
             Repeat::Freely => {
                 Response::new(slices).repeatable(Repeatable::Native(sender.correlation))

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use highwater_config::{MIRROR_ID, Protection, RESTORE_ID};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::control_batch::Marker;
@@ -129,7 +130,7 @@ async fn transaction_markers_are_refused_while_a_topic_is_being_restored_from_a_
     let (topic_id, partition) = create(shared).await;
     let (version, result) = (TransactionVersion::One, TransactionResult::Abort);
     let marker = requests::marker(topic_id, 1, LeaderEpoch::ZERO, version, result);
-    let request = m::FencedMarkersRequest {
+    let request = m::WriteMarkersRequest {
         coordinator: PartitionId::ZERO,
         markers: vec![marker],
         fence: None,
@@ -220,7 +221,7 @@ async fn a_mirror_topic_can_be_fetched_but_refuses_produce_requests_and_transact
     assert_eq!(produced.error, ErrorCode::InvalidTopic);
     let (version, result) = (TransactionVersion::One, TransactionResult::Abort);
     let marker = requests::marker(topic_id, 1, LeaderEpoch::ZERO, version, result);
-    let request = m::FencedMarkersRequest {
+    let request = m::WriteMarkersRequest {
         coordinator: PartitionId::ZERO,
         markers: vec![marker],
         fence: None,
@@ -278,13 +279,14 @@ async fn the_leader_of_a_protected_mirror_gives_up_only_offsets_without_records(
         assert_eq!(partition.log().log_start(), Offset::new(start));
     }
     for action in [m::TierAction::GiveUp, m::TierAction::UseStore] {
-        let repair = m::ExtendedCheckTierRequest::from(m::CheckTierRequest {
+        let repair = m::CheckTierRequest {
             topic_id,
             partition: PartitionId::ZERO,
             from: Offset::ZERO,
             deep: false,
             action,
-        });
+            reserved: Reserved,
+        };
         let refused = call_as(None, shared, &repair).await.err();
         assert_eq!(refused, Some(ErrorCode::TopicProtected));
     }

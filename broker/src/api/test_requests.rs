@@ -85,6 +85,7 @@ pub(crate) fn fetch(topic_id: TopicId, offset: u64, bytes_max: u32) -> m::FetchR
             topic_id,
             partitions: vec![partition],
         }],
+        ..m::FetchRequest::default()
     }
 }
 

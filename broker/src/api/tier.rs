@@ -7,8 +7,7 @@ use std::sync::Arc;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
-    CheckTierRequest, DescribeTierRequest, DescribeTierResponse, ExtendedCheckTierRequest,
-    ExtendedCheckTierResponse, TierAction, TierCheck,
+    CheckTierRequest, DescribeTierRequest, DescribeTierResponse, TierAction, TierCheck,
 };
 use highwater_replica::record_protection;
 use highwater_replica::refusal::Refusal;
@@ -99,14 +98,13 @@ pub(super) fn scrape(shared: &Shared) -> TierScrape {
     scrape
 }
 
-impl Handle for ExtendedCheckTierRequest {
+impl Handle for CheckTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let runtime = shared.tier.runtime()?;
-            let checked = spawn::returning(&runtime, check(shared, self.base)).await;
-            let checked = checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?;
-            checked.map(ExtendedCheckTierResponse::from)
+            let checked = spawn::returning(&runtime, check(shared, self)).await;
+            checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
         })
     }
 }

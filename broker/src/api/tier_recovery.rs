@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
-    ExtendedRecoverTierRequest, ExtendedRecoverTierResponse, ListedObject, RECOVERY_READ_BYTES_MAX,
-    RecoverTierRequest, RecoverTierResponse, RecoveryStep,
+    ListedObject, RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep,
 };
 use highwater_replica::refusal::Refusal;
 use highwater_tier::{Host, StoreError};
@@ -17,12 +17,12 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 
-impl Handle for ExtendedRecoverTierRequest {
+impl Handle for RecoverTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let runtime = shared.tier.runtime()?;
-            let answered = spawn::returning(&runtime, answer(shared, self)).await;
+            let answered = spawn::returning(&runtime, take_step(shared, self)).await;
             answered.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
         })
     }
@@ -43,16 +43,9 @@ fn unavailable(error: impl std::fmt::Display) -> Refusal {
     refusal(ErrorCode::TierUnavailable, error.to_string())
 }
 
-async fn answer(
-    shared: Arc<Shared>,
-    request: ExtendedRecoverTierRequest,
-) -> Result<ExtendedRecoverTierResponse, Refusal> {
-    Ok(take_step(&shared, &request.base).await?.into())
-}
-
 async fn take_step(
-    shared: &Shared,
-    request: &RecoverTierRequest,
+    shared: Arc<Shared>,
+    request: RecoverTierRequest,
 ) -> Result<RecoverTierResponse, Refusal> {
     let (tier, name) = (&shared.tier, &request.name);
     let host = tier
@@ -101,7 +94,11 @@ async fn take_step(
         .into_iter()
         .map(|(name, bytes)| ListedObject { name, bytes })
         .collect();
-    Ok(RecoverTierResponse { objects, bytes })
+    Ok(RecoverTierResponse {
+        objects,
+        bytes,
+        reserved: Reserved,
+    })
 }
 
 #[cfg(test)]

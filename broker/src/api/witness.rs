@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{
-    ExtendedWitnessRequest, ExtendedWitnessResponse, ProbeLinkRequest, ProbeLinkResponse,
-    WitnessResponse,
+    ProbeLinkRequest, ProbeLinkResponse, WitnessRequest, WitnessResponse,
 };
 
 use super::{Answer, Call, Handle};
@@ -18,7 +18,7 @@ impl Handle for ProbeLinkRequest {
     }
 }
 
-impl Handle for ExtendedWitnessRequest {
+impl Handle for WitnessRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = call.shared;
         if shared.heartbeats.has_ended() || !shared.stance().sends_pings {
@@ -46,9 +46,10 @@ impl Handle for ExtendedWitnessRequest {
     }
 }
 
-fn answer(broker_epoch: BrokerEpoch, agrees: bool) -> ExtendedWitnessResponse {
-    ExtendedWitnessResponse::from(WitnessResponse {
+fn answer(broker_epoch: BrokerEpoch, agrees: bool) -> WitnessResponse {
+    WitnessResponse {
         broker_epoch,
         agrees,
-    })
+        reserved: Reserved,
+    }
 }

@@ -12,7 +12,7 @@ use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
-use highwater_protocol::messages::{FencedMarkersRequest, WriteMarkersResponse};
+use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 use highwater_replica::markers::write::{self as markers, MarkerWrite, Place};
@@ -34,7 +34,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_millis(250);
 /// and wait for a new commit, so with [`COMMIT_TIMEOUT`] they would never succeed in a partition that commits more slowly.
 const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Handle for FencedMarkersRequest {
+impl Handle for WriteMarkersRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let response = write(call.shared, &self);
         call.later(async move { Ok(response.await) })
@@ -44,7 +44,7 @@ impl Handle for FencedMarkersRequest {
 /// Writes markers at once. The future completes when they are committed.
 pub(crate) fn write(
     shared: &Arc<Shared>,
-    request: &FencedMarkersRequest,
+    request: &WriteMarkersRequest,
 ) -> impl Future<Output = WriteMarkersResponse> + Send + use<> {
     let now = Now::of(shared);
     let wall = shared.clock.stamp();

@@ -83,7 +83,7 @@ async fn call_wrapped(
             request: Bytes::from(frame).slice(size_of::<u32>()..),
         };
         let answer = match peers.call(node, &wrapped, timeout).await {
-            Err(RequestError::NoCommonVersion { .. }) => return Ok(None),
+            Err(error) if error.has_no_common_version() => return Ok(None),
             answer => answer?,
         };
         let mut input = Decoder::new(answer.response);

@@ -10,12 +10,11 @@ use highwater_coordination::controller::{self as decide, ControllerError, Decisi
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
-    AllocateProducerIdsRequest, BrokerHeartbeatRequest, DrainNodeRequest,
-    ExtendedJoinClusterRequest, ExtendedJoinClusterResponse, JoinClusterRequest,
+    AllocateProducerIdsRequest, BrokerHeartbeatRequest, DrainNodeRequest, JoinClusterRequest,
     JoinClusterResponse, RaiseMetadataVersionRequest, RegisterBrokerRequest,
     RegisterBrokerResponse, RemoveNodeRequest, ReportDeathRequest, SessionEnd,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
@@ -52,7 +51,7 @@ impl Controller {
     /// Gives a joining directory the place of a node's directory, if it is at that place.
     async fn replace_directory(
         self: &Arc<Self>,
-        request: ExtendedJoinClusterRequest,
+        request: JoinClusterRequest,
     ) -> Result<Option<JoinClusterResponse>, ChangeError> {
         let directory = request.directory;
         let change =
@@ -77,14 +76,15 @@ impl Controller {
     }
 }
 
-impl ControllerRequest for ExtendedJoinClusterRequest {
+impl ControllerRequest for JoinClusterRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         if self.may_replace
             && let Some(former) = controller.replace_directory(self.clone()).await?
         {
-            let mut response = ExtendedJoinClusterResponse::from(former);
-            response.replaces = true;
-            return Ok(response);
+            return Ok(JoinClusterResponse {
+                replaces: true,
+                ..former
+            });
         }
         controller.make_room_for(self.directory).await?;
         let request = self.clone();
@@ -110,7 +110,7 @@ impl ControllerRequest for ExtendedJoinClusterRequest {
             }
             info!(node = %joined.node_id, host = at.host, port = at.port, "node joined");
         }
-        Ok(joined.into())
+        Ok(joined)
     }
 }
 
@@ -227,37 +227,39 @@ impl ControllerRequest for ReportDeathRequest {
     }
 }
 
-impl ControllerRequest for BrokerHeartbeatRequest {
-    async fn carry_out(mut self, controller: &Arc<Controller>) -> Outcome<Self> {
-        controller.term()?;
-        // A broker cannot have applied more than it has stored, whatever it reports. So a broker that stores nothing
-        // never becomes active, and gets no replicas. The leader of the quorum may learn a little late what an honest
-        // broker has stored; then the next heartbeat counts.
-        let stored = controller.quorum.stored_index(self.node_id);
-        self.metadata_index = self.metadata_index.min(stored);
-        // The answer renews a lease, so it must not come from a controller that was replaced without knowing
-        // it.
-        let patience_ms = controller.policy.try_lock().map_or(0, |mut policy| {
-            controller.ask(&mut policy, |policy, now| policy.patience_ms(now, &self))
-        });
-        let patience = Duration::from_millis(patience_ms);
-        or_not_controller(controller.quorum.confirm_leadership(patience).await)?;
-        if let Some(answer) = controller.hear(&self).await? {
-            return Ok(answer);
-        }
-        let request = self.clone();
-        let (judged, index) = controller
-            .change_by_policy(move |policy, now| policy.decide_heartbeat(now, &request))
-            .await?;
-        info!(
-            node = %self.node_id, fenced = judged.fenced(), stops = self.wants_shutdown,
-            offline = self.offline.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
-            "a heartbeat changed what the broker may do"
-        );
-        let answer =
-            controller.ask_policy(|policy, now| policy.answer_heartbeat(now, &self, judged, index));
-        Ok(answer.await)
+/// Decides a heartbeat, apart from its clock, its disk report and its settings.
+pub(super) async fn answer_heartbeat(
+    controller: &Arc<Controller>,
+    mut request: BrokerHeartbeatRequest,
+) -> Outcome<BrokerHeartbeatRequest> {
+    controller.term()?;
+    // A broker cannot have applied more than it has stored, whatever it reports. So a broker that stores nothing
+    // never becomes active, and gets no replicas. The leader of the quorum may learn a little late what an honest
+    // broker has stored; then the next heartbeat counts.
+    let stored = controller.quorum.stored_index(request.node_id);
+    request.metadata_index = request.metadata_index.min(stored);
+    // The answer renews a lease, so it must not come from a controller that was replaced without knowing
+    // it.
+    let patience_ms = controller.policy.try_lock().map_or(0, |mut policy| {
+        controller.ask(&mut policy, |policy, now| policy.patience_ms(now, &request))
+    });
+    let patience = Duration::from_millis(patience_ms);
+    or_not_controller(controller.quorum.confirm_leadership(patience).await)?;
+    if let Some(answer) = controller.hear(&request).await? {
+        return Ok(answer);
     }
+    let heard = request.clone();
+    let (judged, index) = controller
+        .change_by_policy(move |policy, now| policy.decide_heartbeat(now, &heard))
+        .await?;
+    info!(
+        node = %request.node_id, fenced = judged.fenced(), stops = request.wants_shutdown,
+        offline = request.offline.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
+        "a heartbeat changed what the broker may do"
+    );
+    let answer =
+        controller.ask_policy(|policy, now| policy.answer_heartbeat(now, &request, judged, index));
+    Ok(answer.await)
 }
 
 impl ControllerRequest for DrainNodeRequest {

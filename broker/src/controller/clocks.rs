@@ -3,28 +3,28 @@
 use std::sync::Arc;
 
 use highwater_coordination::broker_settings::store_report;
-use highwater_protocol::messages::{
-    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
-};
+use highwater_protocol::messages::BrokerHeartbeatRequest;
 
+use super::brokers::answer_heartbeat;
 use super::{Controller, policy_settings};
 use crate::cluster::lease;
 use crate::controller::client::{ControllerRequest, Outcome};
 use crate::resources::spawn;
 
-impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+impl ControllerRequest for BrokerHeartbeatRequest {
+    async fn carry_out(mut self, controller: &Arc<Controller>) -> Outcome<Self> {
         let (term, arrived) = (controller.term()?, lease::now());
-        let (node, epoch, clock) = (self.base.node_id, self.base.broker_epoch, self.clock);
+        let (node, epoch, clock) = (self.node_id, self.broker_epoch, self.clock);
         // The settings of a broker count before it gets a lease.
-        if let Some(settings) = self.settings {
+        if let Some(settings) = self.settings.take() {
             let store =
                 controller.change_image(move |image| store_report(image, node, epoch, &settings));
             store.await?;
         }
         // Before the rest, because the clock of a heartbeat that is refused must not count.
-        let answer = self.base.carry_out(controller).await?;
-        if let Some(report) = self.disk {
+        let disk = self.disk.take();
+        let mut answer = answer_heartbeat(controller, self).await?;
+        if let Some(report) = disk {
             // The answer must not wait for the policy.
             let this = Arc::clone(controller);
             spawn::on(&controller.runtime, async move {
@@ -38,7 +38,6 @@ impl ControllerRequest for ExtendedBrokerHeartbeatRequest {
         heard.configure(policy.session_ms, policy.healing.after_ms);
         heard.hear(term, node, clock, arrived);
         let own = controller.clock.of_machine();
-        let mut answer = ExtendedBrokerHeartbeatResponse::from(answer);
         answer.medians = Some(heard.medians(&image, controller.me, own, lease::now()));
         Ok(answer)
     }

@@ -9,9 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use highwater_coordination::active_controller::{Compared, Grounds, LogQuestion, log_questions};
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::{
-    ExtendedReplicaLogsRequest, ExtendedReplicaLogsResponse, PartitionsOfTopic, ReplicaLogsRequest,
-};
+use highwater_protocol::messages::{PartitionsOfTopic, ReplicaLogsRequest, ReplicaLogsResponse};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, error, info, warn};
 
@@ -92,7 +90,7 @@ impl Controller {
     /// Returns whether the decision was made.
     async fn decide_by_answers(
         self: &Arc<Self>,
-        answers: Vec<(LogQuestion, ExtendedReplicaLogsResponse)>,
+        answers: Vec<(LogQuestion, ReplicaLogsResponse)>,
         open: Vec<LogQuestion>,
         counters: &ReplicationCounters,
     ) -> bool {
@@ -126,8 +124,8 @@ impl Controller {
         &self,
         node: NodeId,
         topics: Vec<PartitionsOfTopic>,
-    ) -> Option<ExtendedReplicaLogsResponse> {
-        let request = ExtendedReplicaLogsRequest::from(ReplicaLogsRequest { topics });
+    ) -> Option<ReplicaLogsResponse> {
+        let request = ReplicaLogsRequest { topics };
         let timeout = self.peers.stretched(ANSWER_TIMEOUT);
         let answer = self.peers.call(node, &request, timeout).await;
         answer

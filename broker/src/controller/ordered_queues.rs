@@ -80,7 +80,7 @@ impl Controller {
                 partitions,
             }];
             let answer = self.ask_for_logs(leader, asked).await.ok_or_else(unknown)?;
-            for log in &answer.base.logs {
+            for log in &answer.logs {
                 if log.error != ErrorCode::None {
                     return Err(unknown());
                 }

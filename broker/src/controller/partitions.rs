@@ -207,7 +207,7 @@ impl Controller {
         let image = self.image();
         let to_ask = decide::replicas_to_ask(&image, asked);
         let probes = to_ask.into_iter().map(|(node, topics)| async move {
-            Some((node, self.ask_for_logs(node, topics).await?.base))
+            Some((node, self.ask_for_logs(node, topics).await?))
         });
         let answers = futures_util::future::join_all(probes).await;
         answers.into_iter().flatten().collect()

@@ -9,6 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use highwater_coordination::active_controller::{Inquired, Suspicion};
 use highwater_coordination::lease::lease_ms;
 use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::WitnessRequest;
 use tracing::{debug, warn};
@@ -101,6 +102,7 @@ impl Controller {
             timeout_ms: u32::try_from(suspicion.timeout_ms).map_err(drop)?,
             session_ms: u32::try_from(introduction.unwrap_or(0)).map_err(drop)?,
             metadata_index: suspicion.index,
+            reserved: Reserved,
         };
         let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
         match self.peers.call(node, &question, within).await {

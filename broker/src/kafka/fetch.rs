@@ -91,7 +91,7 @@ fn read(
     plan: Plan<Asked>,
     session: Option<Box<Session>>,
 ) -> Answer {
-    let request = m::FetchRequest {
+    let mut request = m::FetchRequest {
         replica: None,
         wait_ms_max: limits.wait_ms_max,
         bytes_min: limits.bytes_min,
@@ -104,16 +104,16 @@ fn read(
                 partitions,
             },
         ),
+        ..m::FetchRequest::default()
     };
     let has_rack = !rack.is_empty();
-    let mut request = m::ExtendedFetchRequest::from(request);
     request.rack = has_rack.then_some(rack);
     let held = plan.bytes();
     let entrance = Entrance::of(peer);
     translated(shared, peer, held, request, move |shared, result| {
         let redirects = result.iter().flat_map(|found| &found.redirects);
         let replicas = has_rack.then(|| ReadReplicas::new(shared, redirects));
-        let result = result.map(|found| with_deletions(shared, found.base));
+        let result = result.map(|found| with_deletions(shared, found));
         let mut response = FetchResponse {
             throttle_time_ms: throttle_time(
                 result.as_ref().map_or(0, |response| response.throttle_ms),

@@ -85,7 +85,11 @@ async fn definition(
     group: &str,
 ) -> Result<m::QueueDefinition, Refused> {
     let (queue, pages_of) = (group.to_owned(), Vec::new());
-    let request = m::DescribeQueueRequest { queue, pages_of };
+    let request = m::DescribeQueueRequest {
+        queue,
+        pages_of,
+        with_handled: false,
+    };
     match cluster.ask_coordinator(Group, group, &request, Ok).await {
         Ok(queue) => Ok(queue.definition),
         Err(refusal) if refusal.code != ErrorCode::GroupNotFound => Err(refused(handlers, refusal)),

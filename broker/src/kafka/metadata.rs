@@ -297,7 +297,7 @@ mod tests {
     use futures_util::FutureExt;
     use highwater_kafka::api::read_response;
     use highwater_kafka::messages::metadata::MetadataRequestTopic;
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
     use crate::EmbeddedBroker;

@@ -17,6 +17,7 @@ use highwater_kafka::messages::share_acknowledge::{
 use highwater_kafka::messages::share_fetch::{
     AcquiredRecords, PartitionData, ShareFetchRequest, ShareFetchResponse, TopicData,
 };
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -187,6 +188,7 @@ impl Exchange {
                 records_max: known(request.max_records).unwrap_or(0),
                 bytes_max: known(request.max_bytes).unwrap_or(0),
                 partitions: session.partitions,
+                reserved: Reserved,
             },
             results: named.keys().map(|at| (*at, Default::default())).collect(),
             named,

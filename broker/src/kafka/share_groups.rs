@@ -42,7 +42,11 @@ impl Handlers {
         }
         let (queue, pages_of) = (name.to_owned(), Vec::new());
         let queue = self
-            .ask(m::DescribeQueueRequest { queue, pages_of })
+            .ask(m::DescribeQueueRequest {
+                queue,
+                pages_of,
+                with_handled: false,
+            })
             .await?;
         *bytes += 100 * queue.partitions.len() + 300 * queue.topics.len();
         // The coordinator may have had to count these, so a repeated name must reach the limit soon.

@@ -38,7 +38,7 @@ use highwater_protocol::frame::{
 };
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
-    DiscoverRequest, DiscoverResponse, ExtendedJoinClusterRequest, JoinClusterRequest, Listener,
+    DiscoverRequest, DiscoverResponse, JoinClusterRequest, Listener,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::{ConnectError, PendingConnections, RequestError};
@@ -501,14 +501,14 @@ impl Newcomer {
         quorum: QuorumGeneration,
         offer: Offer,
     ) -> Result<Join, FormationError> {
-        let mut request = ExtendedJoinClusterRequest::from(JoinClusterRequest {
+        let request = JoinClusterRequest {
             directory: self.directory,
             node_id: self.node_id,
             listeners: self.listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
-        });
-        request.may_replace = offer != Offer::Nothing;
-        request.returns = offer == Offer::ToReturn;
+            may_replace: offer != Offer::Nothing,
+            returns: offer == Offer::ToReturn,
+        };
         let timeout = self.dialing.stretch.of(JOIN_TIMEOUT);
         match self.dialing.call_at(through, &request, timeout).await {
             Ok(joined) => Ok(Join::Done(Identity {

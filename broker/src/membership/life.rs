@@ -11,8 +11,7 @@ use highwater_coordination::timers::{HEARTBEAT_TIMEOUTS_PER_SESSION, HEARTBEATS_
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, ExtendedBrokerHeartbeatRequest,
-    ExtendedJoinClusterRequest, RegisterBrokerRequest, RegisterBrokerResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RegisterBrokerResponse,
 };
 use highwater_replica::refusal::Refusal;
 use highwater_storage::Engine;
@@ -98,7 +97,7 @@ pub(crate) async fn register(
 
 /// Joins the cluster again under the same id. Returns whether the cluster takes this node.
 pub(crate) async fn join_again(shared: &Shared) -> bool {
-    let request = ExtendedJoinClusterRequest::from(shared.join_request());
+    let request = shared.join_request();
     let joined = shared.controller_client.call(request, REGISTER_TIMEOUT);
     let Err(refusal) = joined.await else {
         return true;
@@ -136,7 +135,7 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
             continue;
         }
         let (sent, term) = (BootTime::now(), shared.quorum.term());
-        let mut request = ExtendedBrokerHeartbeatRequest::from(heartbeat(&shared));
+        let mut request = heartbeat(&shared);
         request.clock = Some(shared.clock.of_machine());
         request.settings = shared.settings.to_report(&shared.quorum.applied().image);
         // After a failure the heartbeat stays small: a link that loses large packets must not cost the session.
@@ -155,7 +154,7 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
                 if !may_serve {
                     pause = pause.min(SECOND_CLOCK_PAUSE);
                 }
-                renew(&shared, sent, &answer.base, timeout, may_serve).await;
+                renew(&shared, sent, &answer, timeout, may_serve).await;
                 reported = None;
                 let fenced = answer.fenced;
                 if was_fenced.replace(fenced) != Some(fenced) {
@@ -229,6 +228,9 @@ fn heartbeat(shared: &Shared) -> BrokerHeartbeatRequest {
         log_bytes: shared.log_bytes(),
         disk_free_bytes: shared.disk.free_bytes(),
         disk_total_bytes: shared.disk.total_bytes(),
+        clock: None,
+        disk: None,
+        settings: None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_coordination::lease::lease_ms;
 use highwater_coordination::witness::ROUNDS_PER_TIMEOUT;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::WitnessRequest;
 use tracing::warn;
@@ -29,6 +30,7 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
         timeout_ms: on_wire(timeout_ms),
         session_ms: on_wire(millis(cluster.session_timeout)),
         metadata_index: 0,
+        reserved: Reserved,
     };
     loop {
         let nodes = shared.witness.watched().await;

@@ -19,7 +19,7 @@ use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
 use highwater_coordination::controller::{NumbersSkipped, recovered_image};
 use highwater_protocol::ids::{ClusterId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSecurity};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
 use highwater_quorum::{RAFT_TOPIC, SnapshotError, Stored, raft_dir, write_first_snapshot};
 use highwater_storage::pinned::reach;

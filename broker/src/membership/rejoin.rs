@@ -422,6 +422,8 @@ mod tests {
             term,
             leader,
             last: Some(last.clone()),
+            unproven_ms: None,
+            required: None,
         };
         let floor = |voters, own, other| {
             let answers = BTreeMap::from([(leader, own), (NodeId::new(3), other)]);

@@ -132,6 +132,8 @@ fn joining(node_id: Option<NodeId>) -> JoinClusterRequest {
         node_id,
         listeners: vec![Listener::for_clients("127.0.0.1", 1)],
         metadata_versions: MetadataVersions::KNOWN,
+        may_replace: false,
+        returns: false,
     }
 }
 

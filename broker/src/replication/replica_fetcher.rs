@@ -23,7 +23,7 @@ use futures_util::future::BoxFuture;
 use highwater_config::ReplicationConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
-use highwater_protocol::messages::{ExtendedFetchRequest, ExtendedFetchResponse};
+use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::following::{Following, Lane};
 use highwater_storage::Engine;
 use highwater_transport::RequestError;
@@ -48,11 +48,10 @@ use throttle::Throttle;
 const STOP_MAX: Duration = Duration::from_secs(5);
 
 /// The answer to a fetch.
-pub(crate) type Fetching = BoxFuture<'static, Result<ExtendedFetchResponse, RequestError>>;
+pub(crate) type Fetching = BoxFuture<'static, Result<FetchResponse, RequestError>>;
 
 /// Sends a fetch to a broker, and waits for the answer up to the given time.
-pub(crate) type FetchCall =
-    Arc<dyn Fn(NodeId, ExtendedFetchRequest, Duration) -> Fetching + Send + Sync>;
+pub(crate) type FetchCall = Arc<dyn Fn(NodeId, FetchRequest, Duration) -> Fetching + Send + Sync>;
 
 /// The parts of the broker that the fetchers work with.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use highwater_coordination::cluster_time::{ClusterClock, Exchange, Stamper};
 use highwater_coordination::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
-use highwater_protocol::messages::ExtendedBrokerHeartbeatResponse;
+use highwater_protocol::messages::BrokerHeartbeatResponse;
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tracing::{error, info, warn};
@@ -77,7 +77,7 @@ impl Clock {
     }
 
     /// Takes the cluster's time from the answer to a heartbeat, which has just arrived.
-    pub(crate) fn take_answer(&self, sent: Moment, answer: &ExtendedBrokerHeartbeatResponse) {
+    pub(crate) fn take_answer(&self, sent: Moment, answer: &BrokerHeartbeatResponse) {
         let exchange = Exchange {
             sent,
             received: since_boot(),

@@ -212,6 +212,7 @@ mod tests {
             may_shut_down: false,
             session_timeout_ms: 6000,
             metadata_index: 1,
+            medians: None,
         };
         let later = Moment::from_millis(lease::now().millis() + 60_000);
         heartbeats.take_answer(&lease, LeaseChange::ValidUntil(later), &answer);

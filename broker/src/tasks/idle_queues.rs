@@ -147,7 +147,11 @@ fn choose(shared: &Shared, after: Option<&Cursor>) -> Vec<(String, QueuePartitio
     }
     let partitions = idle.into_iter().flat_map(|(queue, shard)| {
         let pages_of = Vec::new();
-        let request = DescribeQueueRequest { queue, pages_of };
+        let request = DescribeQueueRequest {
+            queue,
+            pages_of,
+            with_handled: false,
+        };
         let described = shard.look(|groups| groups.queues().describe(&request, &now.at(None)));
         let described = described.and_then(Result::ok).into_iter();
         described

@@ -152,7 +152,7 @@ async fn tell_controller(
 mod tests {
     use highwater_protocol::ids::TopicName;
     use highwater_protocol::messages::ConfigEntry;
-    use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
 

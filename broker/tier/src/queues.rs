@@ -91,6 +91,7 @@ impl SavedQueue {
         let request = |pages_of| DescribeQueueRequest {
             queue: name.clone(),
             pages_of,
+            with_handled: false,
         };
         let mut queue = match describe(request(Vec::new())).await {
             Err(error) if code(&error) == Some(ErrorCode::GroupNotFound) => return Ok(None),

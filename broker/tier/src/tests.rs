@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_config::Tiered;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{CheckTierRequest, TierAction, TierFaultKind, TierProblem};
 use highwater_replica::test_replica::key;
@@ -95,6 +96,7 @@ impl Fixture {
                 from,
                 deep,
                 action,
+                reserved: Reserved,
             };
             let found = run(self.keeper.check(&*self.host, &self.manifests, &request)).unwrap();
             faults.extend(

@@ -81,6 +81,7 @@ impl Admin {
                 topic_id: topic.topic_id,
                 partitions,
             }],
+            ..m::FetchRequest::default()
         };
         let subject = format!("{}/{partition}", topic.name);
         let result = |response: m::FetchResponse| {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::api::Request;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
 
@@ -55,7 +56,10 @@ impl Admin {
         cluster: &ClusterDescription,
         timeout: Duration,
     ) -> ClusterSettings {
-        let request = m::DescribeSettingsRequest { reserved: false };
+        let request = m::DescribeSettingsRequest {
+            reserved: false,
+            also_reserved: Reserved,
+        };
         ClusterSettings::compare(self.ask_each(cluster, request, timeout).await)
     }
 

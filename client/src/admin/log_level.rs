@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use highwater_protocol::api::Request;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{self as m, LogLevel};
@@ -22,8 +23,10 @@ impl Admin {
         node: Option<NodeId>,
         timeout: Duration,
     ) -> PerBroker<LogLevel> {
-        let base = m::DescribeSettingsRequest { reserved: false };
-        let request = m::ExtendedDescribeSettingsRequest::from(base);
+        let request = m::DescribeSettingsRequest {
+            reserved: false,
+            also_reserved: Reserved,
+        };
         self.ask_log_level(cluster, node, request, timeout, |found| found.log_level)
             .await
     }

@@ -311,7 +311,7 @@ impl Admin {
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 self.note_leaders(kind, node_id, &mut leaders).await?;
                 let answer = match self.core().ask(node_id, &request).await {
-                    Err(RequestError::NoCommonVersion { .. }) => continue,
+                    Err(error) if error.has_no_common_version() => continue,
                     answer => answer?,
                 };
                 self.note_leaders(kind, node_id, &mut leaders).await?;
@@ -346,7 +346,11 @@ impl Admin {
 
     pub(super) fn stored_queue(&self, name: &str) -> Call<'_, m::DescribeQueueResponse> {
         let (queue, pages_of) = (name.to_owned(), Vec::new());
-        self.queue_state(m::DescribeQueueRequest { queue, pages_of })
+        self.queue_state(m::DescribeQueueRequest {
+            queue,
+            pages_of,
+            with_handled: false,
+        })
     }
 
     /// A queue with its workers and backlog. Leaders report their counts about once a second.

@@ -86,7 +86,7 @@ impl Admin {
         let is_away = |it: &m::CallRegistryResponse| it.status == 503 && may_repeat(&it.body);
         let ask = || self.core().ask_until(&request, is_away, Vec::new());
         let (_, answer) = match ask().await {
-            Err(RequestError::NoCommonVersion { .. }) => {
+            Err(error) if error.has_no_common_version() => {
                 let why = Some("its release has no schema registry; upgrade it".to_owned());
                 return Err(AdminError::refused("the broker", UnsupportedVersion, why));
             }

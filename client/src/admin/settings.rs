@@ -118,6 +118,7 @@ mod tests {
             };
             let response = DescribeSettingsResponse {
                 settings: vec![setting],
+                log_level: None,
             };
             (NodeId::new(node), Ok(response))
         });

@@ -3,7 +3,7 @@
 use highwater_protocol::messages::{self as m, MoveThrottle};
 
 use super::Admin;
-use crate::error::{AdminError, RequestError};
+use crate::error::AdminError;
 
 impl Admin {
     /// Sets throttles of moves, and removes those without a rate, all or none. Returns how many have changed.
@@ -37,7 +37,7 @@ impl Admin {
         match self.core().ask_any(&request).await {
             Ok(response) => Ok(response.throttles),
             // A cluster with such a build has no throttles.
-            Err(RequestError::NoCommonVersion { .. }) => Ok(Vec::new()),
+            Err(error) if error.has_no_common_version() => Ok(Vec::new()),
             Err(error) => Err(error.into()),
         }
     }

@@ -1,5 +1,6 @@
 //! Tiered storage: its state, checks and repairs.
 
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     self as m, DescribeTierResponse, DropTierPartition, TierAction, TierCheck,
@@ -50,6 +51,7 @@ impl Admin {
             from: Offset::ZERO,
             deep,
             action,
+            reserved: Reserved,
         };
         let mut all: TierCheck = core.ask_leader(&name, at, &request, Ok).await?;
         while let Some(from) = all.next {

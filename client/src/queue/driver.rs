@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{NodeId, Offset};
@@ -622,6 +623,7 @@ impl Worker {
             records_max: records as u32,
             bytes_max: LEASE_BYTES_MAX,
             partitions,
+            reserved: Reserved,
         };
         let patience = self.core.request_timeout + Duration::from_millis(WAIT_MS.into());
         let sent = Instant::now();

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, Offset, TopicName};
 use highwater_protocol::messages::{
-    ExtendedFetchRequest, FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
+    FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
 };
 use highwater_transport::{Answer, Connection};
 use parking_lot::Mutex;
@@ -297,7 +297,7 @@ impl ReaderCore {
 
     fn submit(self: &Arc<Self>, connection: &Connection, mut flight: Flight) {
         let options = &self.options;
-        let request = FetchRequest {
+        let mut request = FetchRequest {
             replica: None,
             wait_ms_max: crate::moment::millis(options.fetch_wait),
             bytes_min: match flight.extent {
@@ -308,8 +308,8 @@ impl ReaderCore {
             bytes_max: options.fetch_bytes_max,
             isolation: options.isolation,
             topics: by_topic(&flight.asked, options.fetch_bytes_max),
+            ..FetchRequest::default()
         };
-        let mut request = ExtendedFetchRequest::from(request);
         if let Some(session) = &mut flight.session {
             request.session = Some(session.next_request(&flight.asked));
         }
@@ -327,7 +327,7 @@ impl ReaderCore {
 
     /// Processes a response. Runs in the connection's read task.
     fn on_answer(self: &Arc<Self>, mut flight: Flight, answer: Result<Answer, RequestError>) {
-        let response = answer.and_then(Answer::decode::<ExtendedFetchRequest>);
+        let response = answer.and_then(Answer::decode::<FetchRequest>);
         let mut outcome = Outcome::new(response, flight.session.is_some());
         let now = Instant::now();
         {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::{ExtendedFetchResponse, FetchPartitionResult};
+use highwater_protocol::messages::{FetchPartitionResult, FetchResponse};
 
 use super::state::Key;
 use crate::error::RequestError;
@@ -24,10 +24,7 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(
-        response: Result<ExtendedFetchResponse, RequestError>,
-        has_session: bool,
-    ) -> Self {
+    pub(super) fn new(response: Result<FetchResponse, RequestError>, has_session: bool) -> Self {
         let mut outcome = Self::default();
         match response {
             Ok(response) => outcome.add(response),
@@ -40,13 +37,13 @@ impl Outcome {
         outcome
     }
 
-    fn add(&mut self, response: ExtendedFetchResponse) {
+    fn add(&mut self, response: FetchResponse) {
         self.session_id = response.session_id;
         for to in response.redirects {
             self.redirects
                 .insert((to.topic_id, to.partition), to.node_id);
         }
-        for topic in response.base.topics {
+        for topic in response.topics {
             self.results.reserve(topic.partitions.len());
             for result in topic.partitions {
                 self.with_records += usize::from(!result.records.is_empty());

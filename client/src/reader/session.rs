@@ -14,9 +14,7 @@ use std::time::Duration;
 
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::ApiVersion;
-use highwater_protocol::messages::{
-    ConsumerSession, ExtendedFetchRequest, FetchRequest, Isolation, PartitionsOfTopic,
-};
+use highwater_protocol::messages::{ConsumerSession, FetchRequest, PartitionsOfTopic};
 use highwater_transport::Connection;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -183,19 +181,14 @@ impl Drop for Session {
         let Some(id) = self.id else {
             return;
         };
-        let mut request = ExtendedFetchRequest::from(FetchRequest {
-            replica: None,
-            wait_ms_max: 0,
-            bytes_min: 0,
-            bytes_max: 0,
-            isolation: Isolation::ReadUncommitted,
-            topics: Vec::new(),
-        });
-        request.session = Some(ConsumerSession {
-            id,
-            round: 0,
-            forgotten: Vec::new(),
-        });
+        let request = FetchRequest {
+            session: Some(ConsumerSession {
+                id,
+                round: 0,
+                forgotten: Vec::new(),
+            }),
+            ..FetchRequest::default()
+        };
         let (connection, timeout) = (Weak::clone(&self.connection), self.request_timeout);
         // In a task, because the reader's state may be locked, which the completions of a failing connection need.
         self.runtime.spawn(async move {

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use highwater_client::{
     Backoff, Client, ClientBuilder, ConnectError, ConsumeError, ProducerRecord, Start, Until,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_transport::free_loopback_addresses;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -117,7 +117,7 @@ async fn connect_fails_if_the_cluster_id_is_not_the_expected_one() {
 #[tokio::test]
 async fn an_api_that_the_broker_lacks_fails_with_unsupported_version() {
     let broker = FakeBroker::with_topic(1).await;
-    broker.drop_api(ApiKey::Produce);
+    broker.drop_api(Api::Produce);
     let client = connect(&broker).await;
     let producer = client.producer().build();
     let error = send_error(&producer, record("x")).await;

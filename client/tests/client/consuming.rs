@@ -9,7 +9,7 @@ use highwater_client::{
     Client, Commit, ConsumeError, Consumer, ConsumerBuilder, ErrorCode, Offset, PartitionId,
     PartitionName, ReadBatch, Rebalance, Start,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use parking_lot::Mutex;
 
 use crate::reading::with_extreme_options;
@@ -254,7 +254,7 @@ async fn auto_commit_treats_a_batch_as_processed_once_the_application_requests_t
     let mut first = soon(builder().build()).await.unwrap();
     next(&mut first).await;
     next(&mut first).await;
-    eventually("a commit", || broker.requests(ApiKey::OffsetCommit) == 1).await;
+    eventually("a commit", || broker.requests(Api::OffsetCommit) == 1).await;
     // The second batch may not be handled: it comes again.
     soon(first.close(CLOSE)).await.unwrap();
     let mut second = soon(builder().build()).await.unwrap();
@@ -276,7 +276,7 @@ async fn periodic_auto_commit_commits_the_batches_marked_as_processed() {
         let batch = next(&mut first).await;
         assert!(first.mark(&batch));
     }
-    broker.more_requests_than(ApiKey::OffsetCommit, 0).await;
+    broker.more_requests_than(Api::OffsetCommit, 0).await;
     drop(first);
     // A dropped consumer leaves at once.
     let mut second = soon(consumer(&client).build()).await.unwrap();
@@ -311,10 +311,10 @@ async fn cancelling_next_batch_during_a_rebalance_does_not_block_commits() {
         kept.entry(batch.partition()).or_insert(batch);
     }
     // The commit of the partition that moves gets no response.
-    let commits = broker.requests(ApiKey::OffsetCommit);
+    let commits = broker.requests(Api::OffsetCommit);
     on_commits(&broker, GroupVerdict::Lose);
     let _second = soon(consumer(&client).build()).await.unwrap();
-    while broker.requests(ApiKey::OffsetCommit) == commits {
+    while broker.requests(Api::OffsetCommit) == commits {
         let _ = tokio::time::timeout(Duration::from_millis(1), first.next_batch()).await;
     }
     broker.on_group_request(|_| GroupVerdict::Answer);
@@ -407,7 +407,7 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
 /// Sets what the coordinator does with commits. It answers all other requests.
 pub(crate) fn on_commits(broker: &FakeBroker, verdict: GroupVerdict) {
     broker.on_group_request(move |call| match call.api {
-        ApiKey::OffsetCommit => verdict,
+        Api::OffsetCommit => verdict,
         _ => GroupVerdict::Answer,
     });
 }
@@ -443,7 +443,7 @@ async fn pending_commits_fail_if_the_consumer_loses_the_partition() {
     let batch = next(&mut consumer).await;
     hold_up_commits(&broker);
     let lose = async {
-        broker.more_requests_than(ApiKey::OffsetCommit, 0).await;
+        broker.more_requests_than(Api::OffsetCommit, 0).await;
         broker.skip(SESSION * 60);
         session_ends(&consumer).await;
         broker.on_group_request(|_| GroupVerdict::Answer);
@@ -705,6 +705,6 @@ async fn more_offsets_than_fit_into_a_commit_are_set_in_parts() {
     let offsets: BTreeMap<_, _> = (0..10_001).map(|number| (name(number), at(0))).collect();
     let admin = client.admin();
     succeeds(admin.set_group_offsets("g", &offsets)).await;
-    assert!(broker.requests(ApiKey::OffsetCommit) >= 2);
+    assert!(broker.requests(Api::OffsetCommit) >= 2);
     assert_eq!(succeeds(admin.group_offsets("g")).await.len(), 10_001);
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt};
 use highwater_client::{Client, Commit, ConsumeError, Consumer, Delivery, Offset};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use tokio::runtime::Runtime;
 use tokio::sync::Barrier;
 use tokio::time::sleep;
@@ -169,13 +169,11 @@ async fn a_member_that_is_alone_keeps_its_partitions_beyond_the_rebalance_timeou
     let mut alone = join_with_time_limits(&client, SESSION * 2).await;
     let batch = next(&mut alone).await;
     // After the time limit, it looks for other members before each heartbeat.
-    let looks = broker.requests(ApiKey::DescribeGroups);
+    let looks = broker.requests(Api::DescribeGroups);
+    broker.more_requests_than(Api::DescribeGroups, looks).await;
+    let heartbeats = broker.requests(Api::GroupHeartbeat);
     broker
-        .more_requests_than(ApiKey::DescribeGroups, looks)
-        .await;
-    let heartbeats = broker.requests(ApiKey::GroupHeartbeat);
-    broker
-        .more_requests_than(ApiKey::GroupHeartbeat, heartbeats)
+        .more_requests_than(Api::GroupHeartbeat, heartbeats)
         .await;
     succeeds(alone.commit(&batch)).await;
     succeeds(alone.close(CLOSE)).await;
@@ -242,7 +240,7 @@ async fn marks_that_come_during_a_commit_wait_for_the_next_interval() {
     let mut records = take(&mut consumer, 5).await.into_iter();
     let first = records.next().unwrap();
     broker.on_group_request(move |call| {
-        if call.api == ApiKey::OffsetCommit
+        if call.api == Api::OffsetCommit
             && let Some(record) = records.next()
         {
             record.mark();
@@ -251,7 +249,7 @@ async fn marks_that_come_during_a_commit_wait_for_the_next_interval() {
     });
     assert!(first.mark());
     until_committed(&client, 0, 5).await;
-    assert_eq!(broker.requests(ApiKey::OffsetCommit), 5);
+    assert_eq!(broker.requests(Api::OffsetCommit), 5);
     assert!(began.elapsed() >= interval * 5, "{:?}", began.elapsed());
     succeeds(consumer.close(CLOSE)).await;
 }
@@ -267,7 +265,7 @@ async fn a_paused_partition_of_a_consumer_keeps_its_prefetched_batches() {
         consumer.resume(&[name(0)]);
     }
     // One has brought all records, and one waits for more.
-    assert!(broker.requests(ApiKey::Fetch) <= 2);
+    assert!(broker.requests(Api::Fetch) <= 2);
     succeeds(consumer.close(CLOSE)).await;
 }
 

@@ -8,7 +8,7 @@ use highwater_client::{
     ReadError, ReaderBuilder, Start, Until,
 };
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::support::{
     FakeBroker, all_good, assert_matches, build_reader, connect, fails, name, next_offset,
@@ -183,11 +183,11 @@ async fn a_reader_keeps_its_position_if_a_new_leader_briefly_has_a_lower_end_off
         for n in 0..records.max(10) {
             assert_eq!(next_offset(&mut reader).await, u64::from(n));
         }
-        let fetches = brokers[1].requests(ApiKey::Fetch);
+        let fetches = brokers[1].requests(Api::Fetch);
         brokers[0].refuse_beyond_end(code);
         brokers[0].limit_visible("t", 0, Some(4));
         brokers[0].lead("t", 0, Some(2));
-        let asked_often = brokers[1].more_requests_than(ApiKey::Fetch, fetches + 3);
+        let asked_often = brokers[1].more_requests_than(Api::Fetch, fetches + 3);
         // The reader only makes progress while `next` is polled. It must not return a record.
         tokio::select! {
             () = asked_often => {}
@@ -214,7 +214,7 @@ async fn a_reader_retries_at_its_position_while_tiered_storage_is_unavailable() 
         .seek(name(0), highwater_client::Offset::new(7))
         .unwrap();
     tokio::select! {
-        () = brokers[0].more_requests_than(ApiKey::Fetch, 5) => {}
+        () = brokers[0].more_requests_than(Api::Fetch, 5) => {}
         record = reader.next() => panic!("{record:?}"),
     }
     brokers[0].limit_visible("t", 0, None);
@@ -310,10 +310,10 @@ async fn creating_a_topic_that_exists_waits_until_a_broker_can_describe_it() {
     brokers[0].lag_behind("t", true);
     let (admin, topic) = (client.admin(), NewTopic::new("t").if_not_exists());
     let catching_up = async {
-        brokers[0].more_requests_than(ApiKey::CreateTopics, 0).await;
-        let asked = brokers[0].requests(ApiKey::Metadata);
+        brokers[0].more_requests_than(Api::CreateTopics, 0).await;
+        let asked = brokers[0].requests(Api::Metadata);
         brokers[0]
-            .more_requests_than(ApiKey::Metadata, asked + 1)
+            .more_requests_than(Api::Metadata, asked + 1)
             .await;
         brokers[0].lag_behind("t", false);
     };
@@ -332,7 +332,7 @@ async fn a_topic_is_usable_while_a_lagging_broker_does_not_know_it_yet() {
     let producer = client.producer().build();
     deliver(&producer, 0, 0..3).await;
     let building = tokio::spawn(client.reader("t").until(Until::End).build());
-    brokers[1].more_requests_than(ApiKey::ListOffsets, 2).await;
+    brokers[1].more_requests_than(Api::ListOffsets, 2).await;
     brokers[1].lag_behind("t", false);
     let mut reader = soon(building).await.unwrap().unwrap();
     for _ in 0..3 {

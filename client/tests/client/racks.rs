@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use highwater_client::{ErrorCode, Offset, OutOfRange, Producer, ReadError, Reader, Start};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::support::{
     FakeBroker, assert_matches, build_reader, connect, fails, name, next, quick, record, send,
@@ -75,11 +75,11 @@ impl Scene {
 #[tokio::test]
 async fn a_reader_stays_with_its_follower_and_sends_the_leader_no_fetch() {
     let mut scene = Scene::at_follower().await;
-    let before = scene.leader.requests(ApiKey::Fetch);
+    let before = scene.leader.requests(Api::Fetch);
     for _ in 0..10 {
         assert_eq!(scene.pass_record().await, FOLLOWER);
     }
-    assert_eq!(scene.leader.requests(ApiKey::Fetch), before);
+    assert_eq!(scene.leader.requests(Api::Fetch), before);
 }
 
 #[tokio::test]
@@ -99,12 +99,12 @@ async fn no_refusal_of_a_follower_moves_the_position_or_reaches_the_application(
         ErrorCode::UnknownTopicId,
         ErrorCode::Internal,
     ] {
-        let before = scene.follower.requests(ApiKey::Fetch);
+        let before = scene.follower.requests(Api::Fetch);
         scene.follower.answer_as_follower(code);
         for _ in 0..30 {
             assert_eq!(scene.pass_record().await, LEADER, "{code}");
         }
-        let attempts = scene.follower.requests(ApiKey::Fetch) - before;
+        let attempts = scene.follower.requests(Api::Fetch) - before;
         assert!(attempts < 10, "{code}: {attempts}");
         scene.follower.answer_as_follower(ErrorCode::None);
         scene.until_served_by(FOLLOWER).await;
@@ -172,8 +172,8 @@ async fn a_reader_with_a_rack_is_told_that_its_records_were_trimmed() {
 #[tokio::test]
 async fn a_reader_with_a_rack_reads_from_a_leader_that_is_too_old_to_know_racks() {
     let (leader, follower) = leader_and_follower().await;
-    leader.limit_version(ApiKey::Fetch, 2);
+    leader.limit_version(Api::Fetch, 2);
     let mut scene = Scene::of(leader, follower).await;
     assert_eq!(scene.pass_record().await, LEADER);
-    assert_eq!(scene.follower.requests(ApiKey::Fetch), 0);
+    assert_eq!(scene.follower.requests(Api::Fetch), 0);
 }

@@ -8,7 +8,7 @@ use highwater_client::{
     Client, Compression, ErrorCode, Offset, OutOfRange, PartitionId, PartitionName, ReadError,
     Reader, Start, Until,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::support::{
     CODECS, FakeBroker, assert_matches, build_reader, fails, name, next_offset, next_record,
@@ -379,9 +379,9 @@ async fn a_reader_stops_fetching_when_its_prefetch_buffer_is_full() {
     let builder = client.reader("t").fetch_bytes_max(200).prefetch_bytes(1000);
     let mut reader = build_reader(builder).await;
     // No record is consumed, so after a while no further fetch is sent.
-    broker.more_requests_than(ApiKey::Fetch, 1).await;
+    broker.more_requests_than(Api::Fetch, 1).await;
     let mut fetches = 0;
-    while std::mem::replace(&mut fetches, broker.requests(ApiKey::Fetch)) != fetches {
+    while std::mem::replace(&mut fetches, broker.requests(Api::Fetch)) != fetches {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(fetches <= 12, "{fetches}");
@@ -541,7 +541,7 @@ async fn a_paused_partition_of_a_reader_keeps_its_prefetched_batches() {
         reader.resume([name(0)]);
     }
     // One has brought all records, and one waits for more.
-    assert!(broker.requests(ApiKey::Fetch) <= 2);
+    assert!(broker.requests(Api::Fetch) <= 2);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_client::{
     Client, Commit, Consumer, Offset, OutOfRange, PartitionId, ReadError, Reader, Start,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use tokio::time::sleep;
 
 use crate::consuming::{CLOSE, committed, consumer, fill, filled, range, until_reading};
@@ -154,7 +154,7 @@ async fn a_consumer_that_never_commits_stores_nothing_and_begins_at_the_end_ever
         assert_eq!(range(&next(&mut consumer).await), (0, end..end + 10));
         succeeds(consumer.close(CLOSE)).await;
     }
-    assert_eq!(broker.requests(ApiKey::OffsetCommit), 0);
+    assert_eq!(broker.requests(Api::OffsetCommit), 0);
 }
 
 #[tokio::test]

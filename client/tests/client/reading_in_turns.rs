@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::support::{FakeBroker, build_reader, connect, send_many, soon, start};
 
@@ -41,7 +41,7 @@ async fn partitions_with_a_backlog_are_fetched_round_robin_in_small_subsets() {
     let broker = FakeBroker::with_topic(500).await;
     let order = order(reader(&broker, 500, 2, 1).await).await;
     assert_eq!(order, Vec::from_iter((0..500).chain(0..500)));
-    let per_fetch = broker.fetched_partitions() / broker.requests(ApiKey::Fetch);
+    let per_fetch = broker.fetched_partitions() / broker.requests(Api::Fetch);
     assert!(per_fetch <= 64, "{per_fetch}");
 }
 
@@ -79,11 +79,11 @@ async fn a_failed_fetch_is_retried_before_the_prefetch_buffer_is_drained() {
     send_many(&producer, None, vec!["x"; 2000]).await;
     let mut reader = build_reader(client.reader("t")).await;
     soon(reader.next()).await.unwrap();
-    broker.more_requests_than(ApiKey::Fetch, 1).await;
-    let before = broker.requests(ApiKey::Fetch);
+    broker.more_requests_than(Api::Fetch, 1).await;
+    let before = broker.requests(Api::Fetch);
     broker.hang_up();
     for _ in 0..1900 {
-        if broker.requests(ApiKey::Fetch) > before {
+        if broker.requests(Api::Fetch) > before {
             return;
         }
         soon(reader.next()).await.unwrap();
@@ -97,11 +97,11 @@ async fn a_reader_keeps_naming_idle_partitions_to_a_broker_that_grants_no_sessio
     // Version 3 has no sessions. In version 4, the fake broker declines them.
     for version in [3, 4] {
         let broker = FakeBroker::with_topic(40).await;
-        broker.limit_version(ApiKey::Fetch, version);
+        broker.limit_version(Api::Fetch, version);
         let client = connect(&broker).await;
         let builder = client.reader("t").fetch_wait(Duration::from_millis(5));
         let mut reader = soon(builder.build()).await.unwrap();
-        broker.more_requests_than(ApiKey::Fetch, 10).await;
+        broker.more_requests_than(Api::Fetch, 10).await;
         let (producer, partition) = (client.producer().build(), PartitionId::new(39));
         let record = ProducerRecord::new("t", "x").partition(partition);
         soon(producer.send(record)).await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use highwater_client::{ErrorCode, Producer, SendError};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::support::{
     FakeBroker, Verdict, all_good, assert_matches, connect, eventually, record, send, send_error,
@@ -44,7 +44,7 @@ async fn a_not_leader_error_makes_the_producer_refresh_its_metadata() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::NotLeader)]);
     send(&producer, record("x")).await;
-    assert_eq!(broker.requests(ApiKey::Metadata), 2);
+    assert_eq!(broker.requests(Api::Metadata), 2);
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn init_producer_id_is_retried_until_it_succeeds() {
     broker.refuse_producer_ids(ErrorCode::NotController, 3);
     send(&producer, record("x")).await;
     send(&producer, record("x")).await;
-    assert_eq!(broker.requests(ApiKey::InitProducerId), 4);
+    assert_eq!(broker.requests(Api::InitProducerId), 4);
 }
 
 #[tokio::test]

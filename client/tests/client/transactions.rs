@@ -6,7 +6,7 @@ use highwater_client::{
     Client, Commit, Consumer, ErrorCode, Isolation, PartitionId, ProducerRecord, ReadBatch, Start,
     Transaction, TransactionError, TransactionResult, TransactionalProducer, Until,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use crate::consuming::{SESSION, idle_for, on_commits, session_ends};
 use crate::support::{
@@ -89,7 +89,7 @@ async fn a_transaction_without_records_needs_no_coordinator() {
     assert_eq!(soon(producer.settle()).await.unwrap(), None);
     succeeds(succeeds(producer.begin()).await.commit()).await;
     succeeds(succeeds(producer.begin()).await.abort()).await;
-    assert_eq!(broker.requests(ApiKey::EndTransaction), 0);
+    assert_eq!(broker.requests(Api::EndTransaction), 0);
     commit(&mut producer, 1, "a").await;
     assert_eq!(committed(&client).await, ["a"]);
 }
@@ -187,10 +187,10 @@ async fn commit_and_abort_are_retried_after_a_disconnect_or_coordinator_loading(
         let (broker, client, mut producer) = with_producer(2).await;
         let mut ends = 0;
         broker.on_group_request(move |call| {
-            ends += usize::from(call.api == ApiKey::EndTransaction);
+            ends += usize::from(call.api == Api::EndTransaction);
             // Two of three attempts fail.
             match call.api {
-                ApiKey::EndTransaction if ends % 3 != 0 => lost,
+                Api::EndTransaction if ends % 3 != 0 => lost,
                 _ => GroupVerdict::Answer,
             }
         });
@@ -199,7 +199,7 @@ async fn commit_and_abort_are_retried_after_a_disconnect_or_coordinator_loading(
         soon(transaction.abort()).await.unwrap();
         commit(&mut producer, 2, "c").await;
         assert_eq!(committed(&client).await, ["a", "a", "c", "c"]);
-        assert_eq!(broker.requests(ApiKey::EndTransaction), 9);
+        assert_eq!(broker.requests(Api::EndTransaction), 9);
     }
 }
 
@@ -213,12 +213,12 @@ async fn a_commit_completes_although_its_future_is_dropped() {
             true => GroupVerdict::HangUp,
             false => GroupVerdict::Answer,
         });
-        let ended = broker.requests(ApiKey::EndTransaction);
+        let ended = broker.requests(Api::EndTransaction);
         let committing = transaction.commit();
         tokio::select! {
             biased;
             committed = committing => panic!("{committed:?}"),
-            () = broker.more_requests_than(ApiKey::EndTransaction, ended) => {}
+            () = broker.more_requests_than(Api::EndTransaction, ended) => {}
         }
         if value == "a" {
             let result = soon(producer.settle()).await.unwrap();
@@ -339,13 +339,11 @@ async fn consume_transform_produce_processes_each_record_exactly_once() {
 
     let mut calls = 0;
     broker.on_group_request(move |call| {
-        let is_counted = matches!(call.api, ApiKey::OffsetCommit | ApiKey::EndTransaction);
+        let is_counted = matches!(call.api, Api::OffsetCommit | Api::EndTransaction);
         calls += usize::from(is_counted);
         match (call.api, calls) {
-            (ApiKey::OffsetCommit, 5) | (ApiKey::EndTransaction, 12) => GroupVerdict::HangUp,
-            (ApiKey::OffsetCommit, n) if n % 7 == 0 => {
-                GroupVerdict::Refuse(ErrorCode::InvalidRequest)
-            }
+            (Api::OffsetCommit, 5) | (Api::EndTransaction, 12) => GroupVerdict::HangUp,
+            (Api::OffsetCommit, n) if n % 7 == 0 => GroupVerdict::Refuse(ErrorCode::InvalidRequest),
             _ => GroupVerdict::Answer,
         }
     });
@@ -444,13 +442,13 @@ async fn an_offset_commit_with_an_unknown_outcome_aborts_the_transaction() {
     let batch = next(&mut consumer).await;
     let transaction = begin_with(&mut producer, "a").await;
     {
-        let commits = broker.requests(ApiKey::OffsetCommit);
+        let commits = broker.requests(Api::OffsetCommit);
         let committing = transaction.commit_offsets(&consumer, &batch);
         on_commits(&broker, GroupVerdict::AnswerNobody);
         tokio::select! {
             biased;
             committed = committing => panic!("{committed:?}"),
-            () = broker.more_requests_than(ApiKey::OffsetCommit, commits) => {}
+            () = broker.more_requests_than(Api::OffsetCommit, commits) => {}
         }
     }
     broker.on_group_request(|_| GroupVerdict::Answer);

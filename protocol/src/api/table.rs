@@ -4,31 +4,23 @@ use std::fmt;
 
 use super::{AnsweredBy, ApiVisitor, AskedBy, Needs, Repeat, Request};
 use crate::codec::ApiVersion;
-use crate::compat::api_key;
-use crate::compat::old_forms::OldForm;
 use crate::ids::NodeId;
 use crate::messages as m;
 
-/// Picks the first request type of each row for `for_each_extended_api!`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! with_newest_requests {
-    ($then:ident $( $name:ident [$newest:ident $($released:ident)?] $answered_by:ident; )*) => {
-        $then! { $( $name $newest $answered_by; )* }
-    };
-}
-
-/// Declares an enum of APIs with their properties.
-macro_rules! api_enum {
-    ($(#[$attribute:meta])* $enum:ident { $(
+macro_rules! apis {
+    // The first token is `$`, which the macro made below needs.
+    (($d:tt) $(
         $(#[$doc:meta])*
-        $name:ident = $key:literal, $min:literal, $max:literal, $asked_by:ident, $answered_by:ident, $repeat:ident, $needs:ident;
-    )* }) => {
-        $(#[$attribute])*
+        $name:ident = $key:literal, versions $min:literal ..= $max:literal, $request:ident => $response:ident,
+            asked by $asked_by:ident $(($($sender:tt)+))?, answered by $answered_by:ident,
+            repeat $repeat:ident, needs $needs:ident;
+    )*) => {
+        /// An API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $enum { $( $(#[$doc])* $name, )* }
+        #[non_exhaustive]
+        pub enum Api { $( $(#[$doc])* $name, )* }
 
-        impl $enum {
+        impl Api {
             /// Every API, in the order of its number.
             pub const ALL: &[Self] = &[$( Self::$name, )*];
 
@@ -79,84 +71,21 @@ macro_rules! api_enum {
             pub const fn needs(self) -> Needs {
                 match self { $( Self::$name => Needs::$needs, )* }
             }
-        }
 
-        impl fmt::Display for $enum {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.pad(self.name())
-            }
-        }
-    };
-}
-
-macro_rules! apis {
-    // The first token is `$`, which the macros made below need.
-    (($d:tt) frozen { $(
-        $(#[$doc:meta])*
-        $name:ident = $key:literal, versions $min:literal ..= $max:literal, $request:ident => $response:ident,
-            $( extended $extended_request:ident => $extended_response:ident, )?
-            asked by $asked_by:ident $(($($sender:tt)+))?, answered by $answered_by:ident,
-            repeat $repeat:ident, needs $needs:ident;
-    )* } later { $(
-        $(#[$l_doc:meta])*
-        $l_name:ident = $l_key:literal, versions $l_min:literal ..= $l_max:literal, $l_request:ident => $l_response:ident,
-            $( formerly $old:ident, )?
-            asked by $l_asked_by:ident $(($($l_sender:tt)+))?, answered by $l_answered_by:ident,
-            repeat $l_repeat:ident, needs $l_needs:ident;
-    )* }) => {
-        api_enum! {
-            /// An API.
-            #[non_exhaustive]
-            Api {
-                $( $(#[$doc])* $name = $key, $min, $max, $asked_by, $answered_by, $repeat, $needs; )*
-                $( $(#[$l_doc])* $l_name = $l_key, $l_min, $l_max, $l_asked_by, $l_answered_by, $l_repeat, $l_needs; )*
-            }
-        }
-
-        api_enum! {
-            /// An API of release 0.3.0. [`Api`] has all.
-            ApiKey { $( $(#[$doc])* $name = $key, $min, $max, $asked_by, $answered_by, $repeat, $needs; )* }
-        }
-
-        impl ApiKey {
-            /// The same API in the enum that has all.
-            #[must_use]
-            pub const fn api(self) -> Api {
-                match self { $( Self::$name => Api::$name, )* }
-            }
-        }
-
-        impl Api {
             /// Calls the visitor with the types of this API.
             pub(crate) fn visit<V: ApiVisitor>(self, visitor: V) -> V::Output {
-                match self {
-                    $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )*
-                    $( Self::$l_name => visitor.visit::<m::$l_request>(), )*
-                }
+                match self { $( Self::$name => visitor.visit::<m::$request>(), )* }
             }
 
             /// Calls the visitor with the types of this API.
             #[cfg(test)]
             pub(crate) fn visit_sampled<V: crate::sample::SampledVisitor>(self, visitor: V) {
-                match self {
-                    $( Self::$name => visitor.visit::<apis!(@newest $($extended_request)? $request)>(), )*
-                    $( Self::$l_name => visitor.visit::<m::$l_request>(), )*
-                }
+                match self { $( Self::$name => visitor.visit::<m::$request>(), )* }
             }
         }
 
-        $( impl Request for m::$l_request {
-            const API: Api = Api::$l_name;
-            $( const OLD_FORM: Option<OldForm<Self>> = Some(OldForm::<Self>::of::<m::$old>()); )?
-            type Response = m::$l_response;
-
-            fn sender(&self) -> Option<NodeId> {
-                apis!(@sender self $l_asked_by $(($($l_sender)+))?)
-            }
-        } )*
-
-        $( impl api_key::Request for m::$request {
-            const API: ApiKey = ApiKey::$name;
+        $( impl Request for m::$request {
+            const API: Api = Api::$name;
             type Response = m::$response;
 
             fn sender(&self) -> Option<NodeId> {
@@ -164,36 +93,13 @@ macro_rules! apis {
             }
         } )*
 
-        $( $( impl api_key::Request for m::$extended_request {
-            const API: ApiKey = ApiKey::$name;
-            type Response = m::$extended_response;
-
-            fn sender(&self) -> Option<NodeId> {
-                api_key::Request::sender(&self.base)
-            }
-        } )? )*
-
-        /// Calls a macro with every [`ApiKey`]: `Name RequestType AnsweredBy;`.
+        /// Calls a macro with every [`Api`]: `Name RequestType AnsweredBy;`. The broker's dispatcher is generated with it, so
+        /// that an API without a handler does not compile.
         #[macro_export]
         macro_rules! for_each_api {
             ($d then:ident) => { $d then! { $( $name $request $answered_by; )* } };
         }
-
-        /// Like [`for_each_api`], for every [`Api`], and with the extension of each request that has one. The broker's
-        /// dispatcher is generated with it, so that an API without a handler does not compile.
-        #[doc(hidden)]
-        #[macro_export]
-        macro_rules! for_each_extended_api {
-            ($d then:ident) => {
-                $crate::with_newest_requests! {
-                    $d then
-                    $( $name [$($extended_request)? $request] $answered_by; )*
-                    $( $l_name [$l_request] $l_answered_by; )*
-                }
-            };
-        }
     };
-    (@newest $newest:ident $($released:ident)?) => { m::$newest };
     (@sender $request:ident Brokers (_)) => { None };
     (@sender $request:ident Brokers ($($field:ident).+)) => { Some($request.$($field).+) };
     (@sender $request:ident Both ($optional:ident?.$field:ident)) => {
@@ -203,8 +109,13 @@ macro_rules! apis {
     (@sender $request:ident Clients) => { None };
 }
 
-// The rows of `frozen` are the variants of `ApiKey`. They get new versions, but a new row belongs at the end of `later`.
-apis! { ($) frozen {
+impl fmt::Display for Api {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+apis! { ($)
     /// First request of a connection: identities, limits and supported APIs.
     Hello = 0, versions 1..=1, HelloRequest => HelloResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Nothing;
@@ -216,7 +127,6 @@ apis! { ($) frozen {
         asked by Clients, answered by Leader, repeat Never, needs Recovery;
     /// Read record batches, and optionally wait for them.
     Fetch = 3, versions 1..=6, FetchRequest => FetchResponse,
-        extended ExtendedFetchRequest => ExtendedFetchResponse,
         asked by Both(replica?.node_id), answered by Leader, repeat Freely, needs Recovery;
     /// Find offsets by position or timestamp.
     ListOffsets = 4, versions 1..=2, ListOffsetsRequest => ListOffsetsResponse,
@@ -256,7 +166,6 @@ apis! { ($) frozen {
         asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
     /// The settings of one broker.
     DescribeSettings = 16, versions 1..=2, DescribeSettingsRequest => DescribeSettingsResponse,
-        extended ExtendedDescribeSettingsRequest => ExtendedDescribeSettingsResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
     /// The last log lines and all metrics of one broker.
     DumpDiagnostics = 17, versions 1..=1, DumpDiagnosticsRequest => DumpDiagnosticsResponse,
@@ -318,14 +227,12 @@ apis! { ($) frozen {
         asked by Both, answered by AnyBroker, repeat Freely, needs Nothing;
     /// Between brokers: a new node joins the cluster.
     JoinCluster = 41, versions 1..=3, JoinClusterRequest => JoinClusterResponse,
-        extended ExtendedJoinClusterRequest => ExtendedJoinClusterResponse,
         asked by Both, answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a starting broker registers.
     RegisterBroker = 42, versions 1..=1, RegisterBrokerRequest => RegisterBrokerResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a heartbeat, which renews the lease.
     BrokerHeartbeat = 43, versions 1..=4, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
-        extended ExtendedBrokerHeartbeatRequest => ExtendedBrokerHeartbeatResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a leader's ISR proposals.
     AlterPartition = 44, versions 1..=1, AlterPartitionRequest => AlterPartitionResponse,
@@ -344,14 +251,12 @@ apis! { ($) frozen {
         asked by Brokers(ballot.node), answered by AnyBroker, repeat Harmless, needs Hello;
     /// Between brokers: a voter's contact with the leader.
     RaftProbe = 49, versions 1..=2, RaftProbeRequest => RaftProbeResponse,
-        extended ExtendedRaftProbeRequest => ExtendedRaftProbeResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the log ends of replicas.
     ReplicaLogs = 50, versions 1..=2, ReplicaLogsRequest => ReplicaLogsResponse,
-        extended ExtendedReplicaLogsRequest => ExtendedReplicaLogsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the end of transactions.
-    WriteMarkers = 51, versions 1..=3, FencedMarkersRequest => WriteMarkersResponse,
+    WriteMarkers = 51, versions 1..=3, WriteMarkersRequest => WriteMarkersResponse,
         asked by Brokers(_), answered by Leader, repeat Harmless, needs Hello;
     /// Between brokers: whether partitions are part of a transaction.
     VerifyTransaction = 52, versions 1..=1, VerifyTransactionRequest => VerifyTransactionResponse,
@@ -448,7 +353,6 @@ apis! { ($) frozen {
         asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: vouch for a broker, or give it up.
     Witness = 98, versions 1..=2, WitnessRequest => WitnessResponse,
-        extended ExtendedWitnessRequest => ExtendedWitnessResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
 
     /// Between brokers: a leader changes pointers to the tier.
@@ -462,11 +366,9 @@ apis! { ($) frozen {
         asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
     /// Check or repair the tier of a partition.
     CheckTier = 103, versions 1..=2, CheckTierRequest => CheckTierResponse,
-        extended ExtendedCheckTierRequest => ExtendedCheckTierResponse,
         asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
     /// Read the store of a lost cluster, or take it over.
     RecoverTier = 104, versions 1..=2, RecoverTierRequest => RecoverTierResponse,
-        extended ExtendedRecoverTierRequest => ExtendedRecoverTierResponse,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
     /// Create a topic of a lost cluster again.
     RecoverTopic = 105, versions 1..=2, RecoverTopicRequest => RecoverTopicResponse,
@@ -474,11 +376,9 @@ apis! { ($) frozen {
 
     /// Create, change or delete a queue.
     AlterQueue = 110, versions 1..=2, AlterQueueRequest => AlterQueueResponse,
-        extended ExtendedAlterQueueRequest => ExtendedAlterQueueResponse,
         asked by Clients, answered by Coordinator, repeat Never, needs Recovery;
     /// A queue with its workers and unfinished records.
     DescribeQueue = 111, versions 1..=2, DescribeQueueRequest => DescribeQueueResponse,
-        extended ExtendedDescribeQueueRequest => ExtendedDescribeQueueResponse,
         asked by Both, answered by Coordinator, repeat Freely, needs Recovery;
     /// The queues that this broker coordinates.
     ListQueues = 112, versions 1..=1, ListQueuesRequest => ListQueuesResponse,
@@ -488,7 +388,6 @@ apis! { ($) frozen {
         asked by Clients, answered by Coordinator, repeat Harmless, needs Recovery;
     /// Lease records of a queue.
     Lease = 114, versions 1..=2, LeaseRequest => LeaseResponse,
-        extended ExtendedLeaseRequest => ExtendedLeaseResponse,
         asked by Clients, answered by Leader, repeat Never, needs Recovery;
     /// Accept, retry, reject or renew leased records.
     Settle = 115, versions 1..=1, SettleRequest => SettleResponse,
@@ -498,7 +397,6 @@ apis! { ($) frozen {
         asked by Brokers(_), answered by Coordinator, repeat Never, needs Hello;
     /// Between brokers: a leader stores a queue's state.
     StoreQueue = 117, versions 1..=2, StoreQueueRequest => StoreQueueResponse,
-        extended ExtendedStoreQueueRequest => ExtendedStoreQueueResponse,
         asked by Brokers(_), answered by Coordinator, repeat Never, needs Hello;
     /// Between brokers: append to a dead-letter topic.
     AppendDeadLetters = 118, versions 1..=1, AppendDeadLettersRequest => AppendDeadLettersResponse,
@@ -510,34 +408,26 @@ apis! { ($) frozen {
     /// Between brokers: reserve ids for schemas.
     AllocateSchemaIds = 120, versions 1..=1, AllocateSchemaIdsRequest => AllocateSchemaIdsResponse,
         asked by Brokers(_), answered by Controller, repeat Harmless, needs Hello;
-} later {
+
     /// Change the log level of one broker for a while.
     SetLogLevel = 121, versions 1..=1, SetLogLevelRequest => SetLogLevelResponse,
-        formerly ExtendedDescribeSettingsRequest,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Hello;
     /// List the unfinished records of a queue without leasing them.
     PeekQueue = 122, versions 1..=1, PeekQueueRequest => PeekQueueResponse,
-        formerly ExtendedLeaseRequest,
         asked by Clients, answered by Leader, repeat Freely, needs Recovery;
     /// Upload a partition to the tier now.
     FlushTier = 123, versions 1..=1, FlushTierRequest => FlushTierResponse,
-        formerly ExtendedCheckTierRequest,
         asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
     /// Write the catalog and the schemas to the tier now.
     SaveCatalog = 124, versions 1..=1, SaveCatalogRequest => SaveCatalogResponse,
-        formerly ExtendedRecoverTierRequest,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Recovery;
     /// Between brokers: a queue has changed, or needs to be loaded.
-    #[doc(hidden)]
     RemindQueue = 125, versions 1..=1, RemindQueueRequest => RemindQueueResponse,
-        formerly ExtendedStoreQueueRequest,
         asked by Brokers(_), answered by AnyBroker, repeat Harmless, needs Hello;
     /// Between brokers: measure a link.
-    #[doc(hidden)]
     ProbeLink = 126, versions 1..=1, ProbeLinkRequest => ProbeLinkResponse,
-        formerly ExtendedWitnessRequest,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
-    #[doc(hidden)]
+    /// Between brokers: which records the queues of a coordinator still need.
     QueueHolds = 127, versions 1..=1, QueueHoldsRequest => QueueHoldsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// List the deleted users, whose certificates have ended.
@@ -546,4 +436,4 @@ apis! { ($) frozen {
     /// End the certificates of users that another cluster has deleted.
     EndCertificates = 129, versions 1..=1, EndCertificatesRequest => EndCertificatesResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
-} }
+}

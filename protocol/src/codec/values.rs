@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{ApiVersion, DecodeError, Decoder, Encoder, Wire};
+use super::{ApiVersion, DecodeError, Decoder, Encoder, Reserved, Wire};
 use crate::ids::{
     BrokerEpoch, ClusterId, DirectoryId, GroupEpoch, IncarnationId, LeaderEpoch, MetadataVersion,
     NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, QuorumGeneration, StartNumber,
@@ -125,6 +125,25 @@ impl Wire for bool {
     }
     fn describe(_: &mut Schema) -> Type {
         Type::plain("bool", "bool")
+    }
+}
+
+impl Wire for Reserved {
+    const SIZE_MIN: usize = 1;
+    fn encode(&self, out: &mut Encoder, _: ApiVersion) {
+        out.put_raw(&[0]);
+    }
+    fn decode(input: &mut Decoder, version: ApiVersion) -> Result<Self, DecodeError> {
+        match u8::decode(input, version)? {
+            0 => Ok(Self),
+            other => Err(DecodeError::Invalid {
+                what: "reserved byte",
+                value: other.into(),
+            }),
+        }
+    }
+    fn describe(_: &mut Schema) -> Type {
+        Type::plain("u8", "u8")
     }
 }
 

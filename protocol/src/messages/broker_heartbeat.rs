@@ -1,7 +1,7 @@
 //! BrokerHeartbeat: what keeps a broker's lease, and tells the controller how it is.
 
 use super::ConfigEntry;
-use crate::codec::{extended_struct, wire_struct};
+use crate::codec::wire_struct;
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
 wire_struct! {
@@ -59,7 +59,7 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// A heartbeat of a broker.
     pub struct BrokerHeartbeatRequest {
         /// The broker.
@@ -82,9 +82,6 @@ extended_struct! {
         pub disk_free_bytes: u64;
         /// Size of its disk in bytes.
         pub disk_total_bytes: u64;
-    }
-
-    pub extension ExtendedBrokerHeartbeatRequest {
         /// Its wall clock when it sent the heartbeat.
         pub clock: Option<Timestamp>, since 2;
         /// A new measurement of its disk, if it has made one since its last heartbeat.
@@ -94,7 +91,7 @@ extended_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Renews the lease, from the time at which the heartbeat was sent.
     pub struct BrokerHeartbeatResponse {
         /// Whether the broker is fenced.
@@ -107,9 +104,6 @@ extended_struct! {
         /// broker has applied as much; before that it may not know that other brokers lead its
         /// partitions.
         pub metadata_index: u64;
-    }
-
-    pub extension ExtendedBrokerHeartbeatResponse {
         /// The cluster's time when the controller answered.
         pub medians: Option<ClockMedians>, since 2;
     }

@@ -1,29 +1,23 @@
 //! DescribeSettings and SetLogLevel: the settings with which one broker runs, and temporary changes of its log level.
 
-use crate::codec::{extended_struct, wire_struct};
+use crate::codec::{Reserved, wire_struct};
 
-extended_struct! {
+wire_struct! {
     /// Describes the settings of the broker that receives the request.
     pub struct DescribeSettingsRequest {
         /// Reserved, false.
         pub reserved: bool;
-    }
-
-    pub extension ExtendedDescribeSettingsRequest {
-        /// Changes the log level of this broker. The response then has no `settings`.
-        pub log_level: Option<LogLevelChange>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub also_reserved: Reserved, since 2;
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The settings.
     pub struct DescribeSettingsResponse {
         /// All of them, in the order of the documentation.
         pub settings: Vec<BrokerSetting>;
-    }
-
-    pub extension ExtendedDescribeSettingsResponse {
-        /// The log level, after the change. It is always present.
+        /// The log level. It is always present.
         pub log_level: Option<LogLevel>, since 2;
     }
 }
@@ -43,16 +37,6 @@ wire_struct! {
         pub doc: String;
         /// Whether brokers normally differ in it, as in their addresses, paths and racks.
         pub is_individual: bool;
-    }
-}
-
-wire_struct! {
-    /// A temporary filter for the log, which replaces an earlier one.
-    pub struct LogLevelChange {
-        /// A level, or a list of `target=level`. Absent: the broker returns to its setting `log.level`.
-        pub filter: Option<String>;
-        /// The time after which the filter ends, in ms; from 1 ms to 24 hours.
-        pub duration_ms: u32;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{extended_struct, wire_enum, wire_struct};
+use crate::codec::{wire_enum, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerId, Timestamp, TopicId,
@@ -20,7 +20,7 @@ wire_enum! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Reads from any number of partitions.
     pub struct FetchRequest {
         /// Set by followers, which read up to the log end. Consumers omit it.
@@ -35,9 +35,6 @@ extended_struct! {
         pub isolation: Isolation;
         /// One element for each topic.
         pub topics: Vec<FetchTopic>;
-    }
-
-    pub extension ExtendedFetchRequest {
         /// For consumers: their rack. A leader in another rack may send them to a follower in this one.
         pub rack: Option<String>, since 3;
         /// For followers: the partitions of this request that consumers read from them.
@@ -46,6 +43,24 @@ extended_struct! {
         pub session: Option<ConsumerSession>, since 4;
         /// For followers: the partitions that leave their fetch session. One that the request also names joins it anew.
         pub forgotten: Vec<PartitionsOfTopic>, since 5;
+    }
+}
+
+/// A consumer's request for nothing, without a rack or a session.
+impl Default for FetchRequest {
+    fn default() -> Self {
+        Self {
+            replica: None,
+            wait_ms_max: 0,
+            bytes_min: 0,
+            bytes_max: 0,
+            isolation: Isolation::ReadUncommitted,
+            topics: Vec::new(),
+            rack: None,
+            with_readers: Vec::new(),
+            session: None,
+            forgotten: Vec::new(),
+        }
     }
 }
 
@@ -116,16 +131,13 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The records.
     pub struct FetchResponse {
         /// Time for which the client should pause before the next request, in ms.
         pub throttle_ms: u32;
         /// In the order of the request.
         pub topics: Vec<FetchTopicResult>;
-    }
-
-    pub extension ExtendedFetchResponse {
         /// The partitions that the consumer should read from a follower. Their results have no records and no error.
         pub redirects: Vec<FetchRedirect>, since 3;
         /// The consumer's fetch session, if it has one. The results are then in any order, and a topic may occur more than once.

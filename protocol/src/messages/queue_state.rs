@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{extended_struct, wire_struct};
+use crate::codec::{Reserved, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::group_record::TopicPartition;
 use crate::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
@@ -76,26 +76,15 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Stores what has changed, and asks for the settings.
     pub struct StoreQueueRequest {
         /// The queue.
         pub queue: String;
         /// Each is decided by itself.
         pub partitions: Vec<QueueWrite>;
-    }
-
-    pub extension ExtendedStoreQueueRequest {
-        /// Makes the request a reminder, which the queue's coordinator sends to any broker. `partitions` must then be empty.
-        pub reminder: Option<QueueReminder>, since 2;
-    }
-}
-
-wire_struct! {
-    /// Tells a broker to lease nothing more from a queue until it has fetched the settings again.
-    pub struct QueueReminder {
-        /// Partitions that the broker should load, even if no worker asks for them.
-        pub load: Vec<TopicPartition>;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 
@@ -151,18 +140,15 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The results.
     pub struct StoreQueueResponse {
         /// The queue's settings, if a write has succeeded.
         pub definition: Option<QueueDefinition>;
         /// In the order of the request.
         pub partitions: Vec<QueueWriteResult>;
-    }
-
-    pub extension ExtendedStoreQueueResponse {
-        /// Whether the broker has applied a reminder.
-        pub is_reminded: bool, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 

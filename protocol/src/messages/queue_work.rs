@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{extended_struct, wire_enum, wire_struct};
+use crate::codec::{Reserved, wire_enum, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::group_record::TopicPartition;
 use crate::ids::{GroupEpoch, LeaderEpoch, Offset, TopicName};
@@ -41,7 +41,7 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Leases records, and waits if none is ready.
     pub struct LeaseRequest {
         /// The queue.
@@ -56,11 +56,8 @@ extended_struct! {
         pub bytes_max: u32;
         /// Partitions that this broker leads.
         pub partitions: Vec<TopicPartition>;
-    }
-
-    pub extension ExtendedLeaseRequest {
-        /// Lists jobs instead of leasing them. `records_max` must then be 0 and `partitions` empty, and `member_id` is ignored.
-        pub peek: Option<QueuePeek>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 
@@ -116,7 +113,7 @@ wire_enum! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The leased records.
     pub struct LeaseResponse {
         /// Time for which the client should pause before the next request, in ms.
@@ -129,11 +126,8 @@ extended_struct! {
         pub is_alone: bool;
         /// The partitions with records or an error.
         pub partitions: Vec<LeasedPartition>;
-    }
-
-    pub extension ExtendedLeaseResponse {
-        /// The result of a peek.
-        pub peeked: Option<PeekedPartition>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 

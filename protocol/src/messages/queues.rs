@@ -1,6 +1,6 @@
 //! AlterQueue, DescribeQueue and ListQueues: the administration of queues.
 
-use crate::codec::{extended_struct, wire_enum, wire_struct};
+use crate::codec::{wire_enum, wire_struct};
 use crate::group_record::TopicPartition;
 use crate::ids::{GroupEpoch, Offset, TopicName};
 
@@ -34,7 +34,7 @@ wire_enum! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Creates, changes or deletes a queue. All changes are made, or none.
     pub struct AlterQueueRequest {
         /// The queue.
@@ -57,9 +57,6 @@ extended_struct! {
         pub needs_no_members: bool;
         /// Whether to validate the request without making the change.
         pub validate_only: bool;
-    }
-
-    pub extension ExtendedAlterQueueRequest {
         /// Dead letters to mark as handled, in addition to those that are marked already. This needs `metadata.version` 9.
         pub handled: Vec<HandledLetters>, since 2;
     }
@@ -87,14 +84,11 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The result.
     pub struct AlterQueueResponse {
         /// The queue after the change, or before its deletion.
         pub definition: QueueDefinition;
-    }
-
-    pub extension ExtendedAlterQueueResponse {
         /// Whether the coordinator stores handled letters. One that only knows version 1 ignores them.
         pub stores_handled: bool, since 2;
     }
@@ -112,22 +106,19 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Requests the state of a queue.
     pub struct DescribeQueueRequest {
         /// The queue.
         pub queue: String;
         /// Partitions whose unfinished records are wanted, for a backup.
         pub pages_of: Vec<TopicPartition>;
-    }
-
-    pub extension ExtendedDescribeQueueRequest {
         /// Whether to include the handled dead letters.
         pub with_handled: bool, since 2;
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// A queue.
     pub struct DescribeQueueResponse {
         /// Its settings.
@@ -140,9 +131,6 @@ extended_struct! {
         pub partitions: Vec<QueuePartitionDescription>;
         /// How far its dead letters were redriven.
         pub redriven: Vec<RedrivePosition>;
-    }
-
-    pub extension ExtendedDescribeQueueResponse {
         /// The handled dead letters; `None` if they were not requested, or below `metadata.version` 9.
         pub handled: Option<Vec<HandledLetters>>, since 2;
     }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{extended_struct, wire_enum, wire_struct};
+use crate::codec::{wire_enum, wire_struct};
 use crate::ids::NodeId;
 
 wire_struct! {
@@ -195,7 +195,7 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Asks a voter for its contact with a leader. A voter without a leader sends it before it
     /// stands for election.
     pub struct RaftProbeRequest {
@@ -204,11 +204,9 @@ extended_struct! {
         /// The sender.
         pub from: NodeId;
     }
-
-    pub extension ExtendedRaftProbeRequest {}
 }
 
-extended_struct! {
+wire_struct! {
     /// The voter's contact with a leader.
     pub struct RaftProbeResponse {
         /// Its term.
@@ -217,9 +215,6 @@ extended_struct! {
         pub leader: Option<NodeId>;
         /// Its last entry. It votes only for candidates that have this entry, too.
         pub last: Option<RaftLogId>;
-    }
-
-    pub extension ExtendedRaftProbeResponse {
         /// `None` if it has caught up with a leader since its start. Otherwise the time in ms for which it still asks that
         /// one more voter is compared, which may be 0.
         pub unproven_ms: Option<u64>, since 2;

@@ -1,31 +1,26 @@
 //! ReplicaLogs: how far the logs of replicas go, asked by the controller before it elects a leader that is not in sync.
 
-use crate::codec::{extended_struct, wire_struct};
+use crate::codec::wire_struct;
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::PartitionsOfTopic;
 
-extended_struct! {
+wire_struct! {
     /// Requests the log ends of replicas.
     pub struct ReplicaLogsRequest {
         /// The partitions.
         pub topics: Vec<PartitionsOfTopic>;
     }
-
-    pub extension ExtendedReplicaLogsRequest {}
 }
 
-extended_struct! {
+wire_struct! {
     /// The log ends.
     pub struct ReplicaLogsResponse {
         /// Broker epoch of this broker.
         pub broker_epoch: BrokerEpoch;
         /// In the order of the request.
         pub logs: Vec<ReplicaLog>;
-    }
-
-    pub extension ExtendedReplicaLogsResponse {
         /// One element for each of `logs`.
         pub histories: Vec<LogHistory>, since 2;
     }

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use crate::codec::{extended_struct, wire_enum, wire_struct};
+use crate::codec::{Reserved, wire_enum, wire_struct};
 use crate::error_code::ErrorCode;
 use crate::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId};
 
@@ -258,7 +258,7 @@ wire_enum! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Has the leader check some objects of a partition.
     pub struct CheckTierRequest {
         /// The topic.
@@ -271,19 +271,8 @@ extended_struct! {
         pub deep: bool;
         /// What to do about faults.
         pub action: TierAction;
-    }
-
-    pub extension ExtendedCheckTierRequest {
-        /// Instead of a check, the leader begins an upload, and reports its progress at once.
-        pub flush: Option<PartitionFlush>, since 2;
-    }
-}
-
-wire_struct! {
-    /// Asks for an upload that does not wait for `tier.upload.interval`.
-    pub struct PartitionFlush {
-        /// `end` of an earlier response; none for the high watermark.
-        pub end: Option<Offset>;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 
@@ -329,7 +318,7 @@ wire_struct! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The result of a check.
     pub struct CheckTierResponse non_exhaustive {
         /// Objects that were checked.
@@ -340,11 +329,8 @@ extended_struct! {
         pub faults: Vec<TierFault>;
         /// Where to continue; none at the end.
         pub next: Option<Offset>;
-    }
-
-    pub extension ExtendedCheckTierResponse {
-        /// The answer to `flush`.
-        pub flush: Option<FlushProgress>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{NewTopic, TierPointer};
-use crate::codec::{extended_struct, wire_enum, wire_struct};
-use crate::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId};
+use crate::codec::{Reserved, wire_enum, wire_struct};
+use crate::ids::{LeaderEpoch, ProducerId, TopicId};
 
 /// The value of `restore.id` that locks a topic during a recovery.
 pub const RECOVERY_ID: u64 = u64::MAX;
@@ -26,7 +26,7 @@ wire_enum! {
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// Reads a broker's store, or takes it over.
     pub struct RecoverTierRequest {
         /// What to do.
@@ -37,26 +37,20 @@ extended_struct! {
         pub position: u64;
         /// The bytes to read, at most 4 MiB.
         pub length: u32;
-    }
-
-    pub extension ExtendedRecoverTierRequest {
-        /// Instead of `step`, the controller's broker writes the catalog and the schemas, and waits at most this long for that.
-        pub save_within_ms: Option<u32>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// What the store has.
     pub struct RecoverTierResponse {
         /// The result of a listing.
         pub objects: Vec<ListedObject>;
         /// The result of a read; `None` if the object does not exist.
         pub bytes: Option<Bytes>;
-    }
-
-    pub extension ExtendedRecoverTierResponse {
-        /// The answer to `save_within_ms`: the time of a complete catalog that was begun after the request.
-        pub catalog_time: Option<Timestamp>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 

@@ -1,10 +1,9 @@
 //! Witness: brokers vouch for each other's leases, and tell the controller when they have given a broker up.
 
-use super::Probe;
-use crate::codec::extended_struct;
+use crate::codec::{Reserved, wire_struct};
 use crate::ids::{BrokerEpoch, NodeId};
 
-extended_struct! {
+wire_struct! {
     /// A ping if the subject is the sender: "vouch for me". Otherwise the controller's question: "give it up".
     pub struct WitnessRequest {
         /// The sender.
@@ -19,25 +18,19 @@ extended_struct! {
         pub session_ms: u32;
         /// In a ping or a question: the index up to which the sender has applied the metadata log. 0 in a ping of 0.2.0.
         pub metadata_index: u64;
-    }
-
-    pub extension ExtendedWitnessRequest {
-        /// If present, the request is neither a ping nor a question, but measures the link to the receiver.
-        pub probe: Option<Probe>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }
 
-extended_struct! {
+wire_struct! {
     /// The answer of a witness.
     pub struct WitnessResponse {
         /// The broker epoch of the process that answers; 0 before it has registered, and after it has stopped serving for good.
         pub broker_epoch: BrokerEpoch;
         /// Whether it vouches for the subject, or has given it up.
         pub agrees: bool;
-    }
-
-    pub extension ExtendedWitnessResponse {
-        /// The answer to a probe.
-        pub probe: Option<Probe>, since 2;
+        /// Reserved. A message in which it is not 0 is malformed.
+        pub reserved: Reserved, since 2;
     }
 }

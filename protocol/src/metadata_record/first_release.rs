@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{ExtendedMetadataRecord, MetadataRecord, MetadataRecordError};
+use super::{MetadataRecord, MetadataRecordError};
 use crate::codec::{ApiVersion, DecodeError, Decoder, Wire};
 use crate::ids::{MetadataVersion, StartNumber};
 use crate::messages::Listener;
@@ -22,19 +22,6 @@ impl MetadataRecord {
     /// [`MetadataRecordError`] when it is damaged, or from a newer build.
     pub fn decode_stored(value: Bytes) -> Result<Self, MetadataRecordError> {
         Self::decode(value.clone()).or_else(|error| decode(value).ok().flatten().ok_or(error))
-    }
-}
-
-impl ExtendedMetadataRecord {
-    /// Like [`Self::decode`], for a log or a snapshot that any release may have written.
-    ///
-    /// # Errors
-    /// [`MetadataRecordError`] when it is damaged, or from a newer build.
-    pub fn decode_stored(value: Bytes) -> Result<Self, MetadataRecordError> {
-        Self::decode(value.clone()).or_else(|error| {
-            let old = decode(value).ok().flatten().ok_or(error)?;
-            Self::decode(old.encode(MetadataVersion::FIRST)?)
-        })
     }
 }
 

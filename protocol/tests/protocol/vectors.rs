@@ -14,7 +14,6 @@ mod identity_messages;
 mod load_messages;
 mod messages;
 mod metadata_records;
-mod old_forms;
 mod queue_messages;
 mod rack_messages;
 mod schema_messages;
@@ -28,7 +27,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use highwater_protocol::api::Api;
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 /// The `metadata.version`s that the brokers in the vectors know.
@@ -74,6 +73,7 @@ fn snake_case(name: &str) -> String {
 
 #[test]
 fn the_vector_files_cover_exactly_all_apis_metadata_records_errors_and_batches() {
+    assert!(Api::ALL.is_sorted_by_key(|api| api.code()));
     let mut expected: BTreeSet<String> = BTreeSet::new();
     for api in Api::ALL {
         let (lowest, highest) = api.versions();

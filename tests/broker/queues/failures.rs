@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, ErrorCode, Offset, PartitionId};
 use highwater_config::BrokerConfig;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{self as m, Verdict};
 use highwater_tests::embedded::{kill_and_restart, start_quick_cluster};
@@ -34,6 +35,7 @@ async fn lease(
             topic_id,
             partition: PartitionId::new(partition),
         }],
+        reserved: Reserved,
     };
     let mut raw = RawClient::hello(broker.address());
     let leased = retry("records are leased", || {
@@ -331,6 +333,7 @@ async fn a_queue_worker_that_ignores_throttling_gets_no_records_while_over_its_f
         records_max: 1,
         bytes_max: 1,
         partitions: vec![leased.at],
+        reserved: Reserved,
     };
     let held = raw.call(&request).unwrap();
     assert!(

@@ -254,7 +254,11 @@ async fn a_default_queue_waits_for_delayed_jobs_and_tracks_no_others_before_they
     let jobs = &mut scene.worker(1).await;
     accept(jobs, &["plain"]).await;
     let (queue, pages_of) = (QUEUE.to_owned(), Vec::new());
-    let request = DescribeQueueRequest { queue, pages_of };
+    let request = DescribeQueueRequest {
+        queue,
+        pages_of,
+        with_handled: false,
+    };
     let state = scene.admin.queue_state(request).await.unwrap();
     assert!(state.partitions[0].next.get() < 10, "{state:?}");
     accept(jobs, &["plain"; 49]).await;

@@ -80,6 +80,7 @@ async fn stored(scene: &Scene) -> DescribeQueueResponse {
     let request = DescribeQueueRequest {
         queue: QUEUE.to_owned(),
         pages_of: Vec::new(),
+        with_handled: false,
     };
     scene.admin.queue_state(request).await.unwrap()
 }

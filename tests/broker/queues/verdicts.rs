@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use highwater_client::moment::now;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::LeaseRequest;
@@ -187,6 +188,7 @@ async fn a_response_without_records_names_the_duration_of_leases() {
             topic_id,
             partition: PartitionId::ZERO,
         }],
+        reserved: Reserved,
     };
     let response = RawClient::hello(broker.address()).call(&request).unwrap();
     assert_eq!((response.partitions.len(), response.lease_ms), (0, 70_000));

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Client, ClientTls, NewTopic};
 use highwater_config::{BrokerConfig, SecurityMode};
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest};

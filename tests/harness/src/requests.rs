@@ -58,6 +58,7 @@ pub fn fetch_request(
             topic_id,
             partitions,
         }],
+        ..m::FetchRequest::default()
     }
 }
 
@@ -198,6 +199,8 @@ pub fn join_request(
         node_id,
         listeners: vec![m::Listener::for_clients("127.0.0.1", port)],
         metadata_versions: m::MetadataVersions::KNOWN,
+        may_replace: false,
+        returns: false,
     }
 }
 
@@ -238,5 +241,8 @@ pub fn heartbeat_request(node_id: NodeId, broker_epoch: BrokerEpoch) -> m::Broke
         log_bytes: 0,
         disk_free_bytes: 1 << 50,
         disk_total_bytes: 1 << 50,
+        clock: None,
+        disk: None,
+        settings: None,
     }
 }

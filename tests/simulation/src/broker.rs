@@ -10,8 +10,8 @@ use highwater_coordination::lease::{LeaseChange, after_heartbeat};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
-    Listener, RegisterBrokerRequest, RegisterBrokerResponse, SessionEnd,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, Listener, RegisterBrokerRequest,
+    RegisterBrokerResponse, SessionEnd,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::doubts;
@@ -344,10 +344,10 @@ impl Cluster {
             log_bytes: 0,
             disk_free_bytes: 1,
             disk_total_bytes: 1,
+            clock: Some(self.machine_time(node)),
+            disk: None,
+            settings: process.replicas.settings.to_report(&process.image),
         };
-        let mut request = ExtendedBrokerHeartbeatRequest::from(request);
-        request.settings = process.replicas.settings.to_report(&process.image);
-        request.clock = Some(self.machine_time(node));
         let within = self.plan.session_ms / 3;
         let call = self.ask(node, controller, Message::Heartbeat(request), within);
         self.nodes[node].running_mut().heartbeat = Some((call, now));
@@ -357,7 +357,7 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Result<ExtendedBrokerHeartbeatResponse, ErrorCode>,
+        answer: Result<BrokerHeartbeatResponse, ErrorCode>,
     ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
         let process = self.nodes[node].running_mut();
@@ -369,11 +369,11 @@ impl Cluster {
                 process.may_stop = answer.may_shut_down;
                 process.renewal = Some(Renewal {
                     sent,
-                    answer: answer.base.clone(),
+                    answer: answer.clone(),
                     ends_ms,
                 });
                 self.take_time(node, sent, &answer);
-                self.note_presence(node, &answer.base);
+                self.note_presence(node, &answer);
                 self.renew_lease(node);
                 self.stop_if_allowed(node);
             }

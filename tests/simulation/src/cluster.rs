@@ -13,7 +13,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::transactions::{Request, Transactions};
 use highwater_protocol::ids::{ClusterId, DirectoryId, PartitionId, TopicId};
 use highwater_protocol::messages::{JoinClusterRequest, Listener};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::Counters;
@@ -498,6 +498,8 @@ impl Cluster {
             node_id: Some(node_id(node)),
             listeners: vec![Listener::for_clients(format!("host{node}"), 7171)],
             metadata_versions: MetadataVersions::KNOWN,
+            may_replace: false,
+            returns: false,
         };
         for node in 0..self.nodes.len() {
             let image = self.image();

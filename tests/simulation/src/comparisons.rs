@@ -2,14 +2,14 @@
 //! arrive in any later round, so the controller has to recognize those that no longer hold.
 
 use highwater_coordination::active_controller::{LogQuestion, log_questions};
-use highwater_protocol::messages::{ExtendedReplicaLogsResponse, ReplicaLogsRequest};
+use highwater_protocol::messages::{ReplicaLogsRequest, ReplicaLogsResponse};
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
 use crate::node::{Turn, number_of};
 
 /// A question about logs, with its answer.
-pub(crate) type Answered = (LogQuestion, ExtendedReplicaLogsResponse);
+pub(crate) type Answered = (LogQuestion, ReplicaLogsResponse);
 
 impl Cluster {
     /// Has the controller decide on the answers so far, and ask again.

@@ -13,10 +13,10 @@ use highwater_coordination::controller::{
 use highwater_coordination::health::Fitness;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ConfigEntry, DrainNodeRequest, ExtendedBrokerHeartbeatRequest, RegisterBrokerResponse,
+    BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, RegisterBrokerResponse,
     ReplicaLogsRequest, TopicPartition,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::by_topic;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
@@ -188,7 +188,7 @@ impl Cluster {
         &mut self,
         node: usize,
         from: Sender,
-        request: ExtendedBrokerHeartbeatRequest,
+        request: BrokerHeartbeatRequest,
     ) {
         let is_leader = self.quorum.leader.is_some_and(|leader| leader.node == node);
         let is_deciding = is_leader && !self.stands_aside(node);
@@ -481,7 +481,7 @@ impl Cluster {
                 topics: by_topic::partitions([key]),
             };
             let partitions = &node.running().replicas.partitions;
-            answers.insert(broker, partitions.replica_logs(&request, broker_epoch).base);
+            answers.insert(broker, partitions.replica_logs(&request, broker_epoch));
         }
         let winners = decide::choose_winners(image, &asked, &answers);
         let decision = decide::elect_leaders(image, Elect::Unclean(&winners), Some(&asked));

@@ -13,7 +13,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use highwater_protocol::internal_topics::partition_of_id;
 use highwater_protocol::messages::CoordinatorKind;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::Partitions;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_coordination::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{ExtendedFetchRequest, FetchRequest, FetchResponse};
+use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Sent, Situation};
 use highwater_replica::following::{Lane, Source};
@@ -219,7 +219,7 @@ impl Cluster {
         self.link(node, leader).reporting = Some(Reporting {
             call,
             keys,
-            request: request.base,
+            request: request,
         });
     }
 
@@ -407,7 +407,7 @@ impl Cluster {
 
     // ---- leaders ----
 
-    pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: ExtendedFetchRequest) {
+    pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: FetchRequest) {
         let now = self.moment(node);
         let process = self.nodes[node].running();
         let fetches = process.replicas.fetches(&self.plan, node);
@@ -416,7 +416,7 @@ impl Cluster {
                 let poll = Poll {
                     from,
                     until: self.now + u64::from(request.wait_ms_max),
-                    request: request.base,
+                    request: request,
                     fetch,
                 };
                 // A fetch of a session applies to all partitions of the session, whether it names them or not.
@@ -466,6 +466,8 @@ impl Cluster {
         let response = FetchResponse {
             throttle_ms: 0,
             topics: answer.topics,
+            redirects: Vec::new(),
+            session_id: None,
         };
         self.answer(node, poll.from, Message::Fetched(Ok(response)));
     }

@@ -9,7 +9,7 @@ use highwater_coordination::partition_leader::AckWhen;
 use highwater_coordination::transactions::{Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
-use highwater_protocol::messages::{FencedMarkersRequest, WriteMarkersResponse};
+use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
 use highwater_replica::markers::write::{self, MarkerWrite, Place};
 use highwater_replica::markers::{Delivered, Delivery, MarkerSender};
 use highwater_replica::partition::{Acknowledgement, Partition};
@@ -152,7 +152,7 @@ impl Cluster {
         &mut self,
         node: usize,
         from: Sender,
-        request: &FencedMarkersRequest,
+        request: &WriteMarkersRequest,
     ) {
         let wall = self.wall(node);
         let process = self.nodes[node].running();

@@ -8,11 +8,10 @@ use highwater_coordination::transactions::{self, ProducerRequest};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    Acks, AlterPartitionRequest, AlterPartitionResponse, CommitInTransaction, CommitTierRequest,
-    ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse, ExtendedFetchRequest,
-    FencedMarkersRequest, FetchResponse, Isolation, LeaseResponse, LostRange,
-    RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
-    WriteMarkersResponse,
+    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, CommitInTransaction, CommitTierRequest, FetchRequest, FetchResponse,
+    Isolation, LeaseResponse, LostRange, RegisterBrokerRequest, RegisterBrokerResponse,
+    ReportDeathRequest, ReportDeathResponse, WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
@@ -61,14 +60,14 @@ pub(crate) type Sender = (usize, u64, u64);
 /// See the module.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {
-    Fetch(ExtendedFetchRequest),
+    Fetch(FetchRequest),
     Fetched(Result<FetchResponse, ErrorCode>),
     Register(Box<RegisterBrokerRequest>),
     Registered(Result<RegisterBrokerResponse, ErrorCode>),
     Death(ReportDeathRequest),
     DeathNoted(Result<ReportDeathResponse, ErrorCode>),
-    Heartbeat(ExtendedBrokerHeartbeatRequest),
-    Heard(Result<ExtendedBrokerHeartbeatResponse, ErrorCode>),
+    Heartbeat(BrokerHeartbeatRequest),
+    Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
     Ping(Ping),
     /// The answer to a ping, and when that was sent.
     Vouched(Testimony, Moment),
@@ -104,7 +103,7 @@ pub(crate) enum Message {
         request: Box<ProducerRequest>,
     },
     Transacted(Result<Box<transactions::Reply>, ErrorCode>),
-    WriteMarkers(FencedMarkersRequest),
+    WriteMarkers(WriteMarkersRequest),
     MarkersWritten(WriteMarkersResponse),
     ToStore(store::Request),
     FromStore(store::Answer),

@@ -20,8 +20,8 @@ use highwater_protocol::ids::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, TopicId,
 };
 use highwater_protocol::messages::{
-    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatResponse,
-    CommitTierRequest, ConfigChange, CoordinatorKind, ExtendedBrokerHeartbeatRequest, IsrProposal,
+    Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, CommitTierRequest, ConfigChange, CoordinatorKind, IsrProposal,
     RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
 };
 use highwater_replica::counters::Counters;
@@ -128,9 +128,9 @@ pub(crate) enum Turn {
     Register(Sender, RegisterBrokerRequest),
     Death(Sender, ReportDeathRequest),
     /// With the time of its arrival.
-    Heartbeat(Sender, ExtendedBrokerHeartbeatRequest, Moment),
+    Heartbeat(Sender, BrokerHeartbeatRequest, Moment),
     /// A heartbeat whose settings must be stored before it is heard.
-    Settings(Sender, ExtendedBrokerHeartbeatRequest),
+    Settings(Sender, BrokerHeartbeatRequest),
     Alter(Sender, AlterPartitionRequest),
     CommitTier(Sender, CommitTierRequest),
     /// A suspect, and the witnesses that have given it up.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::queues::{QueueReply, QueueRequest, Time};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicName};
@@ -306,6 +307,7 @@ impl Cluster {
                 self.queueing(node).stored = Some(StoreQueueResponse {
                     definition: None,
                     partitions: vec![unknown; request.partitions.len()],
+                    reserved: Reserved,
                 });
                 for (index, write) in request.partitions.into_iter().enumerate() {
                     let request = to_coordinator(QueueRequest::Store(QUEUE.to_owned(), write));

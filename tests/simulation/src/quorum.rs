@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 /// The leadership of a node in the metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

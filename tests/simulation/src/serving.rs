@@ -210,5 +210,6 @@ pub(crate) fn read_request(
                 clean_end: None,
             }],
         }],
+        ..FetchRequest::default()
     }
 }

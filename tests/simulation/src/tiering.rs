@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
     CommitTierRequest, ConfigChange, DropTierPartition, DropTierRequest, TierChange, TierCommit,
     TierPointer,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;

@@ -4,10 +4,8 @@
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::DirectoryId;
-use highwater_protocol::messages::{
-    ExtendedJoinClusterRequest, JoinClusterRequest, RegisterBrokerRequest,
-};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::messages::{JoinClusterRequest, RegisterBrokerRequest};
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_storage::sim_disk::SimDisk;
 
 use crate::cluster::{Cluster, directory};
@@ -73,13 +71,14 @@ impl Cluster {
         if !is_present || known.is_none_or(|known| known.directory == request.directory) {
             return Ok(None);
         }
-        let mut join = ExtendedJoinClusterRequest::from(JoinClusterRequest {
+        let join = JoinClusterRequest {
             directory: request.directory,
             node_id: Some(request.node_id),
             listeners: request.listeners.clone(),
             metadata_versions: request.metadata_versions.clone(),
-        });
-        (join.may_replace, join.returns) = (true, request.last_broker_epoch.is_some());
+            may_replace: true,
+            returns: request.last_broker_epoch.is_some(),
+        };
         let decision = self.ask_policy(controller, |policy, now| {
             policy.decide_replacement(now, &join)
         })?;

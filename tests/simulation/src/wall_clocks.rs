@@ -11,9 +11,7 @@ use highwater_coordination::lease::lease_ms;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
-use highwater_protocol::messages::{
-    BrokerHeartbeatResponse, ExtendedBrokerHeartbeatRequest, ExtendedBrokerHeartbeatResponse,
-};
+use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Appended;
 use highwater_storage::Log;
@@ -116,12 +114,11 @@ impl Cluster {
     pub(crate) fn tell_time(
         &mut self,
         node: usize,
-        (request, arrived): (&ExtendedBrokerHeartbeatRequest, Moment),
-        answer: BrokerHeartbeatResponse,
-    ) -> ExtendedBrokerHeartbeatResponse {
+        (request, arrived): (&BrokerHeartbeatRequest, Moment),
+        mut answer: BrokerHeartbeatResponse,
+    ) -> BrokerHeartbeatResponse {
         let (own, now) = (self.machine_time(node), self.moment(node));
         let process = self.nodes[node].running_mut();
-        let mut answer = ExtendedBrokerHeartbeatResponse::from(answer);
         if let Some(term) = &process.controller {
             let image = self
                 .quorum
@@ -143,7 +140,7 @@ impl Cluster {
         &mut self,
         node: usize,
         sent: Moment,
-        answer: &ExtendedBrokerHeartbeatResponse,
+        answer: &BrokerHeartbeatResponse,
     ) {
         let exchange = Exchange {
             sent,

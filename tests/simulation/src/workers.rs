@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use highwater_coordination::groups::Groups;
 use highwater_coordination::queues::{QueueReply, QueueRequest};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId};
@@ -281,6 +282,7 @@ impl Cluster {
                     records_max: 1 + self.dice.below(if is_wide { 200 } else { 12 }) as u32,
                     bytes_max: if self.dice.one_in(5) { 1 } else { 1 << 20 },
                     partitions,
+                    reserved: Reserved,
                 };
                 (at, Work::Lease(request))
             }
@@ -374,8 +376,9 @@ impl Cluster {
                 let request = DescribeQueueRequest {
                     queue: QUEUE.to_owned(),
                     pages_of: partitions.clone(),
+                    with_handled: false,
                 };
-                QueueRequest::Describe(request.into())
+                QueueRequest::Describe(request)
             }
             false => {
                 let request = AlterQueueRequest {
@@ -384,7 +387,7 @@ impl Cluster {
                     positions: partitions.iter().map(from_zero).collect(),
                     ..AlterQueueRequest::new(QUEUE, QueueAction::Create)
                 };
-                QueueRequest::Alter(request.into())
+                QueueRequest::Alter(request)
             }
         };
         if let Some(key) = self.coordinator_of::<Groups>(QUEUE)

@@ -382,6 +382,7 @@ impl Bench<'_> {
             let request = DescribeQueueRequest {
                 queue: queue.clone(),
                 pages_of: Vec::new(),
+                with_handled: false,
             };
             let partitions = client.admin().queue_state(request).await?.partitions;
             anyhow::Ok(

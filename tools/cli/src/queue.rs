@@ -138,6 +138,10 @@ pub(crate) async fn all(admin: &Admin) -> Result<(Vec<ListedQueue>, Exit), Admin
 pub(crate) async fn stored(admin: &Admin, name: &str) -> Result<DescribeQueueResponse, AdminError> {
     let (queue, pages_of) = (name.to_owned(), Vec::new());
     admin
-        .queue_state(DescribeQueueRequest { queue, pages_of })
+        .queue_state(DescribeQueueRequest {
+            queue,
+            pages_of,
+            with_handled: false,
+        })
         .await
 }

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::{ApiVersion, Decoder, Wire};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{RequestHeader, decode_request_header};
@@ -26,20 +26,20 @@ use super::script::Script;
 use super::stage::{NUMBERS, REPORT, Stage, Topic};
 
 /// The APIs of these brokers: all that a client needs for writing and reading.
-const APIS: [ApiKey; 13] = [
-    ApiKey::Hello,
-    ApiKey::Metadata,
-    ApiKey::Produce,
-    ApiKey::Fetch,
-    ApiKey::ListOffsets,
-    ApiKey::DescribeConfigs,
-    ApiKey::InitProducerId,
-    ApiKey::FindCoordinator,
-    ApiKey::GroupHeartbeat,
-    ApiKey::OffsetCommit,
-    ApiKey::OffsetFetch,
-    ApiKey::InitTransactions,
-    ApiKey::EndTransaction,
+const APIS: [Api; 13] = [
+    Api::Hello,
+    Api::Metadata,
+    Api::Produce,
+    Api::Fetch,
+    Api::ListOffsets,
+    Api::DescribeConfigs,
+    Api::InitProducerId,
+    Api::FindCoordinator,
+    Api::GroupHeartbeat,
+    Api::OffsetCommit,
+    Api::OffsetFetch,
+    Api::InitTransactions,
+    Api::EndTransaction,
 ];
 
 pub(super) type LateAnswer = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send>>;
@@ -96,27 +96,27 @@ struct Call<'a> {
 
 impl Call<'_> {
     /// Fails if the request cannot be read.
-    fn answer(&mut self, peer: &mut Peer, api: ApiKey, frame: Decoder) -> Result<Answer, Refused> {
+    fn answer(&mut self, peer: &mut Peer, api: Api, frame: Decoder) -> Result<Answer, Refused> {
         let (node, reply) = (self.node, self.reply);
         Ok(match api {
-            ApiKey::Hello => {
+            Api::Hello => {
                 let request = reply.request(frame)?;
                 peer.greeted = true;
                 hello(self.stage, node, &request, reply)
             }
-            ApiKey::Metadata => reply.ok(&metadata(self.stage, node, &reply.request(frame)?)),
-            ApiKey::DescribeConfigs => reply.ok(&describe_configs(reply.request(frame)?)),
-            ApiKey::InitProducerId => {
+            Api::Metadata => reply.ok(&metadata(self.stage, node, &reply.request(frame)?)),
+            Api::DescribeConfigs => reply.ok(&describe_configs(reply.request(frame)?)),
+            Api::InitProducerId => {
                 reply.request::<m::InitProducerIdRequest>(frame)?;
                 reply.ok(&m::InitProducerIdResponse {
                     producer_id: self.stage.fresh_producer(),
                     producer_epoch: ProducerEpoch::ZERO,
                 })
             }
-            ApiKey::ListOffsets => reply.ok(&self.list_offsets(&reply.request(frame)?)),
-            ApiKey::Produce => self.produce(reply.request(frame)?),
-            ApiKey::Fetch => self.fetch(reply.request(frame)?),
-            ApiKey::FindCoordinator => reply.ok(&self.find_coordinator(reply.request(frame)?)),
+            Api::ListOffsets => reply.ok(&self.list_offsets(&reply.request(frame)?)),
+            Api::Produce => self.produce(reply.request(frame)?),
+            Api::Fetch => self.fetch(reply.request(frame)?),
+            Api::FindCoordinator => reply.ok(&self.find_coordinator(reply.request(frame)?)),
             _ => self.coordinate(api, frame)?,
         })
     }
@@ -173,14 +173,14 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
             return Answer::Now(reply.error(&refused));
         }
     };
-    if (api == ApiKey::Hello) == peer.greeted {
+    if (api == Api::Hello) == peer.greeted {
         let breach = "did not begin each connection with one Hello";
         stage.journal.breach(breach);
         return Answer::Last(reply.error(&Refused::new(ErrorCode::HelloExpected, breach)));
     }
     if let Some(refused) = script.refuse(stage, peer.node, api) {
         stage.journal.refused();
-        return match api == ApiKey::Hello && refused.code != ErrorCode::Busy {
+        return match api == Api::Hello && refused.code != ErrorCode::Busy {
             true => Answer::Last(reply.error(&refused)),
             false => Answer::Now(reply.error(&refused)),
         };
@@ -201,8 +201,8 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
     })
 }
 
-fn known_api(header: &RequestHeader) -> Result<ApiKey, Refused> {
-    let api = ApiKey::from_code(header.api).filter(|api| APIS.contains(api));
+fn known_api(header: &RequestHeader) -> Result<Api, Refused> {
+    let api = Api::from_code(header.api).filter(|api| APIS.contains(api));
     let Some(api) = api else {
         let message = format!("API {}", header.api);
         return Err(Refused::new(ErrorCode::UnknownApi, message));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::{ApiVersion, Decoder, Wire};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_body, encode_error_response, encode_response};
@@ -45,7 +45,7 @@ impl Reply {
 pub fn hello(
     cluster_id: ClusterId,
     node_id: NodeId,
-    apis: &[ApiKey],
+    apis: &[Api],
     frame_bytes_max: u32,
 ) -> m::HelloResponse {
     let apis = apis.iter().map(|api| {
@@ -253,6 +253,8 @@ pub fn fetch<'a>(
         response: m::FetchResponse {
             throttle_ms: 0,
             topics,
+            redirects: Vec::new(),
+            session_id: None,
         },
         failed,
         enough: bytes > 0 && bytes >= request.bytes_min as usize,

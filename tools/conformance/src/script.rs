@@ -1,6 +1,6 @@
 //! The interface of a scenario: the responses of the brokers, and the requirements for the client.
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::ids::{NodeId, Offset};
 use highwater_protocol::messages::EndTransactionRequest;
 
@@ -34,7 +34,7 @@ pub(super) trait Script: Send {
     fn advance(&mut self, _stage: &mut Stage) {}
 
     /// Refuses a request as a whole.
-    fn refuse(&mut self, _stage: &mut Stage, _node: NodeId, _api: ApiKey) -> Option<Refused> {
+    fn refuse(&mut self, _stage: &mut Stage, _node: NodeId, _api: Api) -> Option<Refused> {
         None
     }
 

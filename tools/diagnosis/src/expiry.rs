@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_client::moment::now;
 use highwater_client::{Admin, AdminError, LoadQuery, Offset, OffsetSpec, PartitionId, Timestamp};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::messages::{ConfigChange, DescribeSettingsRequest};
 
 use crate::job_losses::TopicLimits;
@@ -107,7 +108,10 @@ fn lower<T: Ord>(before: Option<T>, after: Option<T>) -> Option<T> {
 }
 
 async fn value_of_broker(admin: &Admin, key: &str) -> Result<Option<String>, AdminError> {
-    let request = DescribeSettingsRequest { reserved: false };
+    let request = DescribeSettingsRequest {
+        reserved: false,
+        also_reserved: Reserved,
+    };
     let mut settings = admin.ask_any_broker(&request).await?.settings.into_iter();
     Ok(settings.find(|one| one.key == key).map(|one| one.value))
 }

@@ -116,7 +116,11 @@ async fn warn_if_used(
     kept: Option<&FirstKept>,
 ) -> Result<(), AdminError> {
     let (queue, pages_of) = (name.to_owned(), Vec::new());
-    let request = DescribeQueueRequest { queue, pages_of };
+    let request = DescribeQueueRequest {
+        queue,
+        pages_of,
+        with_handled: false,
+    };
     let stored = admin.queue_state(request).await?;
     let is_named = |topic: &str| topics.iter().any(|one| one == topic);
     let has_letters = stored.partitions.iter().any(|one| one.dead_total > 0);

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
-use highwater_protocol::messages::{ExtendedReplicaLogsResponse, PartitionsOfTopic};
+use highwater_protocol::messages::{PartitionsOfTopic, ReplicaLogsResponse};
 use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 use super::presence::{Contact, Standing};
@@ -153,7 +153,7 @@ impl ActiveController {
     pub fn decide_comparisons(
         &mut self,
         now: &Situation<'_>,
-        answers: &[(LogQuestion, ExtendedReplicaLogsResponse)],
+        answers: &[(LogQuestion, ReplicaLogsResponse)],
         open: &[LogQuestion],
     ) -> Result<Decision<Vec<Compared>>, ControllerError> {
         self.take_turn(now)?;
@@ -298,7 +298,7 @@ fn is_conclusive(logs: &[(NodeId, &LogOutline)]) -> bool {
 /// had no leader since the question.
 fn valid_outlines(
     image: &ClusterImage,
-    answers: &[(LogQuestion, ExtendedReplicaLogsResponse)],
+    answers: &[(LogQuestion, ReplicaLogsResponse)],
 ) -> BTreeMap<(Key, NodeId), LogOutline> {
     let mut outlines = BTreeMap::new();
     for (question, answer) in answers {

@@ -79,6 +79,7 @@ impl Deputy {
             may_shut_down: false,
             session_timeout_ms: u32::try_from(self.session_ms).unwrap_or(u32::MAX),
             metadata_index: now.index,
+            medians: None,
         })
     }
 }

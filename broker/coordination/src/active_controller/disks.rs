@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{DiskReport, MoveReason};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::moves::hand_leaderships;
 use super::presence::Contact;

@@ -2,8 +2,8 @@
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, ExtendedJoinClusterRequest,
-    JoinClusterResponse, RegisterBrokerRequest, RemoveNodeRequest, RemoveNodeResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, JoinClusterRequest, JoinClusterResponse,
+    RegisterBrokerRequest, RemoveNodeRequest, RemoveNodeResponse,
 };
 
 use super::presence::{Contact, Session, Standing};
@@ -147,6 +147,7 @@ impl ActiveController {
             may_shut_down,
             session_timeout_ms: u32::try_from(self.settings.session_ms).unwrap_or(u32::MAX),
             metadata_index: now.index,
+            medians: None,
         }
     }
 
@@ -206,7 +207,7 @@ impl ActiveController {
     pub fn decide_replacement(
         &mut self,
         now: &Situation<'_>,
-        request: &ExtendedJoinClusterRequest,
+        request: &JoinClusterRequest,
     ) -> Result<Decision<Option<JoinClusterResponse>>, ControllerError> {
         self.take_turn(now)?;
         let (registry, session_ms) = (&self.memory.registry, self.settings.session_ms);

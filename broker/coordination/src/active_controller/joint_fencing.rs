@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::presence::{Contact, Session};
 use super::{ActiveController, Situation};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{BalanceResponse, MoveReason, PlannedMove};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::{ActiveController, Event, Situation};
 use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};

@@ -5,7 +5,7 @@
 //! out of the cluster. A real node that needed longer to open its logs joins again under its node id.
 
 use highwater_protocol::ids::{DirectoryId, NodeId};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::{ActiveController, Event, Situation};
 use crate::controller::nodes::NEWCOMERS_MAX;

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::presence::Contact;
 use super::{ActiveController, Event, Situation};

@@ -4,7 +4,7 @@ use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, MoveReason, SessionEnd,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::*;
 use crate::controller::Decision;

@@ -4,7 +4,7 @@
 //! ended is fenced first, and safe mode sees that before anything is moved.
 
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::presence::{Session, Standing};
 use super::{ActiveController, Situation};

@@ -2,7 +2,7 @@
 
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, StartNumber};
 use highwater_protocol::messages::{BrokerEndpoint, Listener, ListenerSecurity};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use super::ApplyError;

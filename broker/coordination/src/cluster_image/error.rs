@@ -6,9 +6,6 @@ use thiserror::Error;
 /// Why a record does not fit the image: the metadata log is damaged or from a newer version.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ApplyError {
-    /// A kind that the protocol declares, and for which the image has no rule.
-    #[error("metadata record of a kind that this build cannot apply")]
-    UnknownKind,
     /// A record about a topic that was never created.
     #[error("metadata record about unknown topic {id}")]
     UnknownTopic {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{ConfigEntry, TierPointer};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::shared_map::SharedMap;
 use super::totals::{ADD, SUBTRACT, Totals};

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
     Acl, AclFilter, AclPattern, AclPermission, CreateAclsResponse, DeleteAclsResponse, DeletedAcls,
     ResourceKind,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::principal::ANONYMOUS;
 

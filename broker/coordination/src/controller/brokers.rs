@@ -10,7 +10,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, PartitionsOfTopic, RegisterBrokerRequest, SessionEnd,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{Mutant, mutate};

@@ -126,6 +126,7 @@ fn answer(
             end: Offset::new(end),
             high_watermark: Offset::ZERO,
         }],
+        histories: Vec::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
     AlterUserRequest, CreateTokenRequest, DeletedUser, PasswordKeys, ScramHash, UserPresence,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{ENDED_CERTIFICATES, SECURITY};
 use highwater_protocol::principal::is_user_name;
 use thiserror::Error;

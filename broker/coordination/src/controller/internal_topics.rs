@@ -12,7 +12,7 @@ use highwater_protocol::internal_topics::{InternalTopic, is_internal};
 use highwater_protocol::messages::{
     AllocateSchemaIdsRequest, ConfigChange, ConfigEntry, KAFKA_TEXT_PREFIX,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
 
 use crate::cluster_image::{ClusterImage, TopicImage};

@@ -2,7 +2,7 @@
 
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::messages::{RaiseMetadataVersionRequest, RaiseMetadataVersionResponse};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use crate::cluster_image::{BrokerImage, ClusterImage};

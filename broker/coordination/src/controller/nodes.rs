@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
     DrainNodeRequest, DrainNodeResponse, JoinClusterRequest, JoinClusterResponse,
     RemoveNodeRequest, RemoveNodeResponse,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::healing::replicas_left;
@@ -97,6 +97,7 @@ fn joined(
     let reply = |node_id| JoinClusterResponse {
         cluster_id,
         node_id,
+        replaces: false,
     };
     let known = image
         .brokers()

@@ -2,7 +2,7 @@
 
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::ClusterImage;
 

@@ -1,7 +1,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ProducerId};
 use highwater_protocol::messages::AllocateProducerIdsRequest;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::super::test_cluster::{TestCluster, node};
 use super::super::*;

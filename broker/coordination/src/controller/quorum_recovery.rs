@@ -11,7 +11,7 @@
 //! - All brokers are fenced until they register.
 
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, QuorumGeneration};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ApplyError, ClusterImage};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::{AlterQuotasResponse, Quota, QuotaEntity, QuotaLimit};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::SECURITY;
 
 use super::acls::{CHANGED_MAX, NAME_BYTES_MAX, invalid};

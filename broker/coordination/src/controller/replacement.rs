@@ -11,9 +11,9 @@
 
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, StartNumber};
 use highwater_protocol::messages::{
-    ExtendedJoinClusterRequest, JoinClusterRequest, JoinClusterResponse, Listener, ListenerSecurity,
+    JoinClusterRequest, JoinClusterResponse, Listener, ListenerSecurity,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
@@ -35,7 +35,7 @@ const NAMED_MAX: usize = 3;
 /// The node cannot be replaced yet, or not by this broker.
 pub fn replace_directory(
     image: &ClusterImage,
-    request: &ExtendedJoinClusterRequest,
+    request: &JoinClusterRequest,
     new_epoch: BrokerEpoch,
     has_session: &dyn Fn(NodeId) -> bool,
 ) -> Result<Decision<Option<JoinClusterResponse>>, ControllerError> {
@@ -77,6 +77,7 @@ pub fn replace_directory(
     let reply = JoinClusterResponse {
         cluster_id,
         node_id,
+        replaces: false,
     };
     Ok(Decision::new(records, Some(reply)))
 }
@@ -156,7 +157,7 @@ mod tests {
 
     fn decide(cluster: &mut TestCluster, request: &JoinClusterRequest) -> Decided {
         let epoch = cluster.new_epoch();
-        replace_directory(&cluster.image, &request.clone().into(), epoch, &|_| false)
+        replace_directory(&cluster.image, &request, epoch, &|_| false)
     }
 
     fn replace(cluster: &mut TestCluster, request: &JoinClusterRequest) {
@@ -197,7 +198,7 @@ mod tests {
         assert!(reason_to_wait(&mut cluster).contains("still active"));
         cluster.fence(1);
         let epoch = cluster.new_epoch();
-        let decided = replace_directory(&cluster.image, &new_at(1, None).into(), epoch, &|_| true);
+        let decided = replace_directory(&cluster.image, &new_at(1, None), epoch, &|_| true);
         assert!(decided.unwrap_err().to_string().contains("still active"));
     }
 
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn a_directory_that_returns_waits_only_for_sole_replicas_and_leads_only_after_an_unclean_election()
      {
-        let mut request = ExtendedJoinClusterRequest::from(join(1, Some(1)));
+        let mut request = join(1, Some(1));
         request.returns = true;
         let come_back = |cluster: &mut TestCluster| {
             let epoch = cluster.new_epoch();

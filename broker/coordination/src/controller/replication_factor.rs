@@ -18,7 +18,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::limits::isr_min_auto;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{GROWING_TOPICS, REPLICATION_FACTOR};
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};

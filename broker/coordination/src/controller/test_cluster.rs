@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
     PartitionsOfTopic, RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, SessionEnd,
     TopicPartition,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{MetadataVersions, SCHEMAS, UNPROVEN_REPLICAS};
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
@@ -40,6 +40,8 @@ pub(crate) fn join(id: u32, wanted: Option<u32>) -> JoinClusterRequest {
         node_id: wanted.map(NodeId::new),
         listeners: vec![Listener::for_clients(format!("host{id}"), 7171)],
         metadata_versions: MetadataVersions::KNOWN,
+        may_replace: false,
+        returns: false,
     }
 }
 
@@ -353,6 +355,9 @@ impl TestCluster {
             log_bytes: 0,
             disk_free_bytes: 0,
             disk_total_bytes: 0,
+            clock: None,
+            disk: None,
+            settings: None,
         }
     }
 

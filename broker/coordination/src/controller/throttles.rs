@@ -1,7 +1,7 @@
 //! Setting and removing throttles of moves.
 
 use highwater_protocol::messages::{AlterThrottlesRequest, AlterThrottlesResponse};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::THROTTLES;
 
 use super::acls::{CHANGED_MAX, invalid};

@@ -8,7 +8,7 @@ use highwater_protocol::messages::{
     CommitTierRequest, CommitTierResponse, ConfigChange, DropTierRequest, DropTierResponse,
     TierChange, TierCommit, TierDecision, TierPointer,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::quorum_recovery::EPOCHS_SKIPPED;
 use super::{ControllerError, Decision, protection, registered_broker, topic_by_id};

@@ -3,7 +3,7 @@
 
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId};
 use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID, RecoverTopicRequest};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::TIERED;
 
 use super::quorum_recovery::{EPOCHS_SKIPPED, IDS_SKIPPED};

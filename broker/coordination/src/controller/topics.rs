@@ -4,7 +4,7 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicNa
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{Mutant, mutate};

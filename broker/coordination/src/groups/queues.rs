@@ -37,7 +37,7 @@ impl Groups {
             needs_no_members: true,
             ..AlterQueueRequest::new(&group_id, QueueAction::Delete)
         };
-        self.ask_queues(QueueRequest::Alter(request.into()), turn)?;
+        self.ask_queues(QueueRequest::Alter(request), turn)?;
         Ok(GroupReply::Delete(DeletedGroup {
             group_id,
             error: ErrorCode::None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::GroupRecord;
-use highwater_protocol::queue_record::ExtendedQueueRecord;
+use highwater_protocol::queue_record::QueueRecord;
 use highwater_protocol::uptime_record::UptimeRecord;
 
 use super::limits::{STEP_BYTES_MAX, record_bytes};
@@ -35,7 +35,7 @@ pub(super) struct Turn<'a> {
     /// The user that has sent the request, if it is a heartbeat.
     pub(super) user: Option<MemberUser>,
     pub(super) records: Vec<GroupRecord>,
-    pub(super) queue_records: Vec<ExtendedQueueRecord>,
+    pub(super) queue_records: Vec<QueueRecord>,
     pub(super) replies: Vec<(Ticket, GroupReply)>,
     pub(super) expired: Vec<Expired>,
     pub(super) uptime: Option<UptimeRecord>,

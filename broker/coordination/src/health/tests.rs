@@ -542,6 +542,7 @@ impl Behind {
             may_shut_down: false,
             session_timeout_ms: 6000,
             metadata_index,
+            medians: None,
         };
         self.presence.on_answer(&answer, applied, at(now));
     }

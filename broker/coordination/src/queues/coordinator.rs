@@ -15,8 +15,7 @@ use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{self as m, QueueKind, QueueReport};
 use highwater_protocol::metadata_version::QUEUES;
 use highwater_protocol::queue_record::{
-    ExtendedQueueRecord, QueueMemberValue, QueuePageKey, QueuePartitionValue, QueueRecord,
-    QueueValue,
+    QueueMemberValue, QueuePageKey, QueuePartitionValue, QueueRecord, QueueValue,
 };
 use highwater_protocol::queue_settings::QueueSettingError;
 
@@ -61,9 +60,9 @@ const TOMBSTONES_MAX: usize = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueRequest {
     /// Creates, changes or deletes a queue.
-    Alter(m::ExtendedAlterQueueRequest),
+    Alter(m::AlterQueueRequest),
     /// Describes a queue.
-    Describe(m::ExtendedDescribeQueueRequest),
+    Describe(m::DescribeQueueRequest),
     /// Lists the queues of the shard.
     List(m::ListQueuesRequest),
     /// A worker's heartbeat, with the name and the address of its client.
@@ -80,9 +79,9 @@ pub enum QueueRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueReply {
     /// The queue.
-    Alter(m::ExtendedAlterQueueResponse),
+    Alter(m::AlterQueueResponse),
     /// Its state.
-    Describe(m::ExtendedDescribeQueueResponse),
+    Describe(m::DescribeQueueResponse),
     /// The queues, by name.
     List(Vec<m::ListedQueue>),
     /// The worker's assignment.
@@ -173,12 +172,12 @@ struct Turn<'a> {
     at: &'a At<'a>,
     /// A consumer group has the queue's name.
     is_group: bool,
-    records: Vec<ExtendedQueueRecord>,
+    records: Vec<QueueRecord>,
 }
 
 impl Turn<'_> {
     fn write(&mut self, record: QueueRecord) {
-        self.records.push(record.into());
+        self.records.push(record);
     }
 }
 
@@ -238,7 +237,7 @@ impl Queues {
         request: QueueRequest,
         is_group: bool,
         at: &At<'_>,
-    ) -> Result<(Vec<ExtendedQueueRecord>, QueueReply), ShardRefusal> {
+    ) -> Result<(Vec<QueueRecord>, QueueReply), ShardRefusal> {
         if let Some(name) = request.queue() {
             check_name(name, at)?;
         }
@@ -253,9 +252,7 @@ impl Queues {
         };
         let reply = match request {
             QueueRequest::Alter(request) => QueueReply::Alter(self.alter(request, &mut turn)?),
-            QueueRequest::Describe(request) => {
-                QueueReply::Describe(self.describe_extended(&request, at)?)
-            }
+            QueueRequest::Describe(request) => QueueReply::Describe(self.describe(&request, at)?),
             QueueRequest::List(request) => QueueReply::List(self.list(request.with_reserved)),
             QueueRequest::Heartbeat(request, name, host) => {
                 QueueReply::Heartbeat(self.heartbeat(request, (name, host), &mut turn)?)
@@ -276,33 +273,15 @@ impl Queues {
     }
 
     /// Applies a record. Only the state of its key changes, and what follows from it.
-    pub fn apply(&mut self, record: ExtendedQueueRecord) {
+    pub fn apply(&mut self, record: QueueRecord) {
         self.settled_at = None;
         self.bytes += weight(&record);
-        let replaced = match record {
-            ExtendedQueueRecord::Base(record) => self.replace_base(record).into(),
-            ExtendedQueueRecord::Handled(key, bits) => {
-                let before = self.change(&key.queue, |queue| {
-                    replace(&mut queue.handled, (key.at, key.number), bits)
-                });
-                ExtendedQueueRecord::Handled(key, before)
-            }
-            ExtendedQueueRecord::Member(key, value) => {
-                let before = self.change(&key.queue, |queue| {
-                    if value.is_none() {
-                        queue.remove_member(&key.member_id);
-                    }
-                    replace(&mut queue.stored_members, key.member_id.clone(), value)
-                });
-                ExtendedQueueRecord::Member(key, before)
-            }
-            other => unreachable!("this build decodes {other:?}, so it must apply it"),
-        };
+        let replaced = self.replace(record);
         self.bytes -= weight(&replaced);
     }
 
     /// Returns the record that had the key before.
-    fn replace_base(&mut self, record: QueueRecord) -> QueueRecord {
+    fn replace(&mut self, record: QueueRecord) -> QueueRecord {
         match record {
             QueueRecord::Queue(name, value) => {
                 let before = self.change(&name, |queue| {
@@ -331,6 +310,21 @@ impl Queues {
                 }
                 QueueRecord::Page(key, before)
             }
+            QueueRecord::Handled(key, bits) => {
+                let before = self.change(&key.queue, |queue| {
+                    replace(&mut queue.handled, (key.at, key.number), bits)
+                });
+                QueueRecord::Handled(key, before)
+            }
+            QueueRecord::Member(key, value) => {
+                let before = self.change(&key.queue, |queue| {
+                    if value.is_none() {
+                        queue.remove_member(&key.member_id);
+                    }
+                    replace(&mut queue.stored_members, key.member_id.clone(), value)
+                });
+                QueueRecord::Member(key, before)
+            }
         }
     }
 
@@ -346,7 +340,7 @@ impl Queues {
 
     /// Forgets silent members and leaders. Returns tombstones for silent members that are stored, for the state in deleted
     /// topics, and for the pages and remnants that resets and deletions have left.
-    pub fn tick(&mut self, at: &At<'_>) -> Vec<ExtendedQueueRecord> {
+    pub fn tick(&mut self, at: &At<'_>) -> Vec<QueueRecord> {
         if at.now < self.upkeep_at {
             return Vec::new();
         }
@@ -358,7 +352,7 @@ impl Queues {
         self.upkeeps += 1;
         self.queues.retain(|_, queue| !queue.is_empty());
         (self.member_bytes, self.loaded) = (0, 0);
-        let mut records = Vec::<ExtendedQueueRecord>::new();
+        let mut records = Vec::<QueueRecord>::new();
         let mut unused: BTreeSet<u64> = self.pages.keys().copied().collect();
         let needs_room = self.bytes > self.bytes_max / 2;
         for (name, queue) in &mut self.queues {
@@ -372,7 +366,6 @@ impl Queues {
             });
             let deleted = queue.handled_tombstones(name, |id| is_dropped || is_gone(id.0));
             let remnant = is_dropped.then(|| QueueRecord::Queue(name.clone(), None));
-            let remnant = remnant.map(ExtendedQueueRecord::Base);
             records.extend(silent.chain(deleted).chain(remnant).take(room));
             queue
                 .leaders
@@ -382,7 +375,7 @@ impl Queues {
             for (partition, value) in &queue.partitions {
                 unused.remove(&value.generation);
                 if records.len() < TOMBSTONES_MAX && at.cluster.was_deleted(partition.topic_id) {
-                    records.push(QueueRecord::Partition(name.clone(), *partition, None).into());
+                    records.push(QueueRecord::Partition(name.clone(), *partition, None));
                 }
             }
         }
@@ -397,7 +390,7 @@ impl Queues {
                 )
             })
         });
-        records.extend(pages.take(TOMBSTONES_MAX).map(ExtendedQueueRecord::Base));
+        records.extend(pages.take(TOMBSTONES_MAX));
         let has_members =
             |queue: &Queue| !queue.members.is_empty() || !queue.stored_members.is_empty();
         let is_settled =
@@ -453,15 +446,14 @@ fn replace<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> Opt
 }
 
 /// What a record counts against the budget. Members have a budget of their own.
-fn weight(record: &ExtendedQueueRecord) -> usize {
-    use ExtendedQueueRecord::{Base, Handled};
+fn weight(record: &QueueRecord) -> usize {
     match record {
-        Base(QueueRecord::Queue(_, Some(value))) => queue_weight(value),
-        Base(QueueRecord::Partition(_, _, Some(value))) => {
+        QueueRecord::Queue(_, Some(value)) => queue_weight(value),
+        QueueRecord::Partition(_, _, Some(value)) => {
             PARTITION_BYTES + value.progress.unfinished as usize * RECORD_BYTES
         }
-        Base(QueueRecord::Page(_, Some(runs))) => PAGE_BYTES + runs.len(),
-        Handled(_, Some(_)) => handled::PAGE_WEIGHT,
+        QueueRecord::Page(_, Some(runs)) => PAGE_BYTES + runs.len(),
+        QueueRecord::Handled(_, Some(_)) => handled::PAGE_WEIGHT,
         _ => 0,
     }
 }

@@ -9,9 +9,9 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{QUEUE_HISTORY, QUEUES};
-use highwater_protocol::queue_record::{ExtendedOffsetsRecord, ExtendedQueueRecord};
+use highwater_protocol::queue_record::{OffsetsRecord, QueueRecord};
 
 use super::*;
 use crate::cluster_image::ClusterImage;
@@ -94,9 +94,9 @@ impl Coordinator {
         )
     }
 
-    fn append(&mut self, records: Vec<ExtendedQueueRecord>) {
+    fn append(&mut self, records: Vec<QueueRecord>) {
         for record in records {
-            let stored = ExtendedOffsetsRecord::Queue(record.clone());
+            let stored = OffsetsRecord::Queue(record.clone());
             match stored.value() {
                 Some(value) => self.log.insert(stored.key(), value),
                 None => self.log.remove(&stored.key()),
@@ -114,7 +114,7 @@ impl Coordinator {
     }
 
     fn alter(&mut self, request: AlterQueueRequest) -> Result<(), ErrorCode> {
-        self.ask(QueueRequest::Alter(request.into())).map(drop)
+        self.ask(QueueRequest::Alter(request)).map(drop)
     }
 
     fn pass(&mut self, millis: u64) {
@@ -131,9 +131,7 @@ impl Coordinator {
     fn fail_over(&mut self) {
         (self.queues, self.epoch) = (Queues::new(self.budget), self.epoch + 1);
         for (key, value) in self.log.iter().rev() {
-            let Ok(ExtendedOffsetsRecord::Queue(record)) =
-                ExtendedOffsetsRecord::decode(key, Some(value))
-            else {
+            let Ok(OffsetsRecord::Queue(record)) = OffsetsRecord::decode(key, Some(value)) else {
                 panic!("{key:?} is unreadable")
             };
             self.queues.apply(record);
@@ -150,12 +148,12 @@ impl Coordinator {
     }
 
     /// The queue with its pages and its handled letters.
-    fn described(&mut self) -> ExtendedDescribeQueueResponse {
-        let mut request = ExtendedDescribeQueueRequest::from(DescribeQueueRequest {
+    fn described(&mut self) -> DescribeQueueResponse {
+        let request = DescribeQueueRequest {
             queue: "q".to_owned(),
             pages_of: vec![AT],
-        });
-        request.with_handled = true;
+            with_handled: true,
+        };
         let Ok(QueueReply::Describe(queue)) = self.ask(QueueRequest::Describe(request)) else {
             panic!("refused")
         };

@@ -1,4 +1,4 @@
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::*;
 use crate::controller::test_cluster::{node, registered, set_fenced};

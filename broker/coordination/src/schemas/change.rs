@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_protocol::schema_record::{
-    Digest, ExtendedSchemaRecord, Level, Mode, SCHEMA_ID_MAX, SchemaRecord, StoredReference,
-    StoredSchema, SubjectSettings, VersionKey, VersionValue,
+    Digest, Level, Mode, SCHEMA_ID_MAX, SchemaRecord, StoredReference, StoredSchema,
+    SubjectSettings, VersionKey, VersionValue,
 };
 
 use super::mutant::{Mutant, mutate};
@@ -142,19 +142,15 @@ pub enum Refused {
     Because(u32, String),
 }
 
-type Decided = Result<(Done, Vec<ExtendedSchemaRecord>), Refused>;
+type Decided = Result<(Done, Vec<SchemaRecord>), Refused>;
 
 fn refuse<T>(code: u32, reason: impl Into<String>) -> Result<T, Refused> {
     Err(Refused::Because(code, reason.into()))
 }
 
-fn version_record(
-    subject: &str,
-    version: u32,
-    value: Option<VersionValue>,
-) -> ExtendedSchemaRecord {
+fn version_record(subject: &str, version: u32, value: Option<VersionValue>) -> SchemaRecord {
     let subject = subject.to_owned();
-    SchemaRecord::Version(VersionKey { subject, version }, value).into()
+    SchemaRecord::Version(VersionKey { subject, version }, value)
 }
 
 impl Schemas {
@@ -202,7 +198,7 @@ impl Schemas {
                 let (done, mut records) =
                     self.configure(subject.clone(), |own| own.level = level.or(own.level))?;
                 if normalize.is_some() {
-                    records.push(ExtendedSchemaRecord::Normalize(subject, normalize));
+                    records.push(SchemaRecord::Normalize(subject, normalize));
                 }
                 Ok((done, records))
             }
@@ -217,10 +213,10 @@ impl Schemas {
     }
 
     /// Only a setting that exists gets one: without it, the cluster may have brokers that cannot read this kind.
-    fn normalize_tombstone(&self, subject: &str) -> Option<ExtendedSchemaRecord> {
+    fn normalize_tombstone(&self, subject: &str) -> Option<SchemaRecord> {
         self.normalize
             .contains_key(subject)
-            .then(|| ExtendedSchemaRecord::Normalize(subject.to_owned(), None))
+            .then(|| SchemaRecord::Normalize(subject.to_owned(), None))
     }
 
     /// Whether an id is the one that a registration means.
@@ -304,7 +300,7 @@ impl Schemas {
                 guid,
                 ..(**schema).clone()
             };
-            records.push(SchemaRecord::Schema(id, Arc::new(stored)).into());
+            records.push(SchemaRecord::Schema(id, Arc::new(stored)));
         }
         records.push(version_record(subject, version, Some(value)));
         Ok((done(version, id), records))
@@ -412,11 +408,11 @@ impl Schemas {
                     references,
                     ..(**schema).clone()
                 };
-                records.push(SchemaRecord::Schema(id, Arc::new(retired)).into());
+                records.push(SchemaRecord::Schema(id, Arc::new(retired)));
             }
         }
         if version.is_none() {
-            records.push(SchemaRecord::Settings(subject.to_owned(), None).into());
+            records.push(SchemaRecord::Settings(subject.to_owned(), None));
             records.extend(self.normalize_tombstone(subject));
         }
         Ok((
@@ -436,7 +432,7 @@ impl Schemas {
         }
         change(&mut own);
         let record = SchemaRecord::Settings(subject, (own != none).then_some(own));
-        Ok((Done::Nothing, vec![record.into()]))
+        Ok((Done::Nothing, vec![record]))
     }
 
     fn check_mode(&self, subject: &str, allowed: &[Mode]) -> Result<(), Refused> {

@@ -17,7 +17,7 @@ struct History {
     random: Random,
     machine: Schemas,
     /// A batch for each decision.
-    log: Vec<Vec<ExtendedSchemaRecord>>,
+    log: Vec<Vec<SchemaRecord>>,
     /// The controller's counter.
     next_id: u32,
     in_flight: Vec<(Registration, Compared)>,
@@ -236,7 +236,7 @@ impl History {
             let may_go = at < last[key] || value.is_none() && !kept.contains(key);
             if !may_go || self.random.one_in(2) {
                 kept.insert(key);
-                machine.apply(ExtendedSchemaRecord::decode(key, value.as_ref()).unwrap());
+                machine.apply(SchemaRecord::decode(key, value.as_ref()).unwrap());
             }
         }
         machine
@@ -405,7 +405,7 @@ fn a_registry_without_normalize_writes_only_records_that_every_build_reads() {
         let (_, records) = schemas.change(change).unwrap();
         assert!(!records.is_empty());
         for record in records {
-            SchemaRecord::decode(&record.key(), record.value().as_ref()).unwrap();
+            assert!(!matches!(record, SchemaRecord::Normalize(..)));
         }
     }
 }

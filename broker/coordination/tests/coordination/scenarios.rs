@@ -21,7 +21,7 @@ use highwater_protocol::messages::{
     BrokerHeartbeatRequest, ConfigChange, EpochEnd, JoinClusterRequest, Listener,
     RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, ReportDeathRequest, SessionEnd,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 /// A controller that moves nothing by itself.
@@ -232,6 +232,8 @@ fn a_late_registration_changes_nothing() {
         node_id: Some(node_id),
         listeners: listeners(),
         metadata_versions: MetadataVersions::KNOWN,
+        may_replace: false,
+        returns: false,
     };
     let mut image = ClusterImage::default();
     let created = decide::create_cluster(&image, ClusterId::from_bytes([1; 16]), &first).unwrap();
@@ -272,6 +274,9 @@ fn a_late_heartbeat_does_not_unfence_the_dead() {
         log_bytes: 0,
         disk_free_bytes: 1,
         disk_total_bytes: 1,
+        clock: None,
+        disk: None,
+        settings: None,
     };
     let judged = policy.decide_heartbeat(&now, &heartbeat).unwrap();
     assert!(judged.reply.fenced());

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::{Decoder, Encoder, Wire};
 use highwater_protocol::frame::decode_body;
 use highwater_protocol::ids::NodeId;
-use highwater_transport::RequestError;
+use highwater_transport::{CallFault, RequestError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -72,7 +72,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn send(&self, to: u32, api: ApiKey, content: Content) {
+    pub(super) fn send(&self, to: u32, api: Api, content: Content) {
         let from = self.id;
         self.sent.lock().push(Packet {
             from,
@@ -108,11 +108,8 @@ impl Machine {
                 }
             }
         };
-        let timed_out = |_| RequestError::TimedOut {
-            address: node.to_string().into(),
-            api,
-            after,
-        };
+        let timed_out =
+            |_| RequestError::of_call(node.to_string().into(), api, CallFault::TimedOut(after));
         let body = timeout(after, answer).await.map_err(timed_out)??;
         Ok(decode(api, body))
     }
@@ -129,12 +126,12 @@ fn report_panics() {
     }));
 }
 
-pub(super) fn encode(api: ApiKey, message: &impl Wire) -> Bytes {
+pub(super) fn encode(api: Api, message: &impl Wire) -> Bytes {
     let mut out = Encoder::new();
     message.encode(&mut out, api.versions().1);
     out.into_bytes()
 }
 
-pub(super) fn decode<T: Wire>(api: ApiKey, body: Bytes) -> T {
+pub(super) fn decode<T: Wire>(api: Api, body: Bytes) -> T {
     decode_body(Decoder::new(body), api.versions().1).unwrap()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_transport::{ConnectError, RequestError};
 use tokio::sync::oneshot;
 
@@ -16,7 +16,7 @@ pub(super) type Answer = Result<Bytes, RequestError>;
 pub(super) struct Packet {
     pub(super) from: u32,
     pub(super) to: u32,
-    pub(super) api: ApiKey,
+    pub(super) api: Api,
     pub(super) content: Content,
 }
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::ids::{ClusterId, NodeId, Offset, QuorumGeneration};
-use highwater_protocol::messages::{ExtendedRaftProbeRequest, RaftLogId};
+use highwater_protocol::messages::{RaftLogId, RaftProbeRequest};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
 use highwater_storage::{Background, Engine, EngineOptions};
@@ -222,24 +222,24 @@ impl Process {
 async fn serve(
     quorum: &Quorum,
     connection: Option<u64>,
-    api: ApiKey,
+    api: Api,
     body: Bytes,
 ) -> Result<Bytes, Refusal> {
     Ok(match api {
-        ApiKey::RaftAppend => encode(
+        Api::RaftAppend => encode(
             api,
             &quorum.on_append_over(connection, decode(api, body)).await?,
         ),
-        ApiKey::RaftSnapshot => encode(
+        Api::RaftSnapshot => encode(
             api,
             &quorum
                 .on_snapshot_over(connection, decode(api, body))
                 .await?,
         ),
-        ApiKey::RaftVote => encode(api, &quorum.on_vote(decode(api, body)).await?),
-        ApiKey::RaftResign => encode(api, &quorum.on_resign(&decode(api, body))?),
-        ApiKey::RaftProbe => {
-            let request: ExtendedRaftProbeRequest = decode(api, body);
+        Api::RaftVote => encode(api, &quorum.on_vote(decode(api, body)).await?),
+        Api::RaftResign => encode(api, &quorum.on_resign(&decode(api, body))?),
+        Api::RaftProbe => {
+            let request: RaftProbeRequest = decode(api, body);
             encode(api, &quorum.on_probe(&request)?)
         }
         other => unreachable!("the quorum does not send {other}"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
@@ -18,9 +18,9 @@ use highwater_protocol::frame::{
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration, TopicId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::{
-    ExtendedRaftProbeRequest, RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest,
+    RaftAppendRequest, RaftBallot, RaftLogId, RaftProbeRequest, RaftVoteRequest,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
 use highwater_storage::{Engine, EngineOptions};
@@ -482,15 +482,15 @@ async fn serve(
         }
         response
     };
-    let probe = |request: ExtendedRaftProbeRequest| async move { quorum.on_probe(&request) };
-    match ApiKey::from_code(header.api).expect("an API") {
-        ApiKey::RaftAppend => answer(header, input, append).await,
-        ApiKey::RaftVote => answer(header, input, |r| quorum.on_vote(r)).await,
-        ApiKey::RaftSnapshot => answer(header, input, |r| quorum.on_snapshot(r)).await,
-        ApiKey::RaftProbe => answer(header, input, probe).await,
-        ApiKey::RaftResign => answer(header, input, |r| async move { quorum.on_resign(&r) }).await,
+    let probe = |request: RaftProbeRequest| async move { quorum.on_probe(&request) };
+    match Api::from_code(header.api).expect("an API") {
+        Api::RaftAppend => answer(header, input, append).await,
+        Api::RaftVote => answer(header, input, |r| quorum.on_vote(r)).await,
+        Api::RaftSnapshot => answer(header, input, |r| quorum.on_snapshot(r)).await,
+        Api::RaftProbe => answer(header, input, probe).await,
+        Api::RaftResign => answer(header, input, |r| async move { quorum.on_resign(&r) }).await,
         // The transport asks a silent node for a sign of life, and takes any response for one.
-        ApiKey::DescribeCluster => {
+        Api::DescribeCluster => {
             encode_error_response(ErrorCode::InvalidRequest, "alive", header.correlation)
         }
         other => panic!("unexpected request {other}"),

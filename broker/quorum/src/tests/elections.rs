@@ -4,7 +4,7 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, TopicId};
 use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftProbeRequest, RaftRecords};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::{
@@ -393,7 +393,7 @@ async fn a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_co
         target: node(leader),
         from: node(1),
     };
-    let floor = cluster.quorum(leader).on_probe(&probe).unwrap().base.last;
+    let floor = cluster.quorum(leader).on_probe(&probe).unwrap().last;
     let floor = floor.unwrap();
     let raft = cluster.dir(1).join("raft");
     std::fs::remove_dir_all(cluster.dir(1).join("logs")).unwrap();

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use highwater_protocol::messages::ConfigEntry;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, ELECTION_TIMEOUT, has_topic, topic, until};

@@ -4,7 +4,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use highwater_coordination::cluster_image::ClusterImage;
 
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use super::cluster::{Cluster, has_topic, topic, until};

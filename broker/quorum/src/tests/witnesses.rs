@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, StartNumber};
 use highwater_protocol::messages::Listener;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use super::cluster::{Cluster, followers, node, until};

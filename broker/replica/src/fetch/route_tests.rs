@@ -13,7 +13,7 @@ use highwater_protocol::ids::{DirectoryId, IncarnationId, LeaderEpoch, NodeId, O
 use highwater_protocol::messages::{
     Acks, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Isolation,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
@@ -122,6 +122,8 @@ impl Scene {
         let mut response = FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(self.leader.fetches().sessions).topics,
+            redirects: Vec::new(),
+            session_id: None,
         };
         change(&mut response);
         let received = self.fetcher.on_answer(sent, response).unwrap();
@@ -152,10 +154,11 @@ impl Scene {
                 topic_id: key().0,
                 partitions: vec![asked],
             }],
+            ..FetchRequest::default()
         };
         let mut fetches = replica.fetches();
         fetches.leaders.image = &self.image;
-        let mut fetch = fetches.answer_from(request.into(), locality, NOW).unwrap();
+        let mut fetch = fetches.answer_from(request, locality, NOW).unwrap();
         fetch.bring_in();
         fetch.finish(fetches.sessions)
     }

@@ -37,6 +37,7 @@ pub(super) fn request(leader_epoch: Option<LeaderEpoch>, offset: Offset) -> Fetc
             topic_id: key().0,
             partitions: vec![asked],
         }],
+        ..FetchRequest::default()
     }
 }
 

@@ -9,9 +9,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::FollowerProgress;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, Offset, PartitionId, Timestamp};
-use highwater_protocol::messages::{
-    Acks, ExtendedFetchRequest, FetchPartition, FetchRequest, FetchResponse, Isolation,
-};
+use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
@@ -112,11 +110,6 @@ impl Pair {
     }
 
     fn plan_in(&mut self, lane: Lane) -> (FetchRequest, Sent) {
-        let (request, sent) = self.plan_extended_in(lane);
-        (request.base, sent)
-    }
-
-    fn plan_extended_in(&mut self, lane: Lane) -> (ExtendedFetchRequest, Sent) {
         self.rounds += 1;
         let situation = self.situation();
         match self.fetcher_of(lane).next(&situation) {
@@ -129,18 +122,16 @@ impl Pair {
         self.answer_at(NOW, request)
     }
 
-    fn answer_at(
-        &self,
-        now: Moment,
-        request: impl Into<ExtendedFetchRequest>,
-    ) -> Result<FetchResponse, ErrorCode> {
+    fn answer_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
         let fetches = self.leader.fetches();
-        let fetch = fetches.answer_from(request.into(), Locality::Unknown, now);
+        let fetch = fetches.answer_from(request, Locality::Unknown, now);
         let mut fetch = fetch.map_err(|refusal| refusal.code)?;
         fetch.bring_in();
         Ok(FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(fetches.sessions).topics,
+            redirects: Vec::new(),
+            session_id: None,
         })
     }
 
@@ -238,7 +229,7 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
             let Next::Fetch(request, sent) = pair.fetcher().next(&situation) else {
                 break;
             };
-            let response = pair.answer(request.base).unwrap();
+            let response = pair.answer(request).unwrap();
             let received = pair.fetcher().on_answer(sent, response).unwrap();
             let stamp = Timestamp::from_millis(2);
             let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
@@ -289,7 +280,7 @@ fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_b
         let Next::Fetch(look, sent) = pair.fetcher().next(&used_up) else {
             panic!("the replica does not ask for the high watermark");
         };
-        let response = pair.answer(look.base).unwrap();
+        let response = pair.answer(look).unwrap();
         let received = pair.fetcher().on_answer(sent, response).unwrap();
         let applied = [received[0].apply(Timestamp::from_millis(2))];
         pair.fetcher().on_applied(&applied, used_up.now, 0);
@@ -328,6 +319,8 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
         let response = FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(fetches.sessions).topics,
+            redirects: Vec::new(),
+            session_id: None,
         };
         pair.fetcher().on_answer(sent, response).unwrap();
         pair.leader.partitions.on_isr_tick(now, LAG_MS);
@@ -447,7 +440,7 @@ fn an_incremental_fetch_does_not_make_the_leader_forget_how_far_a_follower_has_c
     assert!(pair.follower.compact(Timestamp::from_millis(5)));
     let keys = pair.source.reports().take();
     let report = pair.source.report(&keys, &pair.situation()).unwrap();
-    pair.answer(report.base).unwrap();
+    pair.answer(report).unwrap();
     assert_eq!(clean_end(&pair), Some(Offset::new(3)));
 
     let (request, _sent) = pair.plan();
@@ -523,7 +516,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
     let Next::Fetch(report, _) = pair.fetcher().next(&full_disk) else {
         panic!("a follower reports while its disk is full");
     };
-    pair.answer(report.base).unwrap();
+    pair.answer(report).unwrap();
     assert_eq!(pair.known_end(), Some(Offset::ZERO));
     assert!(pair.leader.partition.take_proposal().is_none());
 }

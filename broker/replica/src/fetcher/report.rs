@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{ExtendedFetchRequest, FetchResponse};
+use highwater_protocol::messages::{FetchRequest, FetchResponse};
 
 use super::Situation;
 use super::request::{Asked, Draft};
@@ -15,7 +15,7 @@ use crate::mutant::{Mutant, mutate};
 impl Source {
     /// A report about these partitions; `None` if none of them is followed here any more. The leader neither
     /// waits nor sends records.
-    pub fn report(&self, keys: &BTreeSet<Key>, now: &Situation) -> Option<ExtendedFetchRequest> {
+    pub fn report(&self, keys: &BTreeSet<Key>, now: &Situation) -> Option<FetchRequest> {
         let mut draft = Draft::new(&Situation {
             bytes_max: None,
             ..*now

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use highwater_coordination::partition_follower::Ask;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    ExtendedFetchRequest, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
-    FetchResponse, FetchSession, FetchTopic, Isolation,
+    FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession,
+    FetchTopic, Isolation,
 };
 
 use super::{Received, Situation};
@@ -56,6 +56,7 @@ impl Draft {
                 bytes_max: now.bytes_max.unwrap_or_default(),
                 isolation: Isolation::ReadUncommitted,
                 topics: Vec::new(),
+                ..FetchRequest::default()
             },
             asked: Vec::new(),
             with_readers: Vec::new(),
@@ -117,8 +118,8 @@ impl Draft {
         asked.map(|asked| (asked.partition.key(), asked)).collect()
     }
 
-    pub(super) fn into_parts(self) -> (ExtendedFetchRequest, Vec<Asked>) {
-        let mut request = ExtendedFetchRequest::from(self.request);
+    pub(super) fn into_parts(self) -> (FetchRequest, Vec<Asked>) {
+        let mut request = self.request;
         request.with_readers = by_topic::partitions(self.with_readers);
         request.forgotten = by_topic::partitions(self.forgotten);
         (request, self.asked)

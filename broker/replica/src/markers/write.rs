@@ -9,8 +9,8 @@ use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::{
-    CoordinatorKind, FencedMarkersRequest, GroupPartitionResult, GroupTopicResult,
-    TransactionMarker, TransactionMarkerResult, WriteMarkersResponse,
+    CoordinatorKind, GroupPartitionResult, GroupTopicResult, TransactionMarker,
+    TransactionMarkerResult, WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 
@@ -34,7 +34,7 @@ pub enum MarkerWrite {
 /// Passes every marker to `begin`, with the leader epoch in which alone it may be written, if there is one. The response has
 /// what was refused; the rest succeeds unless [`fail`] says otherwise.
 pub fn write_all(
-    request: &FencedMarkersRequest,
+    request: &WriteMarkersRequest,
     image: &ClusterImage,
     arrivals: &Arrivals,
     mut begin: impl FnMut(Place, Key, Option<LeaderEpoch>, MarkerWrite) -> Result<(), Refusal>,
@@ -175,8 +175,8 @@ mod tests {
         image
     }
 
-    fn request(coordinator_epoch: u32, fence: Option<MarkerFence>) -> FencedMarkersRequest {
-        FencedMarkersRequest {
+    fn request(coordinator_epoch: u32, fence: Option<MarkerFence>) -> WriteMarkersRequest {
+        WriteMarkersRequest {
             coordinator: PartitionId::ZERO,
             markers: vec![TransactionMarker {
                 identity: ProducerIdentity {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     /// A request of the present coordinator for leader epoch 3.
-    fn fenced(sent_ms: u64) -> FencedMarkersRequest {
+    fn fenced(sent_ms: u64) -> WriteMarkersRequest {
         let partitions = vec![FencedPartition {
             topic_id: KEY.0,
             partition: KEY.1,
@@ -212,7 +212,7 @@ mod tests {
 
     /// The leader epoch in which the marker is written, or why it is not.
     fn written(
-        request: &FencedMarkersRequest,
+        request: &WriteMarkersRequest,
         image: &ClusterImage,
         arrivals: &Arrivals,
     ) -> Result<Option<u32>, ErrorCode> {

@@ -137,6 +137,7 @@ fn request(offset: u64, isolation: Isolation) -> FetchRequest {
             topic_id: key().0,
             partitions: vec![asked],
         }],
+        ..FetchRequest::default()
     }
 }
 

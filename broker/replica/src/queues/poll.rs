@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Grant, Time};
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{LeaseRequest, LeaseResponse, LeasedPartition};
@@ -84,6 +85,7 @@ impl Poll {
                 lease_ms: 0,
                 is_alone: false,
                 partitions: Vec::new(),
+                reserved: Reserved,
             },
             began: now,
             looked: now,

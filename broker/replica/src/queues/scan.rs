@@ -512,6 +512,7 @@ pub(super) fn read(
         bytes_max: READ_BYTES,
         isolation,
         topics,
+        ..FetchRequest::default()
     };
     // For the tier, all workers of a queue are one reader.
     let mut reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());

@@ -1,11 +1,11 @@
 //! The uptime of a shard, from one coordinator to the next through a real log.
 
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::groups::{ExtendedOffsetsRecord, GroupRecord, GroupSettings, Groups};
+use highwater_coordination::groups::{GroupRecord, GroupSettings, Groups, OffsetsRecord};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::{OffsetValue, TopicPartition};
 use highwater_protocol::ids::{MetadataVersion, TopicId};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::OPERATIONS;
 
 use super::*;
@@ -21,8 +21,8 @@ fn commit_at() -> TopicPartition {
     }
 }
 
-fn commit() -> ExtendedOffsetsRecord {
-    ExtendedOffsetsRecord::Group(GroupRecord::Offset {
+fn commit() -> OffsetsRecord {
+    OffsetsRecord::Group(GroupRecord::Offset {
         group_id: "billing".to_owned(),
         at: commit_at(),
         value: Some(OffsetValue {

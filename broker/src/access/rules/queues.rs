@@ -96,16 +96,6 @@ fn reads_copies(rights: &Rights<'_>, name: &str) -> Result<bool, Refusal> {
     Ok(target.is_some_and(|target| rights.may(Read, (Topic, target.as_str()))))
 }
 
-/// Applies the rule of a released struct to the response of its extension.
-fn for_base<B: 'static, E: 'static>(guard: Guard<B>, base: fn(&mut E) -> &mut B) -> Guard<E> {
-    let Some(amend) = guard? else {
-        return Ok(None);
-    };
-    Ok(Some(Box::new(move |rights, response| {
-        amend(rights, base(response));
-    })))
-}
-
 impl Guarded for m::AlterQueueRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::AlterQueueResponse> {
         let group = (Group, self.queue.as_str());
@@ -116,6 +106,7 @@ impl Guarded for m::AlterQueueRequest {
             || self.is_paused.is_some();
         let moves = !self.positions.is_empty()
             || !self.redriven.is_empty()
+            || !self.handled.is_empty()
             || self.action == QueueAction::Share;
         for (is_needed, operation) in [
             (deletes, Delete),
@@ -130,7 +121,9 @@ impl Guarded for m::AlterQueueRequest {
             rights.check(Read, (Topic, name.as_str()))?;
         }
         let positions = self.positions.iter().map(|one| one.at);
-        for at in positions.chain(self.redriven.iter().map(|one| one.at)) {
+        let redriven = self.redriven.iter().map(|one| one.at);
+        let handled = self.handled.iter().map(|page| page.at);
+        for at in positions.chain(redriven).chain(handled) {
             rights.check_topic(Read, at.topic_id)?;
         }
         // Dead letters copy records from the queue's topics into another.
@@ -153,18 +146,6 @@ impl Guarded for m::AlterQueueRequest {
     }
 }
 
-impl Guarded for m::ExtendedAlterQueueRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedAlterQueueResponse> {
-        if !self.handled.is_empty() {
-            rights.check(Read, (Group, &self.queue))?;
-        }
-        for page in &self.handled {
-            rights.check_topic(Read, page.at.topic_id)?;
-        }
-        for_base(self.base.guard(rights), |response| &mut response.base)
-    }
-}
-
 impl Guarded for m::DescribeQueueRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeQueueResponse> {
         // For the catalog.
@@ -182,24 +163,12 @@ impl Guarded for m::DescribeQueueRequest {
             response.topics.retain(is_shown);
             response.partitions.retain(|one| sees(one.at.topic_id));
             response.redriven.retain(|one| sees(one.at.topic_id));
+            if let Some(handled) = &mut response.handled {
+                handled.retain(|page| sees(page.at.topic_id));
+            }
             for member in &mut response.members {
                 member.topics.retain(is_shown);
                 member.assigned.retain(|one| sees(one.topic_id));
-            }
-        })))
-    }
-}
-
-impl Guarded for m::ExtendedDescribeQueueRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedDescribeQueueResponse> {
-        // Only a broker gets the response as it is.
-        let Some(amend) = self.base.guard(rights)? else {
-            return Ok(None);
-        };
-        Ok(Some(Box::new(move |rights, response| {
-            amend(rights, &mut response.base);
-            if let Some(handled) = &mut response.handled {
-                handled.retain(|page| rights.may_see(page.at.topic_id));
             }
         })))
     }
@@ -272,12 +241,6 @@ impl Guarded for m::LeaseRequest {
             }
             refused.merge(&mut response.partitions);
         })))
-    }
-}
-
-impl Guarded for m::ExtendedLeaseRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedLeaseResponse> {
-        for_base(self.base.guard(rights), |response| &mut response.base)
     }
 }
 

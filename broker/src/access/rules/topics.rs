@@ -79,8 +79,8 @@ fn unread(partition: PartitionId, refusal: &Refusal) -> m::FetchPartitionResult 
     }
 }
 
-impl Guarded for m::ExtendedFetchRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ExtendedFetchResponse> {
+impl Guarded for m::FetchRequest {
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::FetchResponse> {
         if let Some(replica) = &self.replica {
             return rights.check_node(Some(replica.node_id)).map(|()| None);
         }
@@ -90,7 +90,7 @@ impl Guarded for m::ExtendedFetchRequest {
         }
         let refused = sift(
             rights,
-            &mut self.base.topics,
+            &mut self.topics,
             |topic| rights.check_topic(Read, topic.topic_id),
             |topic, refusal| {
                 let partitions = topic
@@ -104,13 +104,13 @@ impl Guarded for m::ExtendedFetchRequest {
             },
         );
         if !refused.is_empty() {
-            self.base.wait_ms_max = 0;
+            self.wait_ms_max = 0;
         }
         let checked_at = rights.index();
         Ok(Some(Box::new(move |rights, response| {
             // A fetch can wait for minutes. A caller that has lost the right meanwhile gets no records.
             if rights.index() != checked_at {
-                for topic in &mut response.base.topics {
+                for topic in &mut response.topics {
                     if let Err(refusal) = rights.check_topic(Read, topic.topic_id) {
                         let redirects = &mut response.redirects;
                         redirects.retain(|redirect| redirect.topic_id != topic.topic_id);
@@ -120,7 +120,7 @@ impl Guarded for m::ExtendedFetchRequest {
                     }
                 }
             }
-            refused.merge(&mut response.base.topics);
+            refused.merge(&mut response.topics);
         })))
     }
 }

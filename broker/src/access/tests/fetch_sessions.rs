@@ -6,10 +6,10 @@ use highwater_protocol::messages::ResourceKind::Topic;
 use super::*;
 
 /// Only round 0 names the partition.
-fn fetch(world: &World, id: u32, round: u32, offset: u64) -> m::ExtendedFetchRequest {
-    let mut request = m::ExtendedFetchRequest::from(world.fetch(offset, 0));
+fn fetch(world: &World, id: u32, round: u32, offset: u64) -> m::FetchRequest {
+    let mut request = world.fetch(offset, 0);
     if round > 0 {
-        request.base.topics.clear();
+        request.topics.clear();
     }
     request.session = Some(m::ConsumerSession {
         id,
@@ -19,7 +19,7 @@ fn fetch(world: &World, id: u32, round: u32, offset: u64) -> m::ExtendedFetchReq
     request
 }
 
-fn assert_denied(response: &m::ExtendedFetchResponse) {
+fn assert_denied(response: &m::FetchResponse) {
     let result = &response.topics[0].partitions[0];
     assert_eq!(result.error, ErrorCode::NotAuthorized);
     assert_eq!(result.high_watermark, Offset::ZERO);
@@ -37,13 +37,13 @@ async fn a_native_session_gives_no_records_without_the_right_or_after_its_loss()
     let first = ask(shared, user("reader"), &fetch(&world, 0, 0, 1)).await;
     let id = first.unwrap().session_id.unwrap();
     let mut long_poll = fetch(&world, id, 1, 1);
-    long_poll.base.wait_ms_max = 60_000;
+    long_poll.wait_ms_max = 60_000;
     let waiting = send(shared, user("reader"), &long_poll);
     assert!(matches!(waiting, Answer::Later(..)));
     let filters = vec![rule.into()];
     world.insist(&m::DeleteAclsRequest { filters }).await;
     world.insist(&world.produce(None)).await;
-    let woken = decoded::<m::ExtendedFetchRequest>(awaited(waiting).await);
+    let woken = decoded::<m::FetchRequest>(awaited(waiting).await);
     assert_denied(&woken.unwrap());
     let next = ask(shared, user("reader"), &fetch(&world, id, 2, 1)).await;
     assert_denied(&next.unwrap());
@@ -69,7 +69,7 @@ async fn a_native_session_accepts_only_its_next_round_from_its_owner() {
         ("owner", 2, refused),
     ] {
         let mut request = fetch(&world, id, round, 1);
-        request.base.topics.clear();
+        request.topics.clear();
         let response = ask(world.shared(), user(name), &request).await;
         let outcome = response.map(|one| one.session_id).map_err(|(code, _)| code);
         assert_eq!(outcome, expected, "{name}, round {round}");

@@ -8,7 +8,6 @@ use highwater_protocol::messages::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
-use highwater_protocol::old_forms::HasOldForm;
 use highwater_protocol::transaction_record::TransactionResult;
 
 use super::*;
@@ -40,7 +39,7 @@ macro_rules! for_types {
         }
     };
 }
-highwater_protocol::for_each_extended_api!(for_types);
+highwater_protocol::for_each_api!(for_types);
 
 pub(super) fn vector<R: Request>() -> R {
     let words = R::API
@@ -263,6 +262,7 @@ impl Protocol for Native {
                 let request = m::DescribeQueueRequest {
                     queue: group_id,
                     pages_of: vec![at],
+                    with_handled: false,
                 };
                 needs(&[(Describe, Group), (Read, Topic)], &request)
             }
@@ -274,7 +274,7 @@ impl Protocol for Native {
                     ..vector()
                 },
             ),
-            Api::Lease => return lease_and_peek(names, at),
+            Api::Lease => needs(&[(Read, Group), (Read, Topic)], &lease(names, at)),
             Api::PeekQueue => needs(&[(Read, Group), (Read, Topic)], &peek(names, at)),
             Api::Settle => {
                 let partitions = vec![m::SettlePartition {
@@ -329,7 +329,10 @@ impl Protocol for Native {
                 let of_client = (of_cluster(Describe), example.clone());
                 return vec![of_client, (Rule::Node(OTHER), example)];
             }
-            Api::DescribeSettings => return settings_and_log_level(),
+            Api::DescribeSettings => needs(
+                &[(DescribeConfigs, Cluster)],
+                &vector::<m::DescribeSettingsRequest>(),
+            ),
             Api::DropTier | Api::CheckTier | Api::RecoverTier | Api::RecoverTopic => {
                 (of_cluster(Alter), example)
             }
@@ -408,31 +411,13 @@ impl Protocol for Native {
     }
 }
 
-fn settings_and_log_level() -> Vec<(Rule, Bytes)> {
-    let look: m::ExtendedDescribeSettingsRequest = vector();
-    let mut change = look.clone();
-    change.log_level = Some(m::LogLevelChange {
-        filter: Some("debug".to_owned()),
-        duration_ms: 1000,
-    });
-    vec![
-        needs(&[(DescribeConfigs, Cluster)], &look),
-        needs(&[(Alter, Cluster)], &change),
-    ]
-}
-
-fn lease_and_peek(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
-    let lease = m::LeaseRequest {
+fn lease(names: Names, at: TopicPartition) -> m::LeaseRequest {
+    m::LeaseRequest {
         queue: names.group.to_owned(),
         wait_ms_max: 0,
         partitions: vec![at],
         ..vector()
-    };
-    let read = [(Read, Group), (Read, Topic)];
-    vec![
-        needs(&read, &lease),
-        needs(&read, &peek(names, at).to_old()),
-    ]
+    }
 }
 
 fn peek(names: Names, at: TopicPartition) -> m::PeekQueueRequest {
@@ -454,7 +439,7 @@ fn queue_changes(names: Names, at: TopicPartition) -> Vec<(Rule, Bytes)> {
     let redriven = vec![m::RedrivePosition { at, next }];
     let [configure, read, delete] =
         [AlterConfigs, Read, Delete].map(|operation| [(operation, Group), (Read, Topic)]);
-    let mut marks = m::ExtendedAlterQueueRequest::from(plain(Action::Change));
+    let mut marks = plain(Action::Change);
     marks.handled = m::HandledLetters::of(at, [next]);
     vec![
         needs(&read, &marks),

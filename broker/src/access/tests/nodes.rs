@@ -67,6 +67,8 @@ async fn a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_
         node_id,
         listeners: vec![m::Listener::for_clients("127.0.0.1", 1)],
         metadata_versions: MetadataVersions::KNOWN,
+        may_replace: false,
+        returns: false,
     };
     for node_id in [Some(new), Some(relay.node_id), None] {
         for caller in [Caller::default(), user("mallory")] {

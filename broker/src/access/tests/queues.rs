@@ -3,6 +3,7 @@
 use highwater_kafka::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use highwater_kafka::messages::list_config_resources::ListConfigResourcesRequest;
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::AclOperation::{
     AlterConfigs, Describe, DescribeConfigs, Read, Write,
@@ -96,6 +97,7 @@ async fn queues_and_their_topics_are_shown_only_to_callers_that_may_describe_the
     let describe = m::DescribeQueueRequest {
         queue: "jobs".to_owned(),
         pages_of: Vec::new(),
+        with_handled: false,
     };
     let seen = async || {
         let listed = ask(world.shared(), user("ann"), &list).await.unwrap();
@@ -147,15 +149,14 @@ async fn handled_letters_are_shown_only_to_callers_that_may_describe_their_topic
         topic_id: created.topics[0].topic_id.unwrap(),
         partition: PartitionId::ZERO,
     };
-    let mut marks =
-        m::ExtendedAlterQueueRequest::from(queue_setting("jobs", "dead.letters", "dead"));
+    let mut marks = queue_setting("jobs", "dead.letters", "dead");
     marks.handled = m::HandledLetters::of(at, [Offset::new(3)]);
     world.insist(&marks).await;
-    let mut describe = m::ExtendedDescribeQueueRequest::from(m::DescribeQueueRequest {
+    let describe = m::DescribeQueueRequest {
         queue: "jobs".to_owned(),
         pages_of: Vec::new(),
-    });
-    describe.with_handled = true;
+        with_handled: true,
+    };
     let seen = async || ask(world.shared(), user("ann"), &describe).await.unwrap();
     world.allow(ANN, Describe, Group, "jobs").await;
     assert_eq!(seen().await.handled, Some(Vec::new()));
@@ -250,6 +251,7 @@ async fn leaving_a_queue_requires_read_permission_on_the_members_topics() {
             topic_id: world.topic_id,
             partition: highwater_protocol::ids::PartitionId::ZERO,
         }],
+        reserved: Reserved,
     };
     world.insist(&lease).await;
     let leave = m::SettleRequest {
@@ -271,6 +273,7 @@ async fn describe_queue_on_an_inter_broker_connection_requires_the_broker_princi
     let describe = m::DescribeQueueRequest {
         queue: "jobs".to_owned(),
         pages_of: Vec::new(),
+        with_handled: false,
     };
     let me = world.shared().node_id;
     let mut link = peer(user("ann"), Some(me));

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use highwater_config::SecurityMode;
-use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId, TopicName};
 use highwater_protocol::messages::{self as m, QueueAction};
@@ -10,7 +10,7 @@ use highwater_protocol::messages::{self as m, QueueAction};
 use super::reminders;
 use crate::EmbeddedCluster;
 use crate::access::tests::{World, eventually};
-use crate::api::test_peer::{call, call_as};
+use crate::api::test_peer::call;
 use crate::api::test_requests::delete_records;
 
 fn at(world: &World) -> TopicPartition {
@@ -45,6 +45,7 @@ fn lease(world: &World) -> m::LeaseRequest {
         records_max: 1,
         bytes_max: 1,
         partitions: vec![at(world)],
+        reserved: Reserved,
     }
 }
 
@@ -87,30 +88,20 @@ async fn a_reminder_succeeds_for_a_running_or_cleanly_stopped_broker_but_not_for
 }
 
 #[tokio::test]
-async fn a_peek_lists_jobs_without_becoming_a_worker_and_cannot_also_lease() {
+async fn a_peek_lists_jobs_without_becoming_a_worker() {
     let world = with_queue().await;
     eventually("a job is leased", async || gets_a_job(&world).await).await;
-    let mut peek = m::ExtendedLeaseRequest::from(lease(&world));
-    peek.base.member_id = "peek".to_owned();
-    peek.peek = Some(m::QueuePeek {
+    let peek = m::QueuePeek {
         at: at(&world),
         from: Offset::ZERO,
         // Bob's connection has ended with his request, and so has his attempt.
         states: vec![m::JobState::BackingOff, m::JobState::Ready],
         jobs_max: 10,
-    });
-    let refused = call_as(None, world.shared(), &peek).await;
-    assert_eq!(refused, Err(ErrorCode::InvalidRequest));
-
-    (peek.base.records_max, peek.base.partitions) = (0, Vec::new());
-    let jobs = world.insist(&peek).await.peeked.unwrap().jobs;
+    };
+    let peek = m::PeekQueueRequest::new("jobs".to_owned(), peek);
+    let jobs = world.insist(&peek).await.peeked.jobs;
     let seen = jobs.iter().map(|job| (job.offset, job.worker.as_deref()));
     assert_eq!(Vec::from_iter(seen), [(Offset::ZERO, Some("bob"))]);
-    let own_api = m::PeekQueueRequest::new("jobs".to_owned(), peek.peek.unwrap());
-    assert_eq!(
-        world.insist(&own_api).await.peeked.jobs[0].offset,
-        Offset::ZERO
-    );
     assert!(world.shared().queues.topics_of("jobs", "peek").is_empty());
     world.broker.shutdown().await.unwrap();
 }
@@ -123,6 +114,7 @@ async fn expired_jobs_are_counted_in_a_queue_that_never_had_a_worker() {
     let describe = m::DescribeQueueRequest {
         queue: "jobs".to_owned(),
         pages_of: Vec::new(),
+        with_handled: false,
     };
     let is_counted = async || world.insist(&describe).await.partitions[0].expired_total == 2;
     eventually("both jobs are counted", is_counted).await;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use highwater_coordination::groups::limits::ID_BYTES_MAX;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ExtendedLeaseRequest, LeaseRequest, LeaseResponse, QuotaLimit, SettleRequest, SettleResponse,
-    SettledPartition, Verdict,
+    LeaseRequest, LeaseResponse, QuotaLimit, SettleRequest, SettleResponse, SettledPartition,
+    Verdict,
 };
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
 use highwater_replica::queues::{LedQueue, Poll, Step, Worker};
@@ -68,7 +68,7 @@ pub(super) fn no_lease() -> Refusal {
     refusal(ErrorCode::NotLeader, "this broker's session is over")
 }
 
-impl Handle for ExtendedLeaseRequest {
+impl Handle for LeaseRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
         let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
             Ok(opened) => opened,
@@ -107,7 +107,7 @@ impl Handle for ExtendedLeaseRequest {
             shared.metrics.fetched(bytes);
             payers.charge(QuotaLimit::FetchBytes, bytes);
             response.throttle_ms = payers.throttle_ms(QuotaLimit::FetchBytes);
-            Ok(response.into())
+            Ok(response)
         })
     }
 }

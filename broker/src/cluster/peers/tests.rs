@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     DiscoverResponse, Listener, ProducerIdentity, RaftProbeRequest, RaftProbeResponse,
     VerifyTransactionRequest, WriteMarkersRequest, WriteMarkersResponse,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_quorum::{Applied, Connections as _};
@@ -44,6 +44,8 @@ fn echo(request: &RaftProbeRequest) -> RaftProbeResponse {
         term: request.from.get().into(),
         leader: None,
         last: None,
+        unproven_ms: None,
+        required: None,
     }
 }
 
@@ -123,7 +125,7 @@ async fn raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a
     .await;
     let applied_with = |directory| {
         let mut image = ClusterImage::default();
-        let joined = ExtendedMetadataRecord::NodeJoined {
+        let joined = MetadataRecord::NodeJoined {
             node_id: OTHER,
             directory,
             listeners: vec![Listener::for_clients("unused", 1)],
@@ -214,6 +216,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
         let request = WriteMarkersRequest {
             coordinator: PartitionId::ZERO,
             markers: Vec::new(),
+            fence: None,
         };
         peers.call(OTHER, &request, PATIENCE / 2).await
     };
@@ -270,7 +273,7 @@ async fn a_late_response_is_not_matched_to_another_request() {
     let short = Duration::from_millis(30);
     let error = peers.call(OTHER, &probe(1), short).await;
     let error = error.expect_err("it is not answered");
-    assert!(matches!(error, RequestError::TimedOut { .. }), "{error}");
+    assert!(error.is_timed_out(), "{error}");
     assert!(error.may_have_committed());
     release.notify_one();
     late_is_sent.notified().await;
@@ -345,7 +348,7 @@ async fn a_malformed_response_body_fails_only_its_own_call() {
     })
     .await;
     let error = failure(&peers, 0).await;
-    assert!(matches!(error, RequestError::MalformedAnswer { .. }));
+    assert_eq!(error.code(), "MalformedAnswer");
     let refused = failure(&peers, 1).await;
     let RequestError::Refused { code, message } = refused else {
         panic!("{refused:?}");

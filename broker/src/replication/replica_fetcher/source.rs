@@ -139,7 +139,7 @@ impl Task<'_> {
             () = outdated => return Some(GATHER),
         };
         let received = match answer {
-            Ok(response) => self.fetcher.on_answer(sent, response.base),
+            Ok(response) => self.fetcher.on_answer(sent, response),
             Err(error) => {
                 debug!(leader = %self.source.leader(), %error, "fetch from leader failed");
                 None

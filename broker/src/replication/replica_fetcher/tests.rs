@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, Timestamp};
-use highwater_protocol::messages::{Acks, ExtendedFetchResponse, FetchRequest, FetchResponse};
+use highwater_protocol::messages::{Acks, FetchRequest, FetchResponse};
 use highwater_replica::following::Standing;
 use highwater_replica::partition::Acknowledgement;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::test_replica::{Replica, batch, broker_epoch, key, wait_for};
 use highwater_storage::Durability;
-use highwater_transport::RequestError;
+use highwater_transport::{CallFault, RequestError};
 use parking_lot::Mutex;
 
 use super::{FetchCall, FetcherDeps, Following, ReplicaFetchers};
@@ -47,12 +47,7 @@ impl Network {
         let network = Arc::clone(self);
         Arc::new(move |node, request, _| {
             let network = Arc::clone(&network);
-            Box::pin(async move {
-                network
-                    .fetch(node, request.base)
-                    .await
-                    .map(ExtendedFetchResponse::from)
-            })
+            Box::pin(async move { network.fetch(node, request).await })
         })
     }
 
@@ -64,11 +59,11 @@ impl Network {
         self.fetches.fetch_add(1, Ordering::Relaxed);
         let leader = self.replicas.lock().get(&node).map(Arc::clone);
         let (Some(leader), false) = (leader, self.is_cut.load(Ordering::Acquire)) else {
-            return Err(RequestError::TimedOut {
-                address: node.to_string().into(),
-                api: ApiKey::Fetch,
-                after: Duration::ZERO,
-            });
+            return Err(RequestError::of_call(
+                node.to_string().into(),
+                Api::Fetch,
+                CallFault::TimedOut(Duration::ZERO),
+            ));
         };
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
         let has_first_partition = names_first_partition(&request);
@@ -97,6 +92,8 @@ impl Network {
         Ok(FetchResponse {
             throttle_ms: 0,
             topics,
+            redirects: Vec::new(),
+            session_id: None,
         })
     }
 }

@@ -347,7 +347,7 @@ impl Session {
         if is_due || unread.is_empty() {
             return is_due;
         }
-        match fetches.answer_from(trial(&unread, isolation, bytes_min).into(), locality, now) {
+        match fetches.answer_from(trial(&unread, isolation, bytes_min), locality, now) {
             Ok(fetch) if !fetch.is_enough() => {
                 self.doze(&unread, isolation, fetch.missing_bytes());
                 false
@@ -411,11 +411,11 @@ impl Session {
     }
 
     /// Like [`Self::keep_news`], in Highwater's own protocol.
-    pub(crate) fn keep_native_news(&mut self, response: &mut m::ExtendedFetchResponse) {
+    pub(crate) fn keep_native_news(&mut self, response: &mut m::FetchResponse) {
         let redirects = response.redirects.iter();
         let redirected: HashSet<Key> = redirects.map(|to| (to.topic_id, to.partition)).collect();
         let mut places = std::mem::take(&mut self.pending).into_values();
-        response.base.topics.retain_mut(|topic| {
+        response.topics.retain_mut(|topic| {
             let topic_id = topic.topic_id;
             topic.partitions.retain(|result| {
                 let has_records = !result.records.is_empty();
@@ -460,5 +460,6 @@ fn trial(unread: &[Unread], isolation: m::Isolation, bytes_min: u32) -> m::Fetch
         bytes_max: bytes_min,
         isolation,
         topics: topics.collect(),
+        ..m::FetchRequest::default()
     }
 }

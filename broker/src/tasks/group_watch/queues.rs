@@ -44,6 +44,7 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
         let request = DescribeQueueRequest {
             queue: one.queue,
             pages_of: Vec::new(),
+            with_handled: false,
         };
         let Some(Ok(queue)) = shard.look(|groups| groups.queues().describe(&request, &at)) else {
             continue;

@@ -372,11 +372,11 @@ async fn handled_letters(
 ) -> Result<SavedLetters, Refusal> {
     let mut pages = Vec::new();
     if shared.metadata.image().metadata_version() >= QUEUE_HISTORY {
-        let mut request = m::ExtendedDescribeQueueRequest::from(m::DescribeQueueRequest {
+        let request = m::DescribeQueueRequest {
             queue: queue.to_owned(),
             pages_of: Vec::new(),
-        });
-        request.with_handled = true;
+            with_handled: true,
+        };
         match ask_broker(shared, node, &request).await {
             Err(refusal) if refusal.code == ErrorCode::GroupNotFound => {}
             described => pages = described?.handled.unwrap_or_default(),

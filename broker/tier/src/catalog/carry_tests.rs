@@ -7,7 +7,7 @@ use highwater_protocol::ids::{Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     ConfigEntry, HandledLetters, RESTORE_ID, TierObject, TierPointer,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::{Catalog, Doubts};
 use crate::queues::SavedLetters;

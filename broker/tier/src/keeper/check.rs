@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
@@ -115,6 +116,7 @@ impl Keeper {
             bytes: 0,
             faults: Vec::new(),
             next: None,
+            reserved: Reserved,
         };
         let conflict = self.state.lock().conflict(&view);
         if let Some(message) = conflict {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use highwater_config::CleanupPolicy;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::fetch::TierRead;
 
@@ -22,6 +23,7 @@ fn request(deep: bool, action: TierAction) -> CheckTierRequest {
         from: Offset::ZERO,
         deep,
         action,
+        reserved: Reserved,
     }
 }
 

@@ -50,6 +50,7 @@ pub(super) fn saved(stuck: u8, next: u64, mut bytes_left: usize) -> SavedQueue {
                 at: at(9),
                 next: Offset::new(next / 2),
             }],
+            handled: None,
         };
         std::future::ready(
             (request.pages_of.len() <= 2)

@@ -151,7 +151,7 @@ impl<'a> Claim<'a> {
     /// Checks that the caller has the right, and the coordinator the room, to store this.
     pub(super) async fn validate(&self, progress: &Progress) -> Result<(), AdminError> {
         let mut request = progress.request(self.queue);
-        request.base.validate_only = true;
+        request.validate_only = true;
         self.admin.alter_marks(request).await
     }
 
@@ -180,7 +180,7 @@ impl<'a> Claim<'a> {
         let mut request = Progress::to(at, cut.position).request(self.queue);
         let next = Offset::MAX;
         let ahead = m::RedrivePosition { at, next };
-        request.base.redriven.insert(0, ahead);
+        request.redriven.insert(0, ahead);
         self.confirm().await?;
         self.admin.alter_marks(request).await?;
         let mut marks = Marks::default();

@@ -32,9 +32,7 @@ pub(super) struct Progress {
 }
 
 impl Marks {
-    pub(super) fn by_partition(
-        queue: &m::ExtendedDescribeQueueResponse,
-    ) -> BTreeMap<TopicPartition, Self> {
+    pub(super) fn by_partition(queue: &m::DescribeQueueResponse) -> BTreeMap<TopicPartition, Self> {
         let mut all = BTreeMap::<_, Self>::new();
         for one in &queue.redriven {
             all.entry(one.at).or_default().position = one.next;
@@ -92,10 +90,10 @@ impl Progress {
         }
     }
 
-    pub(super) fn request(&self, queue: &str) -> m::ExtendedAlterQueueRequest {
+    pub(super) fn request(&self, queue: &str) -> m::AlterQueueRequest {
         let (at, next) = (self.at, self.position);
         let mut request = marking(queue, &self.handled);
-        request.base.redriven.push(m::RedrivePosition { at, next });
+        request.redriven.push(m::RedrivePosition { at, next });
         request
     }
 }
@@ -134,12 +132,12 @@ impl Admin {
     pub(super) async fn queue_with_marks(
         &self,
         name: &str,
-    ) -> Result<m::ExtendedDescribeQueueResponse, AdminError> {
-        let mut request = m::ExtendedDescribeQueueRequest::from(m::DescribeQueueRequest {
+    ) -> Result<m::DescribeQueueResponse, AdminError> {
+        let request = m::DescribeQueueRequest {
             queue: name.to_owned(),
             pages_of: Vec::new(),
-        });
-        request.with_handled = true;
+            with_handled: true,
+        };
         let (core, subject) = (self.core(), Coordinated::group(name));
         let answer = core.ask_coordinator(&subject, || request.clone(), |_| None);
         answer.await.map_err(|error| about(name, error))
@@ -147,7 +145,7 @@ impl Admin {
 
     pub(super) async fn alter_marks(
         &self,
-        request: m::ExtendedAlterQueueRequest,
+        request: m::AlterQueueRequest,
     ) -> Result<(), AdminError> {
         let name = request.queue.as_str();
         let (core, subject) = (self.core(), Coordinated::group(name));
@@ -160,9 +158,8 @@ impl Admin {
     }
 }
 
-fn marking(queue: &str, handled: &[HandledLetters]) -> m::ExtendedAlterQueueRequest {
-    let base = m::AlterQueueRequest::new(queue, QueueAction::Change);
-    let mut request = m::ExtendedAlterQueueRequest::from(base);
+fn marking(queue: &str, handled: &[HandledLetters]) -> m::AlterQueueRequest {
+    let mut request = m::AlterQueueRequest::new(queue, QueueAction::Change);
     request.handled = handled.to_vec();
     request
 }

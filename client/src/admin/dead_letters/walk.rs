@@ -112,7 +112,7 @@ impl<'a> Walk<'a> {
     pub(super) async fn begin(
         admin: &'a Admin,
         queue: &'a str,
-        stored: &m::ExtendedDescribeQueueResponse,
+        stored: &m::DescribeQueueResponse,
         selection: LetterSelection,
     ) -> Result<(Self, Vec<Stretch>), AdminError> {
         let walk = Self {

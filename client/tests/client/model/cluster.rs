@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_client::ErrorCode;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::random::Random;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -114,7 +114,7 @@ pub enum Change {
     },
     Coordinate(u32),
     /// The next request of this API meets a fault.
-    GroupRequest(ApiKey, GroupVerdict),
+    GroupRequest(Api, GroupVerdict),
     /// All requests to the coordinator meet a fault, until the cluster heals.
     GroupRequests(GroupVerdict),
     /// The coordinator's clock jumps, so it ends sessions whose members still rely on them.
@@ -145,7 +145,7 @@ impl Change {
             },
             11 => Self::Coordinate(node),
             12..=13 => {
-                let api = *random.one_of(&[ApiKey::GroupHeartbeat, ApiKey::OffsetCommit]);
+                let api = *random.one_of(&[Api::GroupHeartbeat, Api::OffsetCommit]);
                 Self::GroupRequest(api, *random.one_of(&GROUP_FAULTS))
             }
             14 => Self::GroupRequests(*random.one_of(&GROUP_FAULTS)),
@@ -158,12 +158,12 @@ impl Change {
 #[derive(Debug, Default)]
 struct Faults {
     batches: VecDeque<BatchFault>,
-    group_requests: VecDeque<(ApiKey, GroupVerdict)>,
+    group_requests: VecDeque<(Api, GroupVerdict)>,
     all_group_requests: Option<GroupVerdict>,
 }
 
 impl Faults {
-    fn of_group_request(&mut self, api: ApiKey) -> GroupVerdict {
+    fn of_group_request(&mut self, api: Api) -> GroupVerdict {
         let place = self.group_requests.iter().position(|(of, _)| *of == api);
         let own = place.and_then(|place| self.group_requests.remove(place));
         let verdict = own.map(|(_, verdict)| verdict).or(self.all_group_requests);

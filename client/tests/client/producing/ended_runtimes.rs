@@ -1,7 +1,7 @@
 //! A producer outlives the runtime on which it was built, or says why it cannot.
 
 use highwater_client::{Client, ErrorCode, SendError, TransactionError, TransactionResult};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::{
@@ -100,7 +100,7 @@ fn a_commit_that_the_end_of_its_runtime_interrupts_is_completed_by_the_clients_t
             broker.on_group_request(|_| GroupVerdict::Refuse(ErrorCode::CoordinatorLoading));
             tokio::select! {
                 committed = transaction.commit() => panic!("{committed:?}"),
-                () = broker.more_requests_than(ApiKey::EndTransaction, 0) => {}
+                () = broker.more_requests_than(Api::EndTransaction, 0) => {}
             }
             producer
         });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use highwater_client::SendError;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 
 use super::{SHORT, once_accepted, rejection};
 use crate::support::{
@@ -18,7 +18,7 @@ async fn concurrent_first_sends_share_one_request_and_keep_their_order() {
     let (broker, producer) = start_producer(1).await;
     let results = soon(join_all((0..20).map(|n| producer.send(record(n))))).await;
     assert!(results.iter().all(Result::is_ok));
-    assert_eq!(broker.requests(ApiKey::Metadata), 1);
+    assert_eq!(broker.requests(Api::Metadata), 1);
     assert_eq!(broker.values(0), numbers(20));
 }
 

@@ -11,7 +11,7 @@ use highwater_client::{
 };
 use highwater_conformance::log::{Log, Refused};
 use highwater_conformance::responses::{self, Reading};
-use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::{Decoder, Wire};
 use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
@@ -47,7 +47,7 @@ impl Reply {
 /// Handles a request. `None` closes the connection.
 pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) -> Option<()> {
     let header = decode_request_header(&mut frame).unwrap();
-    let api = ApiKey::from_code(header.api).unwrap();
+    let api = Api::from_code(header.api).unwrap();
     let header = responses::Reply {
         version: header.version,
         correlation: header.correlation,
@@ -56,22 +56,22 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
     let reply = &Reply { header, outbox };
     shared.requests.lock().push(api);
     match api {
-        ApiKey::Hello => hello(shared, &body(frame, reply), reply),
+        Api::Hello => hello(shared, &body(frame, reply), reply),
         _ if *shared.recovering.lock() => reply.refuse(ErrorCode::Busy, "recovering"),
-        ApiKey::Metadata => reply.send(&metadata(shared, &body(frame, reply))),
-        ApiKey::Produce => return produce(shared, body(frame, reply), reply),
-        ApiKey::Fetch => fetch(shared, body(frame, reply), reply),
-        ApiKey::CreateTopics => reply.send(&create_topics(shared, body(frame, reply))),
-        ApiKey::DeleteTopics => reply.send(&delete_topics(shared, body(frame, reply))),
-        ApiKey::InitProducerId => init_producer_id(shared, reply),
-        ApiKey::ListOffsets => reply.send(&list_offsets(shared, &body(frame, reply))),
-        ApiKey::FindCoordinator => reply.send(&find_coordinator(shared, body(frame, reply))),
-        ApiKey::GroupHeartbeat
-        | ApiKey::OffsetCommit
-        | ApiKey::OffsetFetch
-        | ApiKey::DescribeGroups
-        | ApiKey::InitTransactions
-        | ApiKey::EndTransaction => return groups::handle(shared, api, frame, reply),
+        Api::Metadata => reply.send(&metadata(shared, &body(frame, reply))),
+        Api::Produce => return produce(shared, body(frame, reply), reply),
+        Api::Fetch => fetch(shared, body(frame, reply), reply),
+        Api::CreateTopics => reply.send(&create_topics(shared, body(frame, reply))),
+        Api::DeleteTopics => reply.send(&delete_topics(shared, body(frame, reply))),
+        Api::InitProducerId => init_producer_id(shared, reply),
+        Api::ListOffsets => reply.send(&list_offsets(shared, &body(frame, reply))),
+        Api::FindCoordinator => reply.send(&find_coordinator(shared, body(frame, reply))),
+        Api::GroupHeartbeat
+        | Api::OffsetCommit
+        | Api::OffsetFetch
+        | Api::DescribeGroups
+        | Api::InitTransactions
+        | Api::EndTransaction => return groups::handle(shared, api, frame, reply),
         other => {
             let message = format!("the fake broker does not do {other:?}");
             reply.refuse(ErrorCode::Unsupported, &message);
@@ -273,7 +273,7 @@ fn refusal(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResul
     responses::produced(partition, Err(refused), Offset::ZERO)
 }
 
-fn fetch(shared: &Arc<Shared>, request: m::ExtendedFetchRequest, reply: &Reply) {
+fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: &Reply) {
     let named = request.topics.iter().map(|topic| topic.partitions.len());
     shared.named.fetch_add(named.sum(), Ordering::SeqCst);
     let follower = *shared.redirects_to.lock();
@@ -297,9 +297,8 @@ fn fetch(shared: &Arc<Shared>, request: m::ExtendedFetchRequest, reply: &Reply) 
 }
 
 /// Names a follower in place of the records.
-fn redirect(response: m::FetchResponse, follower: u32) -> m::ExtendedFetchResponse {
-    let mut response = m::ExtendedFetchResponse::from(response);
-    for topic in &mut response.base.topics {
+fn redirect(mut response: m::FetchResponse, follower: u32) -> m::FetchResponse {
+    for topic in &mut response.topics {
         let results = topic.partitions.iter_mut();
         for result in results.filter(|result| result.error == ErrorCode::None) {
             result.records = Bytes::new();
@@ -329,10 +328,10 @@ fn led_log<'a>(
     }
 }
 
-fn read(shared: &Shared, request: &m::ExtendedFetchRequest) -> Reading {
+fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
     let topics = shared.world.topics.lock();
     let as_follower = shared.as_follower.lock().filter(|_| request.rack.is_some());
-    let mut reading = responses::fetch(&request.base, |id, asked| match as_follower {
+    let mut reading = responses::fetch(&request, |id, asked| match as_follower {
         None => led_log(shared, &topics, id, asked.partition),
         Some(ErrorCode::None) => {
             let topic = topics.values().find(|topic| topic.id == id).unwrap();

@@ -8,7 +8,7 @@ use highwater_client::{ErrorCode, LeaderEpoch, NodeId};
 use highwater_conformance::responses;
 use highwater_coordination::groups::{GroupReply, GroupRequest};
 use highwater_coordination::transactions::Identity;
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::messages as m;
 
@@ -21,7 +21,7 @@ use super::transactions;
 pub struct GroupCall {
     /// Number of the call, counted from 0 over all of these requests.
     pub number: usize,
-    pub api: ApiKey,
+    pub api: Api,
 }
 
 /// The action of the coordinator.
@@ -55,12 +55,7 @@ pub(super) fn find_coordinator(
 }
 
 /// Handles a request to the coordinator. `None` closes the connection.
-pub(super) fn handle(
-    shared: &Arc<Shared>,
-    api: ApiKey,
-    frame: Decoder,
-    reply: &Reply,
-) -> Option<()> {
+pub(super) fn handle(shared: &Arc<Shared>, api: Api, frame: Decoder, reply: &Reply) -> Option<()> {
     let world = &shared.world;
     let refuse = |code: ErrorCode| {
         let message = format!("refused with {code} by the script");
@@ -80,18 +75,18 @@ pub(super) fn handle(
         GroupVerdict::Lose => return Some(()),
         GroupVerdict::Answer | GroupVerdict::AnswerNobody | GroupVerdict::HangUp => {}
     }
-    if matches!(api, ApiKey::InitTransactions | ApiKey::EndTransaction) {
+    if matches!(api, Api::InitTransactions | Api::EndTransaction) {
         let is_answered = verdict == GroupVerdict::Answer;
         transactions::handle(shared, api, frame, reply, is_answered);
         return (verdict != GroupVerdict::HangUp).then_some(());
     }
     let request = match api {
-        ApiKey::GroupHeartbeat => GroupRequest::Heartbeat {
+        Api::GroupHeartbeat => GroupRequest::Heartbeat {
             request: body(frame, reply),
             client_name: "test".to_owned(),
             client_host: "localhost".to_owned(),
         },
-        ApiKey::OffsetCommit => {
+        Api::OffsetCommit => {
             let commit: m::OffsetCommitRequest = body(frame, reply);
             if let Some(transaction) = &commit.transaction {
                 let identity = Identity {
@@ -105,14 +100,14 @@ pub(super) fn handle(
             }
             GroupRequest::Commit(commit)
         }
-        ApiKey::OffsetFetch => {
+        Api::OffsetFetch => {
             let mut request: m::OffsetFetchRequest = body(frame, reply);
             GroupRequest::Fetch {
                 group: request.groups.pop().unwrap(),
                 stable_only: request.stable_only,
             }
         }
-        ApiKey::DescribeGroups => {
+        Api::DescribeGroups => {
             let mut request: m::DescribeGroupsRequest = body(frame, reply);
             GroupRequest::Describe(request.groups.pop().unwrap())
         }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_client::{ClusterId, ErrorCode, Offset, PartitionId, TopicId};
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::FrameReader;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_transport::free_loopback_addresses;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -67,12 +67,12 @@ pub(super) type Script = Box<dyn FnMut(&ProduceCall) -> Verdict + Send>;
 pub(super) struct Shared {
     pub(super) world: Arc<World>,
     pub(super) node: u32,
-    pub(super) requests: Mutex<Vec<ApiKey>>,
+    pub(super) requests: Mutex<Vec<Api>>,
     /// Number of partitions that all fetches have named.
     pub(super) named: AtomicUsize,
     connections: AtomicUsize,
     address: Mutex<String>,
-    pub(super) apis: Mutex<Vec<ApiKey>>,
+    pub(super) apis: Mutex<Vec<Api>>,
     hang_up: watch::Sender<u64>,
     pub(super) corrupt_fetches: Mutex<bool>,
     /// The follower that this broker names to readers with a rack.
@@ -80,7 +80,7 @@ pub(super) struct Shared {
     /// What it answers readers with a rack, if it acts as their follower.
     pub(super) as_follower: Mutex<Option<ErrorCode>>,
     /// An API of which it lacks the later versions, and its highest one.
-    pub(super) version_limit: Mutex<Option<(ApiKey, u16)>>,
+    pub(super) version_limit: Mutex<Option<(Api, u16)>>,
     /// The size of the largest request that it announces, if that is not the default.
     pub(super) frame_limit: Mutex<Option<u32>>,
     /// Requests are neither read nor answered.
@@ -126,7 +126,7 @@ impl FakeBroker {
         let shared = Arc::new(Shared {
             world,
             node,
-            apis: Mutex::new(ApiKey::ALL.to_vec()),
+            apis: Mutex::new(Api::ALL.to_vec()),
             ..Shared::default()
         });
         let mut broker = Self {
@@ -274,13 +274,13 @@ impl FakeBroker {
     }
 
     /// Number of requests of an API so far.
-    pub fn requests(&self, api: ApiKey) -> usize {
+    pub fn requests(&self, api: Api) -> usize {
         let requests = self.shared.requests.lock();
         requests.iter().filter(|seen| **seen == api).count()
     }
 
     /// Waits until there were more than `count` requests of an API.
-    pub async fn more_requests_than(&self, api: ApiKey, count: usize) {
+    pub async fn more_requests_than(&self, api: Api, count: usize) {
         let what = format!("more than {count} requests of {api:?}");
         eventually(&what, || self.requests(api) > count).await;
     }
@@ -322,12 +322,12 @@ impl FakeBroker {
     }
 
     /// Removes an API from the supported ones.
-    pub fn drop_api(&self, api: ApiKey) {
+    pub fn drop_api(&self, api: Api) {
         self.shared.apis.lock().retain(|offered| *offered != api);
     }
 
     /// Offers an API only up to this version, like an older broker.
-    pub fn limit_version(&self, api: ApiKey, highest: u16) {
+    pub fn limit_version(&self, api: Api, highest: u16) {
         *self.shared.version_limit.lock() = Some((api, highest));
     }
 

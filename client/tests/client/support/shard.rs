@@ -7,7 +7,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::shard::{At, Decision, Machine, ShardRecord, Ticket};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicName};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 /// The creation of a topic with one replica.
 pub fn topic_created(id: TopicId, name: &str, partitions: u32) -> MetadataRecord {

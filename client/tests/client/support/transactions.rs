@@ -7,7 +7,7 @@ use highwater_coordination::groups::{GroupRequest, TransactionEnd};
 use highwater_coordination::transactions::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply as Answer, Request, TopicPartition,
 };
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::messages as m;
@@ -22,15 +22,9 @@ use super::world::World;
 pub(super) const OFFSETS: TopicPartition = (TopicId::from_bytes([0xff; 16]), PartitionId::new(0));
 
 /// Handles a request to the coordinator. `is_answered`: otherwise the response is lost.
-pub(super) fn handle(
-    shared: &Shared,
-    api: ApiKey,
-    frame: Decoder,
-    reply: &Reply,
-    is_answered: bool,
-) {
+pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, is_answered: bool) {
     let (transactional_id, request) = match api {
-        ApiKey::InitTransactions => {
+        Api::InitTransactions => {
             let asked: m::InitTransactionsRequest = body(frame, reply);
             let request = ProducerRequest::Initialize {
                 timeout_ms: asked.timeout_ms,
@@ -38,7 +32,7 @@ pub(super) fn handle(
             };
             (asked.transactional_id, request)
         }
-        ApiKey::EndTransaction => {
+        Api::EndTransaction => {
             let asked: m::EndTransactionRequest = body(frame, reply);
             let request = ProducerRequest::End {
                 identity: identity(&asked.identity),
@@ -65,7 +59,7 @@ pub(super) fn handle(
                 producer_id: next.producer_id,
                 producer_epoch: next.epoch,
             };
-            if api == ApiKey::InitTransactions {
+            if api == Api::InitTransactions {
                 reply.send(&m::InitTransactionsResponse { identity });
             } else {
                 reply.send(&m::EndTransactionResponse { identity });

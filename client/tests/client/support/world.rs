@@ -10,7 +10,7 @@ use highwater_client::{ClusterId, ErrorCode, PartitionId, TopicId};
 use highwater_coordination::groups::Groups;
 use highwater_coordination::transactions::Transactions;
 use highwater_protocol::messages::CoordinatorKind;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{SECURITY, THROTTLES};
 
 use super::messages::check;

@@ -1,6 +1,7 @@
 //! The frames of the administration of a cluster, and of what brokers send each other.
 
 use bytes::Bytes;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
@@ -8,7 +9,7 @@ use highwater_protocol::ids::{
     PartitionId, ProducerEpoch, ProducerId, StartNumber, Timestamp,
 };
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::KNOWN;
 use super::messages::{check, check_in, cluster_id, message, nodes, text, topic_id, topic_result};
@@ -128,19 +129,20 @@ fn discover_request_and_response_match_their_vectors() {
 
 #[test]
 fn join_cluster_request_and_response_match_their_vectors() {
-    let request = JoinClusterRequest {
+    let mut request = JoinClusterRequest {
         directory: directory(),
         node_id: None,
         listeners: vec![Listener::for_clients("10.0.0.3", 7171)],
         metadata_versions: KNOWN,
+        may_replace: false,
+        returns: false,
     };
-    let response = JoinClusterResponse {
+    let mut response = JoinClusterResponse {
         cluster_id: cluster_id(),
         node_id: node(3),
+        replaces: false,
     };
     check(62, &request, &response);
-    let mut request = ExtendedJoinClusterRequest::from(request);
-    let mut response = ExtendedJoinClusterResponse::from(response);
     (request.may_replace, response.replaces) = (true, true);
     check_in(ApiVersion(2), 62, &request, &response);
     request.returns = true;
@@ -173,7 +175,7 @@ fn register_broker_request_and_response_match_their_vectors() {
 
 #[test]
 fn broker_heartbeat_request_and_response_match_their_vectors() {
-    let request = BrokerHeartbeatRequest {
+    let mut request = BrokerHeartbeatRequest {
         node_id: node(3),
         broker_epoch: BrokerEpoch::new(230),
         metadata_index: 240,
@@ -188,18 +190,19 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         log_bytes: 123_456_789,
         disk_free_bytes: 5_000_000_000,
         disk_total_bytes: 8_000_000_000,
+        clock: None,
+        disk: None,
+        settings: None,
     };
-    let response = BrokerHeartbeatResponse {
+    let mut response = BrokerHeartbeatResponse {
         fenced: false,
         may_shut_down: true,
         session_timeout_ms: 6000,
         metadata_index: 77,
+        medians: None,
     };
     check(64, &request, &response);
 
-    let mut request = ExtendedBrokerHeartbeatRequest::from(request);
-    let mut response = ExtendedBrokerHeartbeatResponse::from(response);
-    check(64, &request, &response);
     request.clock = Some(Timestamp::from_millis(1_700_000_000_002));
     response.medians = Some(ClockMedians {
         lower: Timestamp::from_millis(1_700_000_000_003),
@@ -320,20 +323,25 @@ fn the_messages_that_confirm_a_broker_failure_match_their_vectors() {
         timeout_ms: 1200,
         session_ms: 0,
         metadata_index: 500,
+        reserved: Reserved,
     };
     let response = WitnessResponse {
         broker_epoch: BrokerEpoch::new(220),
         agrees: true,
+        reserved: Reserved,
     };
-    let mut request = ExtendedWitnessRequest::from(request);
-    let mut response = ExtendedWitnessResponse::from(response);
     check(198, &request, &response);
+    check_in(ApiVersion(2), 198, &request, &response);
+}
+
+#[test]
+fn probe_link_request_and_response_match_their_vectors() {
     let part = |condition, latency_ms| PartHealth {
         condition,
         latency_ms,
         is_slower: condition == PartCondition::Slow,
     };
-    request.probe = Some(Probe {
+    let probe = Probe {
         incarnation: IncarnationId::from_bytes([7; 16]),
         round: 12,
         disk: part(PartCondition::Sound, 2),
@@ -342,9 +350,12 @@ fn the_messages_that_confirm_a_broker_failure_match_their_vectors() {
             health: part(PartCondition::Slow, 400),
         }],
         padding: vec![0; 4].into(),
-    });
-    response.probe = None;
-    check_in(ApiVersion(2), 198, &request, &response);
+    };
+    let request = ProbeLinkRequest {
+        from: node(1),
+        probe: probe.clone(),
+    };
+    check(126, &request, &ProbeLinkResponse { probe });
 }
 
 fn log_id(term: u64, leader: u32, index: u64) -> RaftLogId {
@@ -465,14 +476,14 @@ fn raft_probe_request_and_response_match_their_vectors() {
         target: node(1),
         from: node(2),
     };
-    let response = RaftProbeResponse {
+    let mut response = RaftProbeResponse {
         term: 5,
         leader: Some(node(3)),
         last: Some(log_id(5, 3, 77)),
+        unproven_ms: None,
+        required: None,
     };
     check(70, &request, &response);
-    let request = ExtendedRaftProbeRequest::from(request);
-    let mut response = ExtendedRaftProbeResponse::from(response);
     response.unproven_ms = Some(30_000);
     response.required = Some(log_id(5, 3, 80));
     check_in(ApiVersion(2), 70, &request, &response);
@@ -497,15 +508,16 @@ fn replica_logs_request_and_response_match_their_vectors() {
             log(0, ErrorCode::None, Some(4), 5000, 4990),
             log(1, ErrorCode::PartitionOffline, None, 0, 0),
         ],
+        histories: Vec::new(),
     };
     check(71, &request, &response);
 
     let topics = partitions(&[0]);
-    let request = ExtendedReplicaLogsRequest::from(ReplicaLogsRequest { topics });
-    let mut response = ExtendedReplicaLogsResponse::from(ReplicaLogsResponse {
+    let request = ReplicaLogsRequest { topics };
+    let mut response = ReplicaLogsResponse {
         logs: vec![log(0, ErrorCode::None, Some(6), 5000, 4990)],
         ..response
-    });
+    };
     let span = |epoch, end| EpochSpan {
         epoch: LeaderEpoch::new(epoch),
         end: Offset::new(end),

@@ -3,7 +3,7 @@
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{ENDED_CERTIFICATES, SECURITY};
 
 use super::messages::{check, message, text};

@@ -1,6 +1,7 @@
 //! The frames with which a broker reports about itself, and about moves.
 
 use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::*;
 
@@ -117,7 +118,10 @@ fn describe_load_request_and_response_match_their_vectors() {
 
 #[test]
 fn describe_settings_request_and_response_match_their_vectors() {
-    let request = DescribeSettingsRequest { reserved: false };
+    let request = DescribeSettingsRequest {
+        reserved: false,
+        also_reserved: Reserved,
+    };
     let response = DescribeSettingsResponse {
         settings: vec![BrokerSetting {
             key: "rack".into(),
@@ -127,22 +131,23 @@ fn describe_settings_request_and_response_match_their_vectors() {
             doc: "The rack.".into(),
             is_individual: true,
         }],
+        log_level: None,
     };
     check(16, &request, &response);
 
-    let mut request = ExtendedDescribeSettingsRequest::from(request);
-    request.log_level = Some(LogLevelChange {
-        filter: Some("debug".into()),
-        duration_ms: 60_000,
-    });
-    let mut response = ExtendedDescribeSettingsResponse::from(response);
-    response.base.settings.clear();
-    response.log_level = Some(LogLevel {
+    let log_level = LogLevel {
         configured: "info".into(),
         temporary: Some("debug".into()),
         left_ms: 60_000,
-    });
+    };
+    let response = DescribeSettingsResponse {
+        settings: Vec::new(),
+        log_level: Some(log_level.clone()),
+    };
     check_in(ApiVersion(2), 16, &request, &response);
+
+    let request = SetLogLevelRequest::new(Some("debug".into()), 60_000);
+    check(121, &request, &SetLogLevelResponse::new(log_level));
 }
 
 #[test]

@@ -246,6 +246,7 @@ fn fetch_request(replica: Option<FetchReplica>, partition: FetchPartition) -> Fe
             topic_id: topic_id(),
             partitions: vec![partition],
         }],
+        ..FetchRequest::default()
     }
 }
 
@@ -269,6 +270,8 @@ pub(super) fn fetched(end: u64, batch: &str) -> FetchResponse {
                 time_floor: None,
             }],
         }],
+        redirects: Vec::new(),
+        session_id: None,
     }
 }
 

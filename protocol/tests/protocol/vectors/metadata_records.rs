@@ -5,7 +5,7 @@ use highwater_protocol::ids::{
     TopicName,
 };
 use highwater_protocol::messages::{ConfigEntry, Listener};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::cluster_messages::{directory, incarnation};
 use super::messages::{cluster_id, config_changes, nodes, topic_id};

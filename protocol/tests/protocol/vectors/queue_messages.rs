@@ -1,6 +1,7 @@
 //! The frames and records of queues.
 
 use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::*;
@@ -93,7 +94,7 @@ fn progress() -> QueueProgress {
 
 #[test]
 fn alter_queue_request_and_response_match_their_vectors() {
-    let request = AlterQueueRequest {
+    let mut request = AlterQueueRequest {
         queue: "mail".into(),
         action: QueueAction::Create,
         settings: vec![ConfigChange {
@@ -111,13 +112,13 @@ fn alter_queue_request_and_response_match_their_vectors() {
         redriven: vec![redriven()],
         needs_no_members: true,
         validate_only: false,
+        handled: Vec::new(),
     };
-    let response = AlterQueueResponse {
+    let mut response = AlterQueueResponse {
         definition: definition(),
+        stores_handled: false,
     };
     check(110, &request, &response);
-    let mut request = ExtendedAlterQueueRequest::from(request);
-    let mut response = ExtendedAlterQueueResponse::from(response);
     request.handled = handled();
     response.stores_handled = true;
     check_in(ApiVersion(2), 110, &request, &response);
@@ -125,11 +126,12 @@ fn alter_queue_request_and_response_match_their_vectors() {
 
 #[test]
 fn describe_queue_request_and_response_match_their_vectors() {
-    let request = DescribeQueueRequest {
+    let mut request = DescribeQueueRequest {
         queue: "mail".into(),
         pages_of: vec![at()],
+        with_handled: false,
     };
-    let response = DescribeQueueResponse {
+    let mut response = DescribeQueueResponse {
         definition: definition(),
         topics: vec![TopicName::new("orders").unwrap()],
         members: vec![QueueMember {
@@ -151,10 +153,9 @@ fn describe_queue_request_and_response_match_their_vectors() {
             pages: vec![page()],
         }],
         redriven: vec![redriven()],
+        handled: None,
     };
     check(111, &request, &response);
-    let mut request = ExtendedDescribeQueueRequest::from(request);
-    let mut response = ExtendedDescribeQueueResponse::from(response);
     request.with_handled = true;
     response.handled = Some(handled());
     check_in(ApiVersion(2), 111, &request, &response);
@@ -204,6 +205,7 @@ fn lease_request_and_response_match_their_vectors() {
         records_max: 16,
         bytes_max: 65_536,
         partitions: vec![at()],
+        reserved: Reserved,
     };
     let response = LeaseResponse {
         throttle_ms: 1,
@@ -218,34 +220,21 @@ fn lease_request_and_response_match_their_vectors() {
             leases: vec![lease()],
             records: vec![9, 9].into(),
         }],
+        reserved: Reserved,
     };
     check(114, &request, &response);
+    check_in(ApiVersion(2), 114, &request, &response);
 }
 
 #[test]
 fn a_peek_and_its_response_match_their_vectors() {
-    let mut request = ExtendedLeaseRequest::from(LeaseRequest {
-        queue: "mail".into(),
-        member_id: "peek".into(),
-        wait_ms_max: 0,
-        records_max: 0,
-        bytes_max: 0,
-        partitions: Vec::new(),
-    });
-    request.peek = Some(QueuePeek {
+    let peek = QueuePeek {
         at: at(),
         from: Offset::new(40),
         states: vec![JobState::Running, JobState::BackingOff],
         jobs_max: 100,
-    });
-    let mut response = ExtendedLeaseResponse::from(LeaseResponse {
-        throttle_ms: 0,
-        waited_ms: 0,
-        lease_ms: 0,
-        is_alone: false,
-        partitions: Vec::new(),
-    });
-    response.peeked = Some(PeekedPartition {
+    };
+    let peeked = PeekedPartition {
         jobs: vec![PeekedJob {
             offset: Offset::new(41),
             state: JobState::BackingOff,
@@ -257,8 +246,9 @@ fn a_peek_and_its_response_match_their_vectors() {
         has_more: false,
         next: Offset::new(42),
         end: Offset::new(50),
-    });
-    check_in(ApiVersion(2), 114, &request, &response);
+    };
+    let request = PeekQueueRequest::new("mail".into(), peek);
+    check(122, &request, &PeekQueueResponse::new(peeked));
 }
 
 #[test]
@@ -328,6 +318,7 @@ fn store_queue_request_and_response_match_their_vectors() {
             pages: vec![page()],
             report: report(),
         }],
+        reserved: Reserved,
     };
     let response = StoreQueueResponse {
         definition: Some(definition()),
@@ -336,23 +327,19 @@ fn store_queue_request_and_response_match_their_vectors() {
             message: None,
             room: 100_000,
         }],
+        reserved: Reserved,
     };
     check(117, &request, &response);
+    check_in(ApiVersion(2), 117, &request, &response);
 }
 
 #[test]
 fn a_reminder_and_its_response_match_their_vectors() {
-    let mut request = ExtendedStoreQueueRequest::from(StoreQueueRequest {
+    let request = RemindQueueRequest {
         queue: "mail".into(),
-        partitions: Vec::new(),
-    });
-    request.reminder = Some(QueueReminder { load: vec![at()] });
-    let mut response = ExtendedStoreQueueResponse::from(StoreQueueResponse {
-        definition: None,
-        partitions: Vec::new(),
-    });
-    response.is_reminded = true;
-    check_in(ApiVersion(2), 117, &request, &response);
+        load: vec![at()],
+    };
+    check(125, &request, &RemindQueueResponse { reserved: false });
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn a_fetch_with_a_rack_and_its_redirect_match_their_vectors() {
         bytes_max: 1 << 20,
         clean_end: None,
     };
-    let mut request = ExtendedFetchRequest::from(FetchRequest {
+    let request = FetchRequest {
         replica: None,
         wait_ms_max: 500,
         bytes_min: 1,
@@ -31,12 +31,13 @@ fn a_fetch_with_a_rack_and_its_redirect_match_their_vectors() {
             topic_id,
             partitions: vec![asked],
         }],
-    });
-    request.rack = Some(text("west"));
-    request.with_readers = vec![PartitionsOfTopic {
-        topic_id,
-        partitions: vec![partition],
-    }];
+        rack: Some(text("west")),
+        with_readers: vec![PartitionsOfTopic {
+            topic_id,
+            partitions: vec![partition],
+        }],
+        ..FetchRequest::default()
+    };
     let result = FetchPartitionResult {
         partition,
         error: ErrorCode::None,
@@ -50,17 +51,18 @@ fn a_fetch_with_a_rack_and_its_redirect_match_their_vectors() {
         time_floor: None,
         aborted: Vec::new(),
     };
-    let mut response = ExtendedFetchResponse::from(FetchResponse {
+    let response = FetchResponse {
         throttle_ms: 0,
         topics: vec![FetchTopicResult {
             topic_id,
             partitions: vec![result],
         }],
-    });
-    response.redirects = vec![FetchRedirect {
-        topic_id,
-        partition,
-        node_id: NodeId::new(2),
-    }];
+        redirects: vec![FetchRedirect {
+            topic_id,
+            partition,
+            node_id: NodeId::new(2),
+        }],
+        session_id: None,
+    };
     check_in(ApiVersion(3), 43, &request, &response);
 }

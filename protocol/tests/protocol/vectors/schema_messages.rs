@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{QUEUES, SCHEMAS};
 use highwater_protocol::schema_record::*;
 
@@ -116,7 +116,7 @@ fn a_schema_of_the_largest_size_is_stored_whole() {
 #[test]
 fn malformed_or_unknown_schema_registry_records_fail_to_decode() {
     for (key, value) in [
-        ("0004 0000", None),
+        ("0005 0000", None),
         ("0001 00000007", None),
         ("0003 0000", Some("0002 00 00")),
         ("0003 0000", Some("0001 01 07 00")),

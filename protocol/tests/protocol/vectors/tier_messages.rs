@@ -1,10 +1,11 @@
 //! The frames and records of tiered storage.
 
 use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::*;
 use highwater_protocol::messages::*;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::TIERED;
 
 use super::messages::{check, check_in};
@@ -114,6 +115,7 @@ fn check_tier_request_and_response_match_their_vectors() {
         from: Offset::new(3),
         deep: false,
         action: TierAction::Repair,
+        reserved: Reserved,
     };
     let response = CheckTierResponse {
         objects: 1,
@@ -126,16 +128,16 @@ fn check_tier_request_and_response_match_their_vectors() {
             is_repaired: true,
         }],
         next: Some(Offset::new(4)),
+        reserved: Reserved,
     };
     check(103, &request, &response);
 
-    let end = Some(Offset::new(5));
-    let mut request = ExtendedCheckTierRequest::from(request);
-    request.flush = Some(PartitionFlush { end });
-    let mut response = ExtendedCheckTierResponse::from(response);
-    let obstacle = Some("why".into());
-    response.flush = Some(FlushProgress { end, obstacle });
     check_in(ApiVersion(2), 103, &request, &response);
+
+    let (end, obstacle) = (Some(Offset::new(5)), Some("why".into()));
+    let request = FlushTierRequest::new(request.topic_id, request.partition, end);
+    let response = FlushTierResponse::new(FlushProgress { end, obstacle });
+    check(123, &request, &response);
 }
 
 #[test]
@@ -145,6 +147,7 @@ fn recover_tier_request_and_response_match_their_vectors() {
         name: "name".into(),
         position: 3,
         length: 4,
+        reserved: Reserved,
     };
     let response = RecoverTierResponse {
         objects: vec![ListedObject {
@@ -152,14 +155,14 @@ fn recover_tier_request_and_response_match_their_vectors() {
             bytes: 2,
         }],
         bytes: Some(vec![9; 2].into()),
+        reserved: Reserved,
     };
     check(104, &request, &response);
 
-    let mut request = ExtendedRecoverTierRequest::from(request);
-    request.save_within_ms = Some(5);
-    let mut response = ExtendedRecoverTierResponse::from(response);
-    response.catalog_time = Some(Timestamp::from_millis(6));
     check_in(ApiVersion(2), 104, &request, &response);
+
+    let response = SaveCatalogResponse::new(Timestamp::from_millis(6));
+    check(124, &SaveCatalogRequest::new(5), &response);
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn abort_hanging_transaction_request_and_response_match_their_vectors() {
 
 #[test]
 fn write_markers_request_and_response_match_their_vectors() {
-    let request = WriteMarkersRequest {
+    let mut request = WriteMarkersRequest {
         coordinator: PartitionId::new(9),
         markers: vec![TransactionMarker {
             identity: identity(4),
@@ -159,6 +159,7 @@ fn write_markers_request_and_response_match_their_vectors() {
             topics: topics(),
             decided: None,
         }],
+        fence: None,
     };
     let response = WriteMarkersResponse {
         markers: vec![TransactionMarkerResult {
@@ -170,13 +171,6 @@ fn write_markers_request_and_response_match_their_vectors() {
                 ],
             }],
         }],
-    };
-    check(97, &request, &response);
-
-    let mut request = FencedMarkersRequest {
-        coordinator: request.coordinator,
-        markers: request.markers,
-        fence: None,
     };
     check(97, &request, &response);
 

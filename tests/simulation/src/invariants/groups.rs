@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use highwater_coordination::cluster_time::PAUSE_MS;
-use highwater_coordination::groups::{ExtendedOffsetsRecord, GroupSettings, Groups};
+use highwater_coordination::groups::{GroupSettings, Groups, OffsetsRecord};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::shard::{At, Expired, Machine};
 use highwater_protocol::expiry_time::ExpiryTime;
@@ -123,7 +123,7 @@ fn load(log: &Log) -> Result<Groups, String> {
         for record in records.map_err(|error| error.to_string())? {
             let record = record.map_err(|error| error.to_string())?;
             let key = record.key.unwrap_or_default();
-            let record = ExtendedOffsetsRecord::decode(&key, record.value.as_ref());
+            let record = OffsetsRecord::decode(&key, record.value.as_ref());
             groups.apply(record.map_err(|error| error.to_string())?);
         }
     }

@@ -10,9 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_coordination::partition_follower::Ask;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
-use highwater_protocol::messages::{
-    ExtendedFetchRequest, FetchPartition, FetchRequest, FetchResponse,
-};
+use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse};
 use highwater_replica::fetch::Answer;
 use highwater_replica::key::Key;
 
@@ -43,7 +41,7 @@ impl Oracle {
         &mut self,
         node: usize,
         leader: usize,
-        request: &ExtendedFetchRequest,
+        request: &FetchRequest,
         followed: &[(Key, Ask, Offset)],
         failed: &BTreeSet<Key>,
         has_reported: bool,

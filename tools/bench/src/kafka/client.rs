@@ -8,7 +8,7 @@ use bytes::Bytes;
 use highwater_kafka::api::{encode_request as encode_kafka, read_response};
 use highwater_kafka::messages::fetch as kafka_fetch;
 use highwater_kafka::messages::produce as kafka_produce;
-use highwater_protocol::api_key::Request;
+use highwater_protocol::api::Request;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_body, decode_response_header, encode_request};
@@ -99,6 +99,7 @@ impl Protocol for Own {
                     clean_end: None,
                 }],
             }],
+            ..m::FetchRequest::default()
         })
     }
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_protocol::group_record::GroupRecord;
-use highwater_protocol::queue_record::{ExtendedOffsetsRecord, ExtendedQueueRecord, QueueRecord};
+use highwater_protocol::queue_record::{OffsetsRecord, QueueRecord};
 use highwater_protocol::record::RecordRef;
-use highwater_protocol::schema_record::ExtendedSchemaRecord;
+use highwater_protocol::schema_record::SchemaRecord;
 use highwater_protocol::transaction_record::TransactionRecord;
 use highwater_protocol::uptime_record::UptimeRecord;
 use serde_json::{Value, json};
@@ -30,16 +30,11 @@ pub(super) fn decode(by: WrittenBy, record: &RecordRef<'_>) -> Option<Value> {
         return Some(json!({ "uptime": uptime.spans }));
     }
     match by {
-        WrittenBy::Group => Some(
-            match ExtendedOffsetsRecord::decode(&key, value.as_ref()).ok()? {
-                ExtendedOffsetsRecord::Group(record) => of_group(&record),
-                ExtendedOffsetsRecord::Queue(record) => of_queue(&record)?,
-                _ => return None,
-            },
-        ),
-        WrittenBy::Schema => Some(json!(
-            ExtendedSchemaRecord::decode(&key, value.as_ref()).ok()?
-        )),
+        WrittenBy::Group => Some(match OffsetsRecord::decode(&key, value.as_ref()).ok()? {
+            OffsetsRecord::Group(record) => of_group(&record),
+            OffsetsRecord::Queue(record) => of_queue(&record),
+        }),
+        WrittenBy::Schema => Some(json!(SchemaRecord::decode(&key, value.as_ref()).ok()?)),
         WrittenBy::Transaction => {
             let decoded = TransactionRecord::decode(&key, value.as_ref()).ok()?;
             Some(json!({
@@ -50,10 +45,9 @@ pub(super) fn decode(by: WrittenBy, record: &RecordRef<'_>) -> Option<Value> {
     }
 }
 
-fn of_queue(record: &ExtendedQueueRecord) -> Option<Value> {
-    Some(match record {
-        ExtendedQueueRecord::Base(record) => of_queue_state(record),
-        ExtendedQueueRecord::Handled(key, bits) => {
+fn of_queue(record: &QueueRecord) -> Value {
+    match record {
+        QueueRecord::Handled(key, bits) => {
             let count = |bits: &Bytes| -> u64 {
                 bits.iter().map(|byte| u64::from(byte.count_ones())).sum()
             };
@@ -62,15 +56,9 @@ fn of_queue(record: &ExtendedQueueRecord) -> Option<Value> {
                 "handled_letters": bits.as_ref().map(count)
             })
         }
-        ExtendedQueueRecord::Member(key, value) => {
+        QueueRecord::Member(key, value) => {
             json!({ "queue": key.queue, "member": key.member_id, "state": value })
         }
-        _ => return None,
-    })
-}
-
-fn of_queue_state(record: &QueueRecord) -> Value {
-    match record {
         QueueRecord::Queue(name, value) => json!({ "queue": name, "state": value }),
         QueueRecord::Partition(name, at, value) => {
             json!({ "queue": name, "partition": at, "state": value })

@@ -7,7 +7,7 @@ use highwater_broker::RAFT_TOPIC;
 use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::frame::decode_body;
 use highwater_protocol::messages::{RaftEntry, RaftEntryKind, RaftMembership, RaftRecords};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use serde_json::{Value, json};
 
 /// Whether a segment file is in the directory of a metadata log.

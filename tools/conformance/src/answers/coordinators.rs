@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
@@ -29,24 +29,24 @@ impl Call<'_> {
     }
 
     /// Answers a request to the coordinator.
-    pub(super) fn coordinate(&mut self, api: ApiKey, frame: Decoder) -> Result<Answer, Refused> {
+    pub(super) fn coordinate(&mut self, api: Api, frame: Decoder) -> Result<Answer, Refused> {
         let reply = self.reply;
         if self.stage.coordinator.leader != Some(self.node) {
             let message = "another broker is the coordinator";
             return Ok(self.refuse(&Refused::new(ErrorCode::NotCoordinator, message)));
         }
         Ok(match api {
-            ApiKey::GroupHeartbeat => self.heartbeat(reply.request(frame)?),
-            ApiKey::OffsetCommit => {
+            Api::GroupHeartbeat => self.heartbeat(reply.request(frame)?),
+            Api::OffsetCommit => {
                 let committed = commit(self.stage, self.script, reply.request(frame)?);
                 Answer::Now(reply.encode(self.stage, &committed))
             }
-            ApiKey::OffsetFetch => reply.ok(&fetch(self.stage, reply.request(frame)?)),
-            ApiKey::InitTransactions => {
+            Api::OffsetFetch => reply.ok(&fetch(self.stage, reply.request(frame)?)),
+            Api::InitTransactions => {
                 let started = start(self.stage, &reply.request(frame)?);
                 Answer::Now(reply.encode(self.stage, &started))
             }
-            ApiKey::EndTransaction => self.end(&reply.request(frame)?),
+            Api::EndTransaction => self.end(&reply.request(frame)?),
             _ => return Err(Refused::new(ErrorCode::UnknownApi, "not offered")),
         })
     }

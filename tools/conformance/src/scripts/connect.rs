@@ -1,6 +1,6 @@
 //! Scripts for clients that connect.
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 
@@ -17,9 +17,9 @@ const ATTEMPTS_MAX: usize = 12;
 pub(crate) struct WrongCluster;
 
 impl Script for WrongCluster {
-    fn refuse(&mut self, _: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
+    fn refuse(&mut self, _: &mut Stage, _: NodeId, api: Api) -> Option<Refused> {
         let message = "this broker is of another cluster";
-        (api == ApiKey::Hello).then(|| Refused::new(ErrorCode::WrongCluster, message))
+        (api == Api::Hello).then(|| Refused::new(ErrorCode::WrongCluster, message))
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
 
@@ -307,8 +307,8 @@ fn judge_undisturbed(stage: &Stage, findings: &mut Findings) {
 }
 
 /// Whether a request needs the coordinator of the group.
-const fn is_for_coordinator(api: ApiKey) -> bool {
-    use ApiKey::{GroupHeartbeat, OffsetCommit, OffsetFetch};
+const fn is_for_coordinator(api: Api) -> bool {
+    use Api::{GroupHeartbeat, OffsetCommit, OffsetFetch};
     matches!(api, GroupHeartbeat | OffsetCommit | OffsetFetch)
 }
 
@@ -336,11 +336,11 @@ impl Script for MovedCoordinator {
         self.handover.advance(now, &mut stage.coordinator);
     }
 
-    fn refuse(&mut self, stage: &mut Stage, node: NodeId, api: ApiKey) -> Option<Refused> {
+    fn refuse(&mut self, stage: &mut Stage, node: NodeId, api: Api) -> Option<Refused> {
         if !is_for_coordinator(api) {
             return None;
         }
-        if api == ApiKey::OffsetCommit {
+        if api == Api::OffsetCommit {
             let now = stage.journal.elapsed();
             self.handover.begin(now, &mut stage.coordinator, Self::NEW);
         }
@@ -374,9 +374,9 @@ impl Script for LoadingCoordinator {
         stage.numbers.log.put(batch(5, &["5", "6", END]));
     }
 
-    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
+    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: Api) -> Option<Refused> {
         let now = stage.journal.elapsed();
-        if api == ApiKey::OffsetCommit {
+        if api == Api::OffsetCommit {
             self.since.get_or_insert(now);
         }
         let loading = Duration::from_millis(1500);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
 
@@ -34,8 +34,8 @@ pub(crate) struct Busy {
 }
 
 impl Script for Busy {
-    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
-        if api != ApiKey::Produce {
+    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: Api) -> Option<Refused> {
+        if api != Api::Produce {
             return None;
         }
         let now = stage.journal.elapsed();
@@ -74,8 +74,8 @@ impl Script for SlowStart {
         }
     }
 
-    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
-        let until = if api == ApiKey::Hello { 1000 } else { 2000 };
+    fn refuse(&mut self, stage: &mut Stage, _: NodeId, api: Api) -> Option<Refused> {
+        let until = if api == Api::Hello { 1000 } else { 2000 };
         (self.running_for(stage) < Duration::from_millis(until))
             .then(|| Refused::new(ErrorCode::Busy, "the broker is starting"))
     }

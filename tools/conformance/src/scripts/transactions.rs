@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{EndTransactionRequest, ProducerIdentity};
@@ -57,8 +57,8 @@ impl Script for LateMarkers {
         }
     }
 
-    fn refuse(&mut self, _: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
-        self.has_asked |= api == ApiKey::InitTransactions;
+    fn refuse(&mut self, _: &mut Stage, _: NodeId, api: Api) -> Option<Refused> {
+        self.has_asked |= api == Api::InitTransactions;
         None
     }
 
@@ -187,8 +187,8 @@ impl Script for MovedDuringCommit {
         self.handover.advance(now, &mut stage.coordinator);
     }
 
-    fn refuse(&mut self, stage: &mut Stage, node: NodeId, api: ApiKey) -> Option<Refused> {
-        let is_for_coordinator = matches!(api, ApiKey::InitTransactions | ApiKey::EndTransaction);
+    fn refuse(&mut self, stage: &mut Stage, node: NodeId, api: Api) -> Option<Refused> {
+        let is_for_coordinator = matches!(api, Api::InitTransactions | Api::EndTransaction);
         (is_for_coordinator && self.handover.is_refused(&mut stage.coordinator, node))
             .then(not_coordinator)
     }

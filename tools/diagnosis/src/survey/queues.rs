@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_client::moment::now;
-use highwater_client::{Admin, AdminError, NodeId, PartitionName, RequestError, TopicDescription};
+use highwater_client::{Admin, AdminError, NodeId, PartitionName, TopicDescription};
 use highwater_protocol::ids::{Offset, TopicName};
 use highwater_protocol::messages as m;
 use highwater_protocol::queue_settings::QueueSettings;
@@ -59,7 +59,7 @@ impl Queues {
         };
         let asking = of_each(nodes, scope.deadline, |node| async move {
             match admin.ask_broker(node, request).await {
-                Err(AdminError::Request(RequestError::NoCommonVersion { .. })) => Ok(None),
+                Err(AdminError::Request(error)) if error.has_no_common_version() => Ok(None),
                 answer => answer.map(Some),
             }
         });
@@ -107,6 +107,7 @@ impl Queues {
             let request = m::DescribeQueueRequest {
                 queue: name.clone(),
                 pages_of: Vec::new(),
+                with_handled: false,
             };
             let ask = async move { leaders.admin.ask_broker(node, &request).await };
             asking.push(within(leaders.deadline, ask));

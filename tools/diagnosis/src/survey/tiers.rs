@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_client::{
-    Admin, AdminError, DescribeTierResponse, NodeId, PartitionId, RequestError, TierProblem,
-    TierReplica, TopicId,
+    Admin, AdminError, DescribeTierResponse, NodeId, PartitionId, TierProblem, TierReplica, TopicId,
 };
 use highwater_protocol::messages::METADATA_IS_OLDER;
 
@@ -40,7 +39,7 @@ impl Tiers {
     ) -> Part<Self> {
         let asking = of_each(nodes, deadline, |node| async move {
             match admin.describe_tier(node, topic).await {
-                Err(AdminError::Request(RequestError::NoCommonVersion { .. })) => Ok(None),
+                Err(AdminError::Request(error)) if error.has_no_common_version() => Ok(None),
                 answer => answer.map(Some),
             }
         });

@@ -416,7 +416,11 @@ pub(crate) async fn existing(
     name: &str,
 ) -> Result<Option<m::DescribeQueueResponse>, AdminError> {
     let (queue, pages_of) = (name.to_owned(), Vec::new());
-    let request = m::DescribeQueueRequest { queue, pages_of };
+    let request = m::DescribeQueueRequest {
+        queue,
+        pages_of,
+        with_handled: false,
+    };
     match admin.queue_state(request).await {
         Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => Ok(None),
         found => Ok(Some(found?).filter(|it| it.definition.kind != QueueKind::Reserved)),

@@ -3,7 +3,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    ExtendedReplicaLogsResponse, LogHistory, ReplicaLog, ReplicaLogsResponse, ReportDeathRequest,
+    LogHistory, ReplicaLog, ReplicaLogsResponse, ReportDeathRequest,
 };
 
 use super::*;
@@ -16,7 +16,7 @@ use crate::log_comparison::tests::outline;
 const TOPIC: &str = "synced-orders";
 const HEAL_AFTER: u64 = 10 * SESSION;
 
-type Answers = Vec<(LogQuestion, ExtendedReplicaLogsResponse)>;
+type Answers = Vec<(LogQuestion, ReplicaLogsResponse)>;
 
 impl Bed {
     /// The controller on broker 1, and a partition on the brokers 2, 3 and 4.
@@ -74,7 +74,7 @@ impl Bed {
         let answer = |question: LogQuestion| {
             let (id, log) = logs.iter().find(|(id, _)| node(*id) == question.node)?;
             let topic = question.topics().remove(0);
-            let mut response = ExtendedReplicaLogsResponse::from(ReplicaLogsResponse {
+            let response = ReplicaLogsResponse {
                 broker_epoch: self.cluster.epoch(*id),
                 logs: vec![ReplicaLog {
                     topic_id: topic.topic_id,
@@ -84,11 +84,11 @@ impl Bed {
                     end: log.end,
                     high_watermark: log.high_watermark,
                 }],
-            });
-            response.histories = vec![LogHistory {
-                start: log.start,
-                epochs: log.epochs.clone(),
-            }];
+                histories: vec![LogHistory {
+                    start: log.start,
+                    epochs: log.epochs.clone(),
+                }],
+            };
             Some((question, response))
         };
         let questions = log_questions(&self.cluster.image);

@@ -1,7 +1,7 @@
 //! Committed offsets after unclean elections.
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, topic};

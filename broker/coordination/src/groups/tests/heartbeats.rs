@@ -7,7 +7,7 @@ use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupIntent, GroupState, GroupSubscription,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, topic};

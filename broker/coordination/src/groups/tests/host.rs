@@ -12,7 +12,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     GroupDescription, GroupState, OffsetFetchGroup, OffsetFetchGroupResult, PartitionsOfTopic,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
 use crate::cluster_image::ClusterImage;
@@ -215,7 +215,7 @@ impl Host {
             let bytes: usize = batch.iter().map(size).sum();
             assert!(bytes <= DECISION_BYTES_MAX, "a decision of {bytes} bytes");
             for (record, entry) in records.into_iter().zip(&batch) {
-                if let ExtendedOffsetsRecord::Group(record) = &record {
+                if let OffsetsRecord::Group(record) = &record {
                     assert!(limits::record_bytes(record) >= size(entry));
                 }
                 self.groups.apply(record);
@@ -272,7 +272,7 @@ impl Host {
                 continue;
             }
             has_older.insert(key);
-            groups.apply(ExtendedOffsetsRecord::decode(key, value.as_ref()).unwrap());
+            groups.apply(OffsetsRecord::decode(key, value.as_ref()).unwrap());
         }
         groups
     }

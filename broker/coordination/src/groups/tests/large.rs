@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupIntent, GroupState, OffsetCommitPartition, OffsetFetchGroup,
     OffsetFetchRequest,
 };
-use highwater_protocol::queue_record::ExtendedOffsetsRecord;
+use highwater_protocol::queue_record::OffsetsRecord;
 
 use super::host::{Host, at, code};
 use super::readers::{self, GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
@@ -173,22 +173,20 @@ fn very_different_subscriptions_are_assigned_quickly() {
     for pattern in [None, Some(".*")] {
         let mut host = Host::new(&topics);
         let group_id = || GROUP.to_owned();
-        host.groups
-            .apply(ExtendedOffsetsRecord::Group(GroupRecord::Group {
-                group_id: group_id(),
-                value: Some(GroupValue {
-                    epoch: GroupEpoch::new(1),
-                    ..new_group()
-                }),
-            }));
+        host.groups.apply(OffsetsRecord::Group(GroupRecord::Group {
+            group_id: group_id(),
+            value: Some(GroupValue {
+                epoch: GroupEpoch::new(1),
+                ..new_group()
+            }),
+        }));
         let began = processor_time();
         for number in 0..MEMBERS_MAX {
-            host.groups
-                .apply(ExtendedOffsetsRecord::Group(GroupRecord::Member {
-                    group_id: group_id(),
-                    member_id: format!("m-{number}"),
-                    value: Some(Box::new(member(number, &names, pattern))),
-                }));
+            host.groups.apply(OffsetsRecord::Group(GroupRecord::Member {
+                group_id: group_id(),
+                member_id: format!("m-{number}"),
+                value: Some(Box::new(member(number, &names, pattern))),
+            }));
         }
         let loading = processor_time() - began;
         let stored = &host.groups.groups[GROUP].stored;

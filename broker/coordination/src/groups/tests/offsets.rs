@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     GroupIntent, GroupMember, OffsetCommitPartition, OffsetCommitRequest, OffsetDeleteRequest,
     OffsetFetchGroup,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::NEGATIVE_OFFSETS;
 use highwater_protocol::random::Random;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};

@@ -3,7 +3,7 @@
 use highwater_protocol::messages::{
     Acl, AclOperation, GroupIntent, GroupSubscription, ResourceKind,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::random::Random;
 

@@ -3,7 +3,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::limits::LONG_ID_BYTES_MAX;
 use highwater_protocol::messages::{GroupHeartbeatRequest, GroupIntent, OffsetCommitRequest};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::LONG_IDS;
 use highwater_protocol::random::Random;
 

@@ -7,9 +7,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{
-    AlterQueueRequest, AlterQueueResponse, ConfigChange, ConfigEntry, ExtendedAlterQueueRequest,
-    ExtendedAlterQueueResponse, QueueAction, QueueDefinition, QueueKind, QueuePosition,
-    RedrivePosition,
+    AlterQueueRequest, AlterQueueResponse, ConfigChange, ConfigEntry, QueueAction, QueueDefinition,
+    QueueKind, QueuePosition, RedrivePosition,
 };
 use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::{QueuePageKey, QueueRecord, QueueTopic, QueueValue};
@@ -34,13 +33,12 @@ const DELAY: &str = "delay";
 impl Queues {
     pub(super) fn alter(
         &mut self,
-        request: ExtendedAlterQueueRequest,
+        request: AlterQueueRequest,
         turn: &mut Turn<'_>,
-    ) -> Result<ExtendedAlterQueueResponse, ShardRefusal> {
-        let (letters, request) = (request.handled, request.base);
+    ) -> Result<AlterQueueResponse, ShardRefusal> {
         let (name, cluster) = (&request.queue, turn.at.cluster);
         let mut value = self.value_for(&request, turn.is_group)?;
-        handled::check(&letters, value.definition.kind, cluster)?;
+        handled::check(&request.handled, value.definition.kind, cluster)?;
         let none = Queue::default();
         let queue = self.queues.get(name).unwrap_or(&none);
         if request.needs_no_members && !queue.members.is_empty() {
@@ -72,7 +70,8 @@ impl Queues {
             }
             value.definition.is_paused = request.is_paused.unwrap_or(value.definition.is_paused);
             note_redriven(&mut value, &request.redriven, cluster)?;
-            let handled_pages = queue.note_handled(name, &request.redriven, &letters, turn)?;
+            let handled_pages =
+                queue.note_handled(name, &request.redriven, &request.handled, turn)?;
             let known = request
                 .positions
                 .iter()
@@ -105,9 +104,10 @@ impl Queues {
         if request.validate_only {
             turn.records.clear();
         }
-        let mut response = ExtendedAlterQueueResponse::from(AlterQueueResponse { definition });
-        response.stores_handled = cluster.metadata_version() >= QUEUE_HISTORY;
-        Ok(response)
+        Ok(AlterQueueResponse {
+            definition,
+            stores_handled: cluster.metadata_version() >= QUEUE_HISTORY,
+        })
     }
 
     /// The queue that a request changes, of the kind that it has afterwards.

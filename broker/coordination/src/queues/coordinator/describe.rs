@@ -6,8 +6,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{
-    DescribeQueueRequest, DescribeQueueResponse, ExtendedDescribeQueueRequest,
-    ExtendedDescribeQueueResponse, ListedQueue, QueueKind, QueuePartitionDescription, QueueReport,
+    DescribeQueueRequest, DescribeQueueResponse, ListedQueue, QueueKind, QueuePartitionDescription,
+    QueueReport,
 };
 use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::QueuePartitionValue;
@@ -106,6 +106,8 @@ impl Queues {
             }));
         }
         partitions.sort_by_key(|one| one.at);
+        // A new coordinator may have loaded pages before its metadata includes the upgrade.
+        let is_known = at.cluster.metadata_version() >= QUEUE_HISTORY || !queue.handled.is_empty();
         Ok(DescribeQueueResponse {
             definition: value.definition.clone(),
             topics: value
@@ -120,22 +122,8 @@ impl Queues {
                 .collect(),
             partitions,
             redriven: value.redriven.clone(),
+            handled: (request.with_handled && is_known).then(|| queue.handled_letters(at.cluster)),
         })
-    }
-
-    pub(super) fn describe_extended(
-        &self,
-        request: &ExtendedDescribeQueueRequest,
-        at: &At<'_>,
-    ) -> Result<ExtendedDescribeQueueResponse, ShardRefusal> {
-        let mut response = ExtendedDescribeQueueResponse::from(self.describe(&request.base, at)?);
-        let queue = &self.queues[&request.queue];
-        // A new coordinator may have loaded pages before its metadata includes the upgrade.
-        let is_known = at.cluster.metadata_version() >= QUEUE_HISTORY || !queue.handled.is_empty();
-        if request.with_handled && is_known {
-            response.handled = Some(queue.handled_letters(at.cluster));
-        }
-        Ok(response)
     }
 
     /// Without a leader's report, the stored records are counted. Those that wait for their key then count as ready.

@@ -8,7 +8,7 @@ use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{HandledLetters, QueueKind, RedrivePosition};
 use highwater_protocol::metadata_version::QUEUE_HISTORY;
-use highwater_protocol::queue_record::{ExtendedQueueRecord, HandledLettersKey};
+use highwater_protocol::queue_record::{HandledLettersKey, QueueRecord};
 
 use super::{PAGE_BYTES, Queue, Turn, not_found};
 use crate::cluster_image::ClusterImage;
@@ -44,7 +44,7 @@ impl Queue {
         &self,
         name: &str,
         is_dropped: impl Fn(PageId) -> bool,
-    ) -> impl Iterator<Item = ExtendedQueueRecord> {
+    ) -> impl Iterator<Item = QueueRecord> {
         let dropped = self.handled.keys().filter(move |id| is_dropped(**id));
         dropped.map(move |id| record(name, *id, None))
     }
@@ -151,7 +151,7 @@ fn union(a: &[u8], b: &[u8]) -> Bytes {
         .collect()
 }
 
-fn record(name: &str, (at, number): PageId, bits: Option<Bytes>) -> ExtendedQueueRecord {
+fn record(name: &str, (at, number): PageId, bits: Option<Bytes>) -> QueueRecord {
     let queue = name.to_owned();
-    ExtendedQueueRecord::Handled(HandledLettersKey { queue, at, number }, bits)
+    QueueRecord::Handled(HandledLettersKey { queue, at, number }, bits)
 }

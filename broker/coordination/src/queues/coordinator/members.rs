@@ -13,7 +13,7 @@ use highwater_protocol::messages::{
     QueueHeartbeatResponse, QueueKind, QueueMember,
 };
 use highwater_protocol::metadata_version::QUEUE_HISTORY;
-use highwater_protocol::queue_record::{ExtendedQueueRecord, QueueMemberKey, QueueMemberValue};
+use highwater_protocol::queue_record::{QueueMemberKey, QueueMemberValue, QueueRecord};
 use highwater_protocol::queue_settings::share_group_dead_letters;
 
 use super::alter::{TOPICS_MAX, is_compacted};
@@ -111,7 +111,7 @@ impl Queue {
 
     /// The record that the log lacks of a member. Comparing with the log also makes up for a write that was refused, and for a
     /// join before the upgrade.
-    fn unstored(&self, name: &str, member: &Member) -> Option<ExtendedQueueRecord> {
+    fn unstored(&self, name: &str, member: &Member) -> Option<QueueRecord> {
         if member.serves_all {
             return None;
         }
@@ -126,7 +126,7 @@ impl Queue {
         &self,
         name: &str,
         is_gone: impl Fn(&Member) -> bool,
-    ) -> impl Iterator<Item = ExtendedQueueRecord> {
+    ) -> impl Iterator<Item = QueueRecord> {
         self.stored_members
             .keys()
             .filter(move |id| self.members.get(*id).is_none_or(&is_gone))
@@ -255,7 +255,7 @@ impl Queues {
                     add_topics,
                     ..AlterQueueRequest::new(&name, QueueAction::Share)
                 };
-                self.alter(change.into(), turn)?.definition.parse()?
+                self.alter(change, turn)?.definition.parse()?
             }
         };
         let queue = self.queues.entry(name.clone()).or_default();
@@ -356,9 +356,9 @@ impl Queues {
     }
 }
 
-fn record(name: &str, id: &str, value: Option<QueueMemberValue>) -> ExtendedQueueRecord {
+fn record(name: &str, id: &str, value: Option<QueueMemberValue>) -> QueueRecord {
     let (queue, member_id) = (name.to_owned(), id.to_owned());
-    ExtendedQueueRecord::Member(QueueMemberKey { queue, member_id }, value)
+    QueueRecord::Member(QueueMemberKey { queue, member_id }, value)
 }
 
 fn hash_of(topics: &[TopicName]) -> u64 {

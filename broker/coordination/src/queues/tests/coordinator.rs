@@ -348,7 +348,7 @@ fn a_new_queue_and_an_unset_delay_wait_for_headers_but_a_stored_queue_keeps_its_
     let mut released = coordinator.queues.value("q").unwrap().clone();
     released.definition.settings.clear();
     let record = QueueRecord::Queue("q".to_owned(), Some(released));
-    coordinator.append(vec![record.into()]);
+    coordinator.append(vec![record]);
     let mut request = change(QueueAction::Change, "lease=1s");
     coordinator.alter(request.clone()).unwrap();
     assert_eq!(delay(&coordinator), QueueDelay::None);

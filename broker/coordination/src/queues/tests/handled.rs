@@ -12,21 +12,17 @@ fn letters(at: TopicPartition, offsets: &[u64]) -> Vec<HandledLetters> {
     HandledLetters::of(at, offsets.iter().copied().map(Offset::new))
 }
 
-fn request(positions: &[u64], offsets: &[u64]) -> ExtendedAlterQueueRequest {
-    let mut request =
-        ExtendedAlterQueueRequest::from(AlterQueueRequest::new("q", QueueAction::Change));
+fn request(positions: &[u64], offsets: &[u64]) -> AlterQueueRequest {
+    let mut request = AlterQueueRequest::new("q", QueueAction::Change);
     for next in positions.iter().copied().map(Offset::new) {
-        request.base.redriven.push(RedrivePosition { at: AT, next });
+        request.redriven.push(RedrivePosition { at: AT, next });
     }
     request.handled = letters(AT, offsets);
     request
 }
 
 /// Returns whether the coordinator says that it stores handled letters.
-fn send(
-    coordinator: &mut Coordinator,
-    request: ExtendedAlterQueueRequest,
-) -> Result<bool, ErrorCode> {
+fn send(coordinator: &mut Coordinator, request: AlterQueueRequest) -> Result<bool, ErrorCode> {
     let QueueReply::Alter(response) = coordinator.ask(QueueRequest::Alter(request))? else {
         panic!("another reply")
     };
@@ -51,7 +47,7 @@ fn handled_letters_add_up_and_outlast_their_coordinator() {
     second.handled.extend(letters(AT, &[PAGE - 1]));
     send(&mut coordinator, second).unwrap();
     let mut trial = request(&[PAGE], &[PAGE + 1]);
-    trial.base.validate_only = true;
+    trial.validate_only = true;
     send(&mut coordinator, trial).unwrap();
     assert_eq!(stored(&mut coordinator), [3, 4, 100, PAGE - 1, PAGE]);
 }
@@ -155,8 +151,8 @@ fn a_request_with_an_invalid_page_of_handled_letters_changes_nothing() {
         (last.number, last.bits) = (number, Bytes::from(vec![1_u8; bytes]));
         assert_eq!(send(&mut coordinator, invalid), Err(code));
     }
-    let mut reserving = request(&[], &[3]);
-    reserving.base = AlterQueueRequest::new("another", QueueAction::Reserve);
+    let mut reserving = AlterQueueRequest::new("another", QueueAction::Reserve);
+    reserving.handled = letters(AT, &[3]);
     assert_eq!(
         send(&mut coordinator, reserving),
         Err(ErrorCode::GroupNotFound)

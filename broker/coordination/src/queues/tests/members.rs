@@ -36,7 +36,7 @@ fn refused_writes(coordinator: &mut Coordinator, request: QueueHeartbeatRequest)
 }
 
 fn ids(coordinator: &mut Coordinator) -> Vec<String> {
-    let members = coordinator.described().base.members.into_iter();
+    let members = coordinator.described().members.into_iter();
     members.map(|member| member.member_id).collect()
 }
 
@@ -66,7 +66,7 @@ fn a_share_consumer_goes_on_at_a_new_coordinator_with_its_epoch_and_its_last_sub
     );
     let fenced = send(&mut coordinator, heartbeat("m", 3, None));
     assert_eq!(fenced, Err(ErrorCode::FencedMemberEpoch));
-    let mut expected = coordinator.described().base.members;
+    let mut expected = coordinator.described().members;
     coordinator.fail_over();
     assert_eq!(send(&mut coordinator, heartbeat("m", 2, None)), Ok(3));
     expected[0].epoch = GroupEpoch::new(3);

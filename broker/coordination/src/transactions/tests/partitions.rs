@@ -3,7 +3,7 @@
 use highwater_protocol::error_code::ErrorCode::{Busy, InvalidTopic, UnknownTopicId};
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{ConfigChange, CoordinatorKind, MIRROR_ID, RESTORE_ID};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::transaction_record::{TransactionState, TransactionTopic};
 
 use super::coordinator::Coordinator;

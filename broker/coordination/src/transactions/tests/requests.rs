@@ -1,7 +1,7 @@
 //! What tests send to a coordinator. Topics have numbers.
 
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use crate::transactions::{Identity, ProducerRequest};

@@ -12,7 +12,7 @@ use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionId, StartNumber, TopicId, TopicName,
 };
 use highwater_protocol::messages::Listener;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use proptest::prelude::*;
 

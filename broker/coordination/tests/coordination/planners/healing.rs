@@ -4,7 +4,7 @@ use highwater_coordination::healing::{HealingPlan, HealingSettings, plan_healing
 use highwater_coordination::reassignment::{MovesBegun, ReplicaTarget, moves_in_flight};
 use highwater_protocol::ids::{NodeId, Offset, PartitionId};
 use highwater_protocol::messages::{ConfigChange, MoveReason, TierPointer};
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use proptest::prelude::*;
 
 use super::cluster::*;

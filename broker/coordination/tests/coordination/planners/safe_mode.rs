@@ -1,7 +1,7 @@
 //! When safe mode holds back moves.
 
 use highwater_coordination::safe_mode::SafeMode;
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::cluster::*;
 

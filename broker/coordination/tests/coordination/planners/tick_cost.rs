@@ -126,6 +126,9 @@ impl Bed {
                 log_bytes: 1 << 30,
                 disk_free_bytes: 1 << 40,
                 disk_total_bytes: 1 << 41,
+                clock: None,
+                disk: None,
+                settings: None,
             };
             let now = Situation {
                 term: Some(1),

@@ -14,7 +14,7 @@ use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, RegisterBrokerRequest, ReportDeathRequest,
 };
-use highwater_protocol::metadata_record::ExtendedMetadataRecord as MetadataRecord;
+use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::WITNESSES;
 
 use super::{POLICY, applied, joined, registered, registration};
@@ -145,6 +145,9 @@ impl Scene {
             log_bytes: 0,
             disk_free_bytes: 1,
             disk_total_bytes: 1,
+            clock: None,
+            disk: None,
+            settings: None,
         };
         let heard = self.ask(|policy, now| policy.on_heartbeat(now, &request));
         let answer = heard.unwrap().unwrap_or_else(|| {

@@ -85,6 +85,7 @@ impl Served<'_> {
                     topic_id,
                     partitions: vec![asked],
                 }],
+                ..FetchRequest::default()
             };
             let mut fetch = fetches.answer(request, self.fixture.host.moment()).unwrap();
             if fetch.is_loading() {

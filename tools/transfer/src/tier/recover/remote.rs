@@ -7,6 +7,7 @@ use bytes::Bytes;
 use highwater_client::{Admin, AdminError, ErrorCode, Timestamp};
 use highwater_coordination::moment::Moment;
 use highwater_objects::Store;
+use highwater_protocol::codec::Reserved;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::messages::{
     RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep, TierCommit,
@@ -46,6 +47,7 @@ impl Remote {
             name: name.to_owned(),
             position: range.start,
             length: (range.end - range.start) as u32,
+            reserved: Reserved,
         };
         let began = Instant::now();
         loop {
