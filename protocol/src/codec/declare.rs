@@ -5,12 +5,13 @@
 /// Declares a struct and its [`Wire`] form in one place. `field: Type, since N` marks a field that
 /// exists from version N of its API on.
 ///
-/// A new struct has one of these attributes after its comment, so that it can get further fields:
+/// A struct may have one of these attributes after its comment:
 ///
-/// - `#[non_exhaustive]`, if programs use it. It gets a function `new`, which takes the fields without `since`.
-/// - `#[doc(hidden)]`, if only brokers send or store it. It is then not part of the public API.
+/// - `#[non_exhaustive]`, if the client exports it, so that it can get further fields. It gets a function `new`, which takes the
+///   fields without `since`.
+/// - `#[doc(hidden)]`, to leave it out of the crate's documentation.
 ///
-/// `pub struct Name non_exhaustive` is only for released structs: the default feature `answer` makes them exhaustive.
+/// `pub struct Name non_exhaustive` is for a response that the client exports: the default feature `answer` makes it exhaustive.
 macro_rules! wire_struct {
     ($(#[doc = $doc:literal])* #[non_exhaustive] pub struct $name:ident { $($fields:tt)* }) => {
         wire_struct!(@declare [#[non_exhaustive]] [$($doc)*] $name { $($fields)* });
