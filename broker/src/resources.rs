@@ -11,3 +11,4 @@ pub(crate) mod memory;
 pub(crate) mod quotas;
 pub(crate) mod seldom;
 pub(crate) mod spawn;
+pub(crate) mod token_bucket;

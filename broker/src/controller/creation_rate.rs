@@ -4,43 +4,36 @@
 //! Every replica is a directory with several files, so a client that creates and deletes topics in
 //! a loop could keep all disks busy.
 
+use std::time::Duration;
+
+use crate::resources::token_bucket::TokenBucket;
+
 /// Replicas that can be created at once.
 const BURST: u64 = 60_000;
 
 /// Replicas per second on average.
 const PER_SECOND: u64 = 500;
 
-/// A token bucket of replicas.
+/// A token bucket of replicas, on the clock of [`super::Situation`].
 #[derive(Debug)]
-pub(super) struct CreationRate {
-    left: u64,
-    /// Time of the last refill, in ms of the clock of [`super::Situation`].
-    refilled_ms: u64,
-}
+pub(super) struct CreationRate(TokenBucket);
 
 impl Default for CreationRate {
     fn default() -> Self {
-        Self {
-            left: BURST,
-            refilled_ms: 0,
-        }
+        let burst = Duration::from_secs(BURST / PER_SECOND);
+        Self(TokenBucket::full(PER_SECOND, burst))
     }
 }
 
 impl CreationRate {
     /// Takes tokens for `replicas`, or returns the seconds after which to try again.
     pub(super) fn take(&mut self, replicas: u64, now_ms: u64) -> Result<(), u64> {
-        let refill = now_ms.saturating_sub(self.refilled_ms) * PER_SECOND / 1000;
-        if refill > 0 {
-            self.left = self.left.saturating_add(refill).min(BURST);
-            self.refilled_ms = now_ms;
-        }
         // A request for more replicas than the burst needs a full bucket.
-        let tokens = replicas.min(BURST);
-        if tokens > self.left {
-            return Err((tokens - self.left).div_ceil(PER_SECOND));
+        let (tokens, now) = (replicas.min(BURST) as f64, Duration::from_millis(now_ms));
+        if let Some(wait_ms) = self.0.wait_ms(tokens, now) {
+            return Err((wait_ms / 1000.0).ceil() as u64);
         }
-        self.left -= tokens;
+        self.0.take(tokens, now);
         Ok(())
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::resources::token_bucket::TokenBucket;
+
 /// The bucket holds as many bytes as the rate allows in this time.
 const BURST: Duration = Duration::from_millis(500);
 
@@ -16,32 +18,25 @@ const WAIT_MS_MAX: f64 = 1000.0;
 #[derive(Debug)]
 pub(super) struct Throttle {
     /// `None`: no limit.
-    bucket: Mutex<Option<Bucket>>,
-}
-
-#[derive(Debug)]
-struct Bucket {
-    /// Bytes per second.
-    rate: u64,
-    /// May be negative, because the first batch of a fetch always comes whole.
-    bytes: f64,
-    filled: Instant,
+    bucket: Mutex<Option<TokenBucket>>,
+    started: Instant,
 }
 
 impl Throttle {
     pub(super) fn new(rate: Option<u64>) -> Self {
-        let bucket = Mutex::new(rate.map(Bucket::full));
-        Self { bucket }
+        Self {
+            bucket: Mutex::new(rate.map(|rate| TokenBucket::full(rate, BURST))),
+            started: Instant::now(),
+        }
     }
 
     /// Changes the rate. A debt stays, unless the limit ends.
     pub(super) fn set_rate(&self, rate: Option<u64>) {
         let mut bucket = self.bucket.lock();
         if let (Some(bucket), Some(rate)) = (bucket.as_mut(), rate) {
-            bucket.fill();
-            bucket.rate = rate;
+            bucket.set_rate(rate, self.started.elapsed());
         } else {
-            *bucket = rate.map(Bucket::full);
+            *bucket = rate.map(|rate| TokenBucket::full(rate, BURST));
         }
     }
 
@@ -51,44 +46,19 @@ impl Throttle {
         let Some(bucket) = bucket.as_mut() else {
             return (u64::MAX, 0);
         };
-        bucket.fill();
-        if bucket.bytes >= 1.0 {
+        let now = self.started.elapsed();
+        match bucket.wait_ms(1.0, now) {
             // The cast truncates towards zero.
-            return (bucket.bytes as u64, 0);
+            None => (bucket.tokens(now) as u64, 0),
+            Some(wait_ms) => (0, wait_ms.clamp(1.0, WAIT_MS_MAX) as u64),
         }
-        // Infinite at the rate 0.
-        let wait_ms = (1.0 - bucket.bytes) * 1000.0 / bucket.rate as f64;
-        (0, wait_ms.clamp(1.0, WAIT_MS_MAX) as u64)
     }
 
-    /// Takes the received bytes out of the bucket.
+    /// Takes the received bytes out of the bucket. That may leave a debt, because the first batch of a fetch always comes whole.
     pub(super) fn used(&self, bytes: usize) {
         if let Some(bucket) = self.bucket.lock().as_mut() {
-            bucket.fill();
-            bucket.bytes -= bytes as f64;
+            bucket.take(bytes as f64, self.started.elapsed());
         }
-    }
-}
-
-/// At least one byte, unless the rate is 0.
-fn burst(rate: u64) -> f64 {
-    (rate as f64 * BURST.as_secs_f64()).ceil()
-}
-
-impl Bucket {
-    fn full(rate: u64) -> Self {
-        Self {
-            rate,
-            bytes: burst(rate),
-            filled: Instant::now(),
-        }
-    }
-
-    fn fill(&mut self) {
-        let now = Instant::now();
-        let passed = now.duration_since(self.filled).as_secs_f64();
-        self.filled = now;
-        self.bytes = (self.bytes + passed * self.rate as f64).min(burst(self.rate));
     }
 }
 
