@@ -25,6 +25,7 @@ mod conformance;
 mod console;
 mod consume;
 mod coordinators;
+mod deletion;
 mod demo;
 mod doctor;
 mod escape;

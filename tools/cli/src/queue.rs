@@ -75,7 +75,7 @@ enum QueueVerb {
     /// Continue at another position, and forget leases and attempts
     Reset(change::ResetArgs),
     /// Delete queues; their topics and dead letters stay
-    Delete(change::DeleteArgs),
+    Delete(crate::deletion::Deletion),
 }
 
 #[derive(Debug, Args)]

@@ -1,12 +1,12 @@
 //! `highwater group delete`
 
 use clap::Args;
-use serde_json::json;
+use highwater_protocol::error_code::ErrorCode;
 
-use super::{has_members, is_unknown};
+use super::has_members;
 use crate::connect::{Session, confirm};
-use crate::exit::{Exit, Outcome};
-use crate::output;
+use crate::deletion::Deletion;
+use crate::exit::{Failure, Outcome};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -16,57 +16,26 @@ Examples:
   highwater group delete billing
   highwater group delete a b c -y --if-exists")]
 pub(super) struct DeleteArgs {
-    /// Names of the groups
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    yes: bool,
-    /// Do not fail if a group does not exist
-    #[arg(long)]
-    if_exists: bool,
-    /// Show what would be deleted, without deleting it
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    deletion: Deletion,
 }
 
 pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
-    if !args.dry_run {
-        let names = args.names.join(", ");
-        let question = format!("Delete {names} and all committed offsets permanently?");
-        confirm(&question, args.yes)?;
-    }
+    let args = &args.deletion;
+    let names = args.names.join(", ");
+    let question = format!("Delete {names} and all committed offsets permanently?");
+    confirm(&question, args.yes || args.dry_run)?;
+    let one = |name| delete(name, args.dry_run, session);
+    args.run(session, "group", ErrorCode::GroupNotFound, one).await
+}
+
+async fn delete(name: &str, dry_run: bool, session: &Session) -> Result<(), Failure> {
     let admin = session.admin();
-    let mut results = Vec::new();
-    let mut failures = session.failures();
-    for name in &args.names {
-        let members = if args.dry_run {
-            let group = admin.describe_group(name).await;
-            group.map(|group| group.members.len())
-        } else {
-            admin.delete_group(name).await.map(|()| 0)
-        };
-        let (what, deleted) = match members {
-            Ok(0) if args.dry_run => ("would be deleted", false),
-            Ok(0) => ("deleted", true),
-            Ok(members) => {
-                failures.add(has_members(name, members));
-                continue;
-            }
-            Err(error) if args.if_exists && is_unknown(&error) => ("did not exist", false),
-            Err(error) => {
-                failures.add(error);
-                continue;
-            }
-        };
-        if session.json {
-            results.push(json!({ "name": name, "deleted": deleted }));
-        } else {
-            output::print_line(format_args!("group {name} {what}"))?;
-        }
+    if !dry_run {
+        return Ok(admin.delete_group(name).await?);
     }
-    if session.json {
-        output::print_json(&results)?;
+    match admin.describe_group(name).await?.members.len() {
+        0 => Ok(()),
+        members => Err(has_members(name, members)),
     }
-    Ok(failures.exit().unwrap_or(Exit::Ok))
 }

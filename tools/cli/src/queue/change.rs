@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{AlterQueueRequest, QueueAction};
 use serde_json::json;
@@ -10,9 +11,10 @@ use serde_json::json;
 use super::with_hint;
 use crate::connect::{Session, confirm};
 use crate::consume::Place;
-use crate::exit::{Exit, Outcome};
+use crate::deletion::Deletion;
+use crate::exit::{Failure, Outcome};
 use crate::group::reset::{parse_place, to_json, to_rows};
-use crate::group::{SelectedPartitions, is_unknown};
+use crate::group::SelectedPartitions;
 use crate::lost_jobs::warn_of_forgetting;
 use crate::output::{self, printable};
 
@@ -74,23 +76,7 @@ pub(super) async fn reset(args: &ResetArgs, session: &Session) -> Outcome {
     session.reply(&plan.collect::<Vec<_>>(), &text)
 }
 
-#[derive(Debug, Args)]
-pub(super) struct DeleteArgs {
-    /// Names of the queues
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    yes: bool,
-    /// Do not fail if a queue does not exist
-    #[arg(long)]
-    if_exists: bool,
-    /// Show what would be deleted, without deleting it
-    #[arg(long)]
-    dry_run: bool,
-}
-
-pub(super) async fn delete(args: &DeleteArgs, session: &Session) -> Outcome {
+pub(super) async fn delete(args: &Deletion, session: &Session) -> Outcome {
     let admin = session.admin();
     for name in &args.names {
         warn_of_forgetting(&admin, name, |_| Some(Offset::MAX)).await;
@@ -98,24 +84,16 @@ pub(super) async fn delete(args: &DeleteArgs, session: &Session) -> Outcome {
     let names = args.names.join(", ");
     let question = format!("Delete {names} with all settings and progress permanently?");
     confirm(&question, args.yes || args.dry_run)?;
-    let (mut results, mut text, mut failures) = (Vec::new(), String::new(), session.failures());
-    for name in &args.names {
-        let result = match args.dry_run {
-            true => super::stored(&admin, name).await.map(drop),
-            false => admin.delete_queue(name).await,
-        };
-        let (what, deleted) = match result {
-            Ok(()) if args.dry_run => ("would be deleted", false),
-            Ok(()) => ("deleted", true),
-            Err(error) if args.if_exists && is_unknown(&error) => ("did not exist", false),
-            Err(error) => {
-                failures.add(with_hint(error.into()));
-                continue;
-            }
-        };
-        results.push(json!({ "name": name, "deleted": deleted }));
-        text += &format!("queue {} {what}\n", printable(name));
-    }
-    session.reply(&results, &text)?;
-    Ok(failures.exit().unwrap_or(Exit::Ok))
+    let one = |name| delete_one(name, args.dry_run, session);
+    args.run(session, "queue", ErrorCode::GroupNotFound, one).await
+}
+
+async fn delete_one(name: &str, dry_run: bool, session: &Session) -> Result<(), Failure> {
+    let admin = session.admin();
+    let result = if dry_run {
+        super::stored(&admin, name).await.map(drop)
+    } else {
+        admin.delete_queue(name).await
+    };
+    result.map_err(|error| with_hint(error.into()))
 }

@@ -3,13 +3,12 @@
 use std::io::IsTerminal as _;
 
 use clap::Args;
-use highwater_client::AdminError;
 use highwater_protocol::error_code::ErrorCode;
-use serde_json::json;
 
 use super::queues;
 use crate::connect::{Session, confirm};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::deletion::Deletion;
+use crate::exit::{Failure, Outcome};
 use crate::lost_jobs::warn_of_topic_deletion;
 use crate::output;
 use crate::pattern::Pattern;
@@ -26,21 +25,12 @@ Examples:
   highwater topic delete orders
   highwater topic delete a b c -y --if-exists")]
 pub(super) struct DeleteArgs {
-    /// Names of the topics
-    #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
-    /// Do not ask for confirmation
-    #[arg(short = 'y', long)]
-    yes: bool,
-    /// Do not fail if a topic does not exist
-    #[arg(long)]
-    if_exists: bool,
-    /// Show what would be deleted, without deleting it
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    deletion: Deletion,
 }
 
 pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
+    let args = &args.deletion;
     refuse_patterns(&args.names, session).await?;
     warn_of_topic_deletion(&session.admin(), &args.names).await;
     if args.dry_run {
@@ -53,28 +43,8 @@ pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
         question.push(format!("Delete {names} and all records permanently?"));
         confirm(&question.join(" "), false)?;
     }
-    let mut results = Vec::new();
-    let mut failures = session.failures();
-    for name in &args.names {
-        let (what, deleted) = match delete(name, args.dry_run, session).await {
-            Ok(()) if args.dry_run => ("would be deleted", false),
-            Ok(()) => ("deleted", true),
-            Err(error) if args.if_exists && is_unknown(&error) => ("did not exist", false),
-            Err(error) => {
-                failures.add(error);
-                continue;
-            }
-        };
-        if session.json {
-            results.push(json!({ "name": name, "deleted": deleted }));
-        } else {
-            output::print(format_args!("topic {name} {what}\n"))?;
-        }
-    }
-    if session.json {
-        output::print_json(&results)?;
-    }
-    Ok(failures.exit().unwrap_or(Exit::Ok))
+    let one = |name| delete(name, args.dry_run, session);
+    args.run(session, "topic", ErrorCode::UnknownTopicOrPartition, one).await
 }
 
 /// Sentences that name the queues whose jobs or dead letters are in these topics.
@@ -121,15 +91,11 @@ async fn refuse_patterns(names: &[String], session: &Session) -> Result<(), Fail
     Ok(())
 }
 
-async fn delete(name: &str, dry_run: bool, session: &Session) -> Result<(), AdminError> {
+async fn delete(name: &str, dry_run: bool, session: &Session) -> Result<(), Failure> {
     let admin = session.admin();
     if dry_run {
-        admin.validate_deletion(name).await
+        Ok(admin.validate_deletion(name).await?)
     } else {
-        admin.delete_topic(name).await
+        Ok(admin.delete_topic(name).await?)
     }
-}
-
-fn is_unknown(error: &AdminError) -> bool {
-    error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition)
 }
