@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use highwater_coordination::groups::{GroupReply, GroupRequest};
+use highwater_kafka::api::Request as KafkaRequest;
 use highwater_kafka::error::codes::{
     INVALID_GROUP_ID, NONE, OFFSET_METADATA_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED,
     UNKNOWN_TOPIC_OR_PARTITION,
@@ -153,6 +154,29 @@ pub(super) async fn commit(
     Ok(topics.map(|topic| topic.partitions).collect())
 }
 
+/// The topics of the response to `R`, with the error codes of [`commit`] and of [`remove_invalid`].
+pub(super) fn commit_response<R: KafkaRequest, K, T>(
+    handlers: &Handlers,
+    plan: Plan<Committed>,
+    results: Result<Vec<Vec<m::GroupPartitionResult>>, ErrorCode>,
+    invalid: &[(usize, i32, i16)],
+    partition: impl Fn(i32, i16) -> K,
+    topic: impl Fn(Topic, Vec<K>) -> T,
+) -> Vec<T> {
+    let mut topics = plan.respond(
+        results,
+        |index, _, result| partition(index, handlers.to.code::<R>(error_of(result))),
+        |named, partitions| (named, partitions),
+    );
+    for &(position, index, code) in invalid {
+        topics[position].1.push(partition(index, code));
+    }
+    let topics = topics.into_iter();
+    topics
+        .map(|(named, partitions)| topic(named, partitions))
+        .collect()
+}
+
 impl Deferred for OffsetCommitRequest {
     const BEGINS_AT_DISPATCH: bool = true;
 
@@ -176,12 +200,14 @@ impl Deferred for OffsetCommitRequest {
             instance_id: self.group_instance_id,
         };
         let results = commit(handlers, self.group_id, committer, None, &plan).await;
-        let code = |error| handlers.to.code::<Self>(error);
-        let mut topics = plan.respond(
+        let topics = commit_response::<Self, _, _>(
+            handlers,
+            plan,
             results,
-            |partition_index, _, result| OffsetCommitResponsePartition {
+            &invalid,
+            |partition_index, error_code| OffsetCommitResponsePartition {
                 partition_index,
-                error_code: code(error_of(result)),
+                error_code,
             },
             |topic, partitions| OffsetCommitResponseTopic {
                 name: topic.name,
@@ -189,13 +215,6 @@ impl Deferred for OffsetCommitRequest {
                 partitions,
             },
         );
-        for (topic, partition_index, error_code) in invalid {
-            let refused = OffsetCommitResponsePartition {
-                partition_index,
-                error_code,
-            };
-            topics[topic].partitions.push(refused);
-        }
         OffsetCommitResponse {
             topics,
             ..OffsetCommitResponse::default()
@@ -204,7 +223,7 @@ impl Deferred for OffsetCommitRequest {
 }
 
 /// The error of one offset.
-pub(super) fn error_of(result: Result<m::GroupPartitionResult, ErrorCode>) -> ErrorCode {
+fn error_of(result: Result<m::GroupPartitionResult, ErrorCode>) -> ErrorCode {
     result.map_or_else(|error| error, |result| result.error)
 }
 

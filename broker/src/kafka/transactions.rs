@@ -43,7 +43,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 
 use super::consumer_groups::indexes;
-use super::group_offsets::{Committed, Committer, commit, error_of, remove_invalid};
+use super::group_offsets::{Committed, Committer, commit, commit_response, remove_invalid};
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
@@ -397,25 +397,20 @@ impl Translate for TxnOffsetCommitRequest {
                 }
                 Err(refusal) => Err(refusal.code),
             };
-            let code = |error| handlers.to.code::<Self>(error);
-            let mut topics = plan.respond(
+            let topics = commit_response::<Self, _, _>(
+                &handlers,
+                plan,
                 results,
-                |partition_index, _, result| TxnOffsetCommitResponsePartition {
+                &invalid,
+                |partition_index, error_code| TxnOffsetCommitResponsePartition {
                     partition_index,
-                    error_code: code(error_of(result)),
+                    error_code,
                 },
                 |topic, partitions| TxnOffsetCommitResponseTopic {
                     name: topic.name,
                     partitions,
                 },
             );
-            for (topic, partition_index, error_code) in invalid {
-                let refused = TxnOffsetCommitResponsePartition {
-                    partition_index,
-                    error_code,
-                };
-                topics[topic].partitions.push(refused);
-            }
             TxnOffsetCommitResponse {
                 topics,
                 ..TxnOffsetCommitResponse::default()

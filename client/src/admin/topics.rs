@@ -1,6 +1,7 @@
 //! Topics and their settings.
 
 use futures_util::future::BoxFuture;
+use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages as m;
@@ -213,13 +214,7 @@ impl Admin {
             topics,
             validate_only,
         };
-        let attempt = move |_| async move {
-            let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
-            let result = only(answer.await?.topics, name)?;
-            check(name, result.error, result.message)
-        };
-        self.until_certain(Repetition::Accepted, attempt).await?;
-        Ok(())
+        self.change_topic(name, request, |a| a.topics.first()).await
     }
 
     /// Changes the replication factor of a topic. The controller adds or removes the replicas afterwards:
@@ -387,10 +382,22 @@ impl Admin {
             topics,
             validate_only,
         };
+        self.change_topic(name, request, |a| a.topics.first()).await
+    }
+
+    /// Sends a request that changes one topic, and that does no harm if it is repeated.
+    async fn change_topic<R: Request>(
+        &self,
+        name: &str,
+        request: &R,
+        result_of: fn(&R::Response) -> Option<&m::TopicResult>,
+    ) -> Result<(), AdminError> {
         let attempt = move |_| async move {
-            let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
-            let result = only(answer.await?.topics, name)?;
-            check(name, result.error, result.message)
+            let answer = self
+                .ask(request, move |a| result_of(a).map(|t| t.error))
+                .await?;
+            let result = result_of(&answer).ok_or_else(|| AdminError::incomplete(name))?;
+            check(name, result.error, result.message.clone())
         };
         self.until_certain(Repetition::Accepted, attempt).await?;
         Ok(())

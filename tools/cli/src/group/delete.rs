@@ -26,7 +26,8 @@ pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
     let question = format!("Delete {names} and all committed offsets permanently?");
     confirm(&question, args.yes || args.dry_run)?;
     let one = |name| delete(name, args.dry_run, session);
-    args.run(session, "group", ErrorCode::GroupNotFound, one).await
+    args.run(session, "group", ErrorCode::GroupNotFound, one)
+        .await
 }
 
 async fn delete(name: &str, dry_run: bool, session: &Session) -> Result<(), Failure> {

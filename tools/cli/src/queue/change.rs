@@ -13,8 +13,8 @@ use crate::connect::{Session, confirm};
 use crate::consume::Place;
 use crate::deletion::Deletion;
 use crate::exit::{Failure, Outcome};
-use crate::group::reset::{parse_place, to_json, to_rows};
 use crate::group::SelectedPartitions;
+use crate::group::reset::{parse_place, to_json, to_rows};
 use crate::lost_jobs::warn_of_forgetting;
 use crate::output::{self, printable};
 
@@ -85,7 +85,8 @@ pub(super) async fn delete(args: &Deletion, session: &Session) -> Outcome {
     let question = format!("Delete {names} with all settings and progress permanently?");
     confirm(&question, args.yes || args.dry_run)?;
     let one = |name| delete_one(name, args.dry_run, session);
-    args.run(session, "queue", ErrorCode::GroupNotFound, one).await
+    args.run(session, "queue", ErrorCode::GroupNotFound, one)
+        .await
 }
 
 async fn delete_one(name: &str, dry_run: bool, session: &Session) -> Result<(), Failure> {

@@ -44,7 +44,8 @@ pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
         confirm(&question.join(" "), false)?;
     }
     let one = |name| delete(name, args.dry_run, session);
-    args.run(session, "topic", ErrorCode::UnknownTopicOrPartition, one).await
+    args.run(session, "topic", ErrorCode::UnknownTopicOrPartition, one)
+        .await
 }
 
 /// Sentences that name the queues whose jobs or dead letters are in these topics.

@@ -59,6 +59,25 @@ impl Bed {
         self.pass(TICK);
     }
 
+    /// Broker 3 leads in epoch 2, and fails before broker 2 has followed it.
+    fn let_logs_diverge(&mut self) {
+        self.bring_back(2, SessionEnd::Unclean);
+        self.bring_back(3, SessionEnd::Unclean);
+        let first = outline(0, &[(0, 10)]);
+        self.compare(&[(2, &outline(0, &[(0, 9)])), (3, &first)]);
+        self.bring_back(3, SessionEnd::ProcessCrash);
+    }
+
+    /// The broker returns, and reports that its replica is damaged.
+    fn register_damaged(&mut self, id: u32) {
+        let request = self
+            .cluster
+            .register_request(id, SessionEnd::Unclean, &[(TOPIC, 0)]);
+        let decision =
+            self.ask(|policy, now| policy.decide_registration(now, &request, &is_synced));
+        self.cluster.apply(decision);
+    }
+
     fn report_death_of(&mut self, id: u32) {
         let report = ReportDeathRequest {
             node_id: node(id),
@@ -288,18 +307,9 @@ fn a_lone_replica_back_from_an_unclean_shutdown_is_not_auto_elected_if_self_heal
 fn the_replica_with_the_later_epoch_becomes_leader_if_two_diverge_and_the_third_is_corrupt() {
     let mut bed = Bed::after_outage(None);
     let (older, newer) = (outline(0, &[(0, 12)]), outline(0, &[(0, 10), (2, 11)]));
-    bed.bring_back(2, SessionEnd::Unclean);
-    bed.bring_back(3, SessionEnd::Unclean);
-    // Broker 3 leads in epoch 2, and fails before broker 2 has followed it.
-    let first = outline(0, &[(0, 10)]);
-    bed.compare(&[(2, &outline(0, &[(0, 9)])), (3, &first)]);
-    bed.bring_back(3, SessionEnd::ProcessCrash);
+    bed.let_logs_diverge();
     assert_eq!(bed.compare(&[(2, &older), (3, &newer)]), None);
-    let damaged = bed
-        .cluster
-        .register_request(4, SessionEnd::Unclean, &[(TOPIC, 0)]);
-    let decision = bed.ask(|policy, now| policy.decide_registration(now, &damaged, &is_synced));
-    bed.cluster.apply(decision);
+    bed.register_damaged(4);
     let elected = bed.compare(&[(2, &older), (3, &newer)]);
     assert_eq!(elected, Some((3, Grounds::Longest)));
 }
@@ -311,16 +321,8 @@ fn of_two_diverging_logs_the_longer_one_loses_if_it_lacks_committed_records() {
         let mut bed = Bed::after_outage(None);
         let (mut older, newer) = (outline(0, &[(0, 12)]), outline(0, &[(0, 10), (2, 15)]));
         older.high_watermark = Offset::new(committed);
-        bed.bring_back(2, SessionEnd::Unclean);
-        bed.bring_back(3, SessionEnd::Unclean);
-        let first = outline(0, &[(0, 10)]);
-        bed.compare(&[(2, &outline(0, &[(0, 9)])), (3, &first)]);
-        bed.bring_back(3, SessionEnd::ProcessCrash);
-        let damaged = bed
-            .cluster
-            .register_request(4, SessionEnd::Unclean, &[(TOPIC, 0)]);
-        let decision = bed.ask(|policy, now| policy.decide_registration(now, &damaged, &is_synced));
-        bed.cluster.apply(decision);
+        bed.let_logs_diverge();
+        bed.register_damaged(4);
         let elected = bed.compare(&[(2, &older), (3, &newer)]);
         assert_eq!(elected, Some((leader, Grounds::Longest)), "{committed}");
     }
