@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use highwater_protocol::properties;
 use highwater_protocol::text::syntax::other_format;
 use highwater_protocol::text::{self, TextError};
 use toml::de::{DeTable, DeValue};
@@ -71,11 +70,7 @@ impl Contents {
 
 /// Reads a file, or says why that is impossible.
 pub(crate) fn read(path: &Path) -> Result<Contents, TextError> {
-    let bytes = input::read(path, FILE_BYTES_MAX)?;
-    let text = match server_properties::is_named_so(path) {
-        true => properties::decode(&bytes)?,
-        false => text::decode(&bytes)?,
-    };
+    let text = text::decode(&input::read(path, FILE_BYTES_MAX)?)?;
     Ok(parse(path, &text))
 }
 

@@ -39,7 +39,7 @@ const NOT_A_NAME: &str = "the line does not start with the name of a setting; th
 type Assignments = BTreeMap<String, Property>;
 
 /// Whether the file's name says that it has properties, as in `server.properties.bak`.
-pub(crate) fn is_named_so(path: &Path) -> bool {
+fn is_named_so(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default();
     name.to_string_lossy().contains(".properties")
 }

@@ -1,6 +1,6 @@
 //! The syntax of `java.util.Properties`, in which Kafka's configuration files are written.
 
-use crate::text::{self, TextError};
+use crate::text::TextError;
 
 /// What the format counts as white space.
 const BLANKS: [char; 3] = [' ', '\t', '\u{C}'];
@@ -16,21 +16,7 @@ pub struct Property {
     pub value: String,
 }
 
-/// Like [`text::decode`], but bytes that are not UTF-8 and have no byte order mark are ISO 8859-1, as in Java.
-///
-/// # Errors
-/// Those of [`text::decode`].
-pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
-    text::decode(bytes).or_else(|error| {
-        if text::byte_order_mark(bytes).is_some() {
-            return Err(error);
-        }
-        let latin: String = bytes.iter().copied().map(char::from).collect();
-        text::decode(latin.as_bytes())
-    })
-}
-
-/// The assignments of a text from [`decode`], in order. A repeated key is returned each
+/// The assignments of a text from [`decode`](crate::text::decode), in order. A repeated key is returned each
 /// time; in Java the last one counts.
 ///
 /// # Errors

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use highwater_protocol::text::{self, Encoding, TextError};
+use highwater_protocol::text::{self, TextError};
 use highwater_protocol::units::format_size;
 use subtle::ConstantTimeEq;
 use thiserror::Error;
@@ -107,7 +107,7 @@ impl Secret {
         &self.0
     }
 
-    /// Reads a file of at most 64 KiB in UTF-8 or UTF-16, without its byte order mark and the blank lines around the text.
+    /// Reads a file of at most 64 KiB in UTF-8 or marked UTF-16, without its byte order mark and the blank lines around the text.
     ///
     /// A file that is open to all users is refused. If its file system does not let anybody change that, it is read with a
     /// [warning](crate::set_warning_handler). So is a single line with a space at either end, which is part of the secret.
@@ -148,8 +148,7 @@ impl Secret {
         let mut line = Zeroizing::new(Vec::new());
         input.read_until(b'\n', &mut line)?;
         // Only in UTF-8 does that byte end a line. There the stream may stay open, so nothing more is read.
-        let mark = text::byte_order_mark(&line);
-        if line.contains(&0) || mark.is_some_and(|(encoding, _)| encoding != Encoding::Utf8) {
+        if text::is_utf16(&line) {
             input.read_to_end(&mut line)?;
         }
         let decoded = Zeroizing::new(text::read(line.as_slice(), FILE_BYTES_MAX)?);
@@ -227,16 +226,15 @@ mod tests {
     fn a_password_is_read_the_same_with_any_encoding_bom_or_line_ending() {
         // In UTF-16, the third character has the byte of a line feed.
         let password = " p\u{10a}ss wörd ";
-        for mark in ["", "\u{feff}"] {
-            for end in ["", "\n", "\r\n", "\r", "\r\n\r\n", "\n \t\n"] {
-                let text = format!("{mark}{password}{end}");
-                let little: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                let big: Vec<_> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                for bytes in [text.into_bytes(), little, big] {
-                    assert_eq!(read(&bytes).unwrap().expose(), password, "{bytes:?}");
-                    let line = Secret::read_line(bytes.as_slice()).unwrap();
-                    assert_eq!(line.expose(), password, "{bytes:?}");
-                }
+        for end in ["", "\n", "\r\n", "\r", "\r\n\r\n", "\n \t\n"] {
+            let plain = format!("{password}{end}");
+            let text = format!("\u{feff}{plain}");
+            let little: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<_> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [plain.into_bytes(), text.into_bytes(), little, big] {
+                assert_eq!(read(&bytes).unwrap().expose(), password, "{bytes:?}");
+                let line = Secret::read_line(bytes.as_slice()).unwrap();
+                assert_eq!(line.expose(), password, "{bytes:?}");
             }
         }
         assert_eq!(read(b"\r\none\r\ntwo\r\n").unwrap().expose(), "one\ntwo");
@@ -266,6 +264,8 @@ mod tests {
             error.contains("line 1") && !error.contains("hunter"),
             "{error}"
         );
+        let unmarked = b"p\0w\0\n\0".as_slice();
+        assert!(read(unmarked).is_err() && Secret::read_line(unmarked).is_err());
         for byte in [b'x', 0] {
             let endless = Secret::read_line(io::BufReader::new(io::repeat(byte)));
             assert!(matches!(endless, Err(TextError::TooLarge { .. })));

@@ -172,7 +172,6 @@ fn input_with_crlf_a_bom_or_utf16_gives_the_same_records_as_plain_utf8() {
         Vec::from("\u{feff}k:ä\r\n\u{feff}k:NULL"),
         Vec::from("\nk:ä\r\n \r\nk:NULL\n\n"),
         utf16("\u{feff}k:ä\r\nk:NULL\r\n"),
-        utf16("k:ä\nk:NULL\n"),
     ];
     let mut names = String::new();
     for (number, form) in forms.iter().enumerate() {
@@ -184,6 +183,8 @@ fn input_with_crlf_a_bom_or_utf16_gives_the_same_records_as_plain_utf8() {
     // The first file is not sent either.
     std::fs::write(dir.path().join("log.gz"), b"\x1f\x8b\x08\0\n").unwrap();
     sh.refuses("produce t 0 log.gz", 1, "gzip -dc FILE |");
+    std::fs::write(dir.path().join("unmarked"), utf16("k:ä\n")).unwrap();
+    sh.refuses("produce t 0 unmarked", 1, "without a byte order mark");
     let run = sh.run_with("produce t", "a\rb\r");
     run.fails_with(1, "its lines end with CR alone");
     let clean = "k=ä 2,k= -1,".repeat(2 * forms.len());
@@ -214,7 +215,10 @@ fn produce_stores_no_records_after_an_invalid_input_line() {
     std::fs::write(dir.path().join("endless"), line(18 << 20)).unwrap();
     let cut_off = [utf16("\u{feff}\nk:"), vec![b'x']].concat();
     std::fs::write(dir.path().join("cut"), cut_off).unwrap();
+    let mixed = [vec![b'\n'], utf16("\u{feff}k:b\r\n")].concat();
+    std::fs::write(dir.path().join("mixed"), mixed).unwrap();
     for (file, reason) in [
+        ("mixed", "at the start of the input"),
         ("long", "the topic's limit is 1024"),
         ("endless", "it is longer than"),
         ("cut", "it is not valid UTF-16LE"),
@@ -224,10 +228,10 @@ fn produce_stores_no_records_after_an_invalid_input_line() {
         error.assert_has_all(&[&place, reason, "stopped there with 1 record stored"]);
     }
     sh.refuses("produce t -K : --acks 0 long", 1, "with 0 records sent");
-    assert_eq!(sh.ok("consume t -e"), "a\na\na\n");
+    assert_eq!(sh.ok("consume t -e"), "a\n".repeat(4));
     // The limit is that of the compressed record.
     assert_acknowledged(&sh.run("produce t -K : -z lz4 first long"), 3);
-    assert_eq!(sh.ok("consume t -o 3 -e -f %S,"), "1,2000,5,");
+    assert_eq!(sh.ok("consume t -o 4 -e -f %S,"), "1,2000,5,");
 
     sh.ok("topic create table -p 1 -c cleanup.policy=compact");
     let run = sh.run_with("produce table -K : --null -", "k:a\n-:b\nk:c\n");

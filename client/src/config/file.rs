@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::path::Path;
 
-use highwater_protocol::properties;
 use highwater_protocol::text::{self, TextError, syntax};
 use highwater_security::{Secret, SecretFileError};
 use toml::Spanned;
@@ -19,11 +18,7 @@ const KEY_BYTES_MAX: usize = 200;
 
 pub(super) fn read_text(path: &Path) -> Result<String, ClientConfigError> {
     let file = File::open(path).map_err(TextError::from);
-    let bytes = file.and_then(|file| text::read_bytes(file, FILE_BYTES_MAX));
-    let text = bytes.and_then(|bytes| match path.extension().and_then(OsStr::to_str) {
-        Some("properties") => properties::decode(&bytes),
-        _ => text::decode(&bytes),
-    });
+    let text = file.and_then(|file| text::read(file, FILE_BYTES_MAX));
     text.map_err(|error| ClientConfigError::of_file(path, error))
 }
 

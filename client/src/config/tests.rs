@@ -93,11 +93,11 @@ fn a_file_gives_the_same_settings_in_any_format_encoding_and_line_ending() {
 }
 
 #[test]
-fn properties_may_be_latin_1_as_in_java() {
+fn a_file_in_latin_1_is_refused_with_its_line() {
     let bytes = b"bootstrap.servers=a\nuser=M\xfcller";
-    let settings = read("client.properties", bytes).unwrap();
-    assert_eq!(settings.get(USER), Some("Müller"));
-    assert_has(&error_of("client.toml", bytes), "line 2: it is not UTF-8");
+    for name in ["client.properties", "client.toml"] {
+        assert_has(&error_of(name, bytes), "line 2: it is not UTF-8");
+    }
 }
 
 #[test]

@@ -18,17 +18,19 @@ fn a_config_file_loads_the_same_regardless_of_encoding_and_line_endings() {
         let expected = load_sets(&["rack=Zürich", "retention.ms=1d"])
             .unwrap()
             .config;
-        for (mark, end) in [("", "\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
-            let text = format!("{mark}{}", clean.replace('\n', end));
+        for end in ["\n", "\r\n", "\r"] {
+            let plain = clean.replace('\n', end);
+            let text = format!("\u{feff}{plain}");
             let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [text.into_bytes(), little, big] {
+            for bytes in [plain.into_bytes(), text.into_bytes(), little, big] {
                 assert_eq!(load_bytes(name, &bytes).unwrap().config, expected);
             }
         }
     }
-    let latin = load_bytes("a.properties", b"broker.rack=Z\xfcrich").unwrap();
-    assert_eq!(latin.config.rack.as_deref(), Some("Zürich"));
+    let latin = load_bytes("a.properties", b"broker.rack=Z\xfcrich");
+    let error = latin.unwrap_err().to_string();
+    assert!(error.contains("line 1: it is not UTF-8"), "{error}");
 }
 
 #[test]

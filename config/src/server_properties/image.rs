@@ -8,6 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use highwater_protocol::properties::{self, Property};
+use highwater_protocol::text;
 use highwater_protocol::variable::meant;
 
 use super::listeners::{self, ADVERTISED, LISTENERS, PROTOCOLS};
@@ -175,7 +176,7 @@ fn asks_for_protection(one: &Property) -> bool {
 
 impl Translation<'_> {
     fn read_file(&mut self) -> Assignments {
-        match input::read(self.path, FILE_BYTES_MAX).and_then(|bytes| properties::decode(&bytes)) {
+        match input::read(self.path, FILE_BYTES_MAX).and_then(|bytes| text::decode(&bytes)) {
             Ok(text) => self.assignments(&text),
             Err(error) => {
                 let (path, problem) = (self.path.to_owned(), error.to_string());

@@ -81,7 +81,7 @@ fn forms(sections: &[&str]) -> Vec<Vec<u8>> {
         format!("{:?}\n", all.replace('\n', "\r\n")).into_bytes(),
         each(&|one| format!("\u{feff}{}", one.trim()).into_bytes()),
         each(&|one| format!("{attributes}{one}").into_bytes()),
-        each(&|one| [b"M\xfcller\r\n".as_slice(), one.as_bytes()].concat()),
+        each(&|one| format!("Müller\r\n{one}").into_bytes()),
         each(&|one| utf16(&one.replace('\n', "\r\n"))),
     ]
 }
@@ -171,6 +171,7 @@ fn an_unusable_certificate_file_gets_an_error_that_names_the_cause_or_fix() {
         (text("TRUSTED CERTIFICATE", "for-email"), "exclude TLS"),
         (after_leaf(lines.join("\n").into_bytes()), "is a damaged"),
         (after_leaf(utf16(&middle)), "different encodings"),
+        (after_leaf(b"M\xfcller\n".to_vec()), "it is not UTF-8"),
         (after_leaf(der("middle")), "different encodings"),
         (
             [der("middle"), leaf.clone().into_bytes()].concat(),

@@ -214,21 +214,14 @@ impl Pem {
 
 /// The text of a file, unless a part of it would be lost.
 fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
-    let is_control = |byte: &u8| *byte < b'\t';
     let mixed = || {
         "it has damaged DER, or parts in different encodings such as UTF-16; convert all of it to PEM in UTF-8".to_owned()
     };
     let text = Zeroizing::new(match text::decode(bytes) {
         Ok(text) => text,
-        Err(_) if bytes.iter().any(is_control) => return Err(mixed()),
-        // The text around the sections may be in any code page.
-        Err(_) => String::from_utf8_lossy(bytes)
-            .replace("\r\n", "\n")
-            .replace('\r', "\n"),
+        Err(_) if bytes.iter().any(|byte| *byte < b'\t') => return Err(mixed()),
+        Err(error) => return Err(error.to_string()),
     });
-    if text.as_bytes().iter().any(is_control) {
-        return Err(mixed());
-    }
     // After UTF-16, a part in another encoding is decoded as foreign letters, which would pass for a comment.
     if bytes.contains(&0) {
         let mut narrow = Zeroizing::new(bytes.to_vec());

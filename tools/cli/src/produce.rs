@@ -37,7 +37,7 @@ type Separator = Box<[u8]>;
 One record a line. Without FILE, or for the FILE -, records come from stdin. How many were
 acknowledged is reported on stderr; the exit status is 0 only if all were.
 
-Input is text: lines end with LF or CRLF, a byte order mark is skipped, and UTF-16 is decoded.
+Input is text: lines end with LF or CRLF, a byte order mark is skipped, and marked UTF-16 is decoded.
 With -D, also with -D '\\n', every byte between two delimiters is kept.
 
 Records with a key go to the partition of the key's hash (Kafka's murmur2), records without one to

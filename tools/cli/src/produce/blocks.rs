@@ -28,6 +28,9 @@ pub(crate) enum BlockError {
     /// Text was expected.
     #[error("it is compressed with {0}")]
     Compressed(Packing),
+    /// The text is in an encoding that is not decoded.
+    #[error("it is UTF-32, or UTF-16 without a byte order mark at the start of the input")]
+    Wide,
     /// The text has no line feed.
     #[error("its lines end with CR alone")]
     CarriageReturns,

@@ -10,12 +10,12 @@ use highwater_registry::{Encoder, Part};
 use tokio::time::Instant;
 
 use super::acknowledgements::{Acknowledgements, Origin};
-use super::blocks::{records, text_of};
+use super::blocks::{BlockError, records, text_of};
 use super::envelope::{self, JsonRecord};
 use super::input::{Block, Unreadable};
 use super::line::{HeaderArg, LineFormat};
 use super::pace::Rate;
-use super::text::starts_utf16;
+use super::text::{WIDE_HINT, is_wide};
 use super::topic_rules::TopicRules;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
@@ -177,8 +177,8 @@ impl Feed {
             RecordFormat::Line(format) if options.encoder.is_none() => {
                 let records = std::iter::from_fn(|| {
                     for line in lines.by_ref() {
-                        if starts_utf16(line) && options.delimiter.is_none() {
-                            fault = Some(mixed_encodings());
+                        if is_wide(line) && options.delimiter.is_none() {
+                            fault = Some(invalid(BlockError::Wide).hint(WIDE_HINT));
                             break;
                         }
                         match format.split(line) {
@@ -416,11 +416,6 @@ impl Feed {
 
 fn invalid(message: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Error, "invalid_input", message.to_string())
-}
-
-fn mixed_encodings() -> Failure {
-    invalid("it is UTF-16, unlike the lines before it")
-        .hint("save the input in one encoding; with -D '\\n' the bytes are sent as they are")
 }
 
 /// The headers with this due time in place of any other.

@@ -183,6 +183,7 @@ fn read_failure(error: &BlockError) -> Failure {
             "unpack it: {} | highwater produce TOPIC; with -D the bytes are sent as they are",
             packing.unpacker()
         )),
+        BlockError::Wide => failure.hint(text::WIDE_HINT),
         BlockError::CarriageReturns => {
             failure.hint("-D '\\r' ends a record at each CR, and -D '\\n' keeps them in the record")
         }

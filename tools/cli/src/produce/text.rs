@@ -1,11 +1,11 @@
 //! Input without `-D` is text as people save it. This reads its start, and provides it as UTF-8.
 //!
-//! Input that is not UTF-16 or UTF-32 passes through unchanged and unchecked, so other 8-bit encodings keep their bytes.
+//! Input without a byte order mark of UTF-16 is not decoded, because the value of a record may be any bytes.
 
-use std::collections::VecDeque;
 use std::io::{self, Cursor, Read};
 
-use highwater_protocol::text::{Encoding, byte_order_mark};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use highwater_protocol::text::is_utf16;
 
 use super::blocks::BlockError;
 use crate::packing::Packing;
@@ -16,81 +16,63 @@ const READ_BYTES: usize = 64 << 10;
 /// How far the end of the first line is searched for.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
-/// The bytes from which an encoding without a byte order mark is recognized.
-const SAMPLE_BYTES: usize = 1 << 10;
-
-const LF: u32 = 0x0a;
-const CR: u32 = 0x0d;
+/// The remedy for [`BlockError::Wide`].
+pub(super) const WIDE_HINT: &str =
+    "save the input as UTF-8; with -D '\\n' the bytes are sent as they are";
 
 /// The input as UTF-8, without its byte order mark. It waits for no more than the first line.
-pub(super) fn open<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, BlockError> {
-    let mut head = Vec::new();
-    let has_ended = loop {
-        let known = head.len();
-        if read_more(&mut input, &mut head)? == 0 {
-            break true;
-        }
-        if head[known..].contains(&b'\n') || head.len() >= HEAD_BYTES_MAX {
-            break false;
-        }
-    };
-    let (encoding, mark) = recognize(&head)?;
-    head.drain(..mark);
-    // A terminal reports the end of its input only once.
-    let rest = input.take(if has_ended { 0 } else { u64::MAX });
-    let input = Cursor::new(head).chain(rest);
-    if encoding == Encoding::Utf8 {
-        return Ok(Box::new(input));
+pub(super) fn open<'a>(input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, BlockError> {
+    let (mut head, mut rest) = first_line(Box::new(input))?;
+    // UTF-32LE's mark begins like that of UTF-16LE.
+    if is_utf16(&head) && !head.starts_with(b"\xff\xfe\0\0") {
+        (head, rest) = first_line(Box::new(Decoded {
+            input: Cursor::new(head).chain(rest),
+            decoder: UTF_8.new_decoder(),
+            text: Cursor::default(),
+            end: None,
+        }))?;
     }
-    Ok(Box::new(Decoder {
-        input,
-        encoding,
-        undecoded: Vec::new(),
-        text: VecDeque::new(),
-        is_invalid: false,
-    }))
-}
-
-/// The encoding of input that begins with `head`, and the length of its byte order mark.
-fn recognize(head: &[u8]) -> Result<(Encoding, usize), BlockError> {
+    let head = head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&head);
     if let Some(packing) = Packing::of(head) {
         return Err(BlockError::Compressed(packing));
     }
-    let (encoding, mark) = byte_order_mark(head).unwrap_or_else(|| (without_mark(head), 0));
-    let all = || encoding.units(head);
+    if is_wide(head) {
+        return Err(BlockError::Wide);
+    }
     // A CR at the very end may be the first half of CRLF.
-    if all().all(|unit| unit != LF) && all().skip_while(|unit| *unit != CR).nth(1).is_some() {
+    if !head.contains(&b'\n') && head.iter().rev().skip(1).any(|byte| *byte == b'\r') {
         return Err(BlockError::CarriageReturns);
     }
-    Ok((encoding, mark))
+    Ok(Box::new(Cursor::new(head.to_vec()).chain(rest)))
 }
 
-/// A wide encoding if it yields mostly ASCII and no control characters. That is stricter than the rule for other files,
-/// because records may contain zero bytes.
-fn without_mark(head: &[u8]) -> Encoding {
-    let sample = &head[..head.len().min(SAMPLE_BYTES)];
-    let is_evident = |encoding: &Encoding| {
-        let all = || encoding.units(sample);
-        let ascii = all().filter(|unit| *unit < 0x80).count();
-        sample.len().is_multiple_of(encoding.unit_bytes())
-            && all().all(|unit| matches!(unit, 0x09 | LF | CR | 0x20..))
-            && ascii >= 2
-            && 2 * ascii > all().count()
-    };
-    let found = Encoding::WIDE.into_iter().find(is_evident);
-    found.unwrap_or(Encoding::Utf8)
+/// Reads at least the first line, and returns what it has read and the rest.
+fn first_line<'a>(mut input: Box<dyn Read + 'a>) -> io::Result<(Vec<u8>, Box<dyn Read + 'a>)> {
+    let mut head = Vec::new();
+    loop {
+        let known = head.len();
+        if read_more(&mut input, &mut head)? == 0 {
+            // A terminal reports the end of its input only once.
+            return Ok((head, Box::new(io::empty())));
+        }
+        if head[known..].contains(&b'\n') || head.len() >= HEAD_BYTES_MAX {
+            return Ok((head, input));
+        }
+    }
 }
 
-/// Whether UTF-16 starts in this line of 8-bit text, as after `>>` in Windows PowerShell.
+/// Whether a line begins as UTF-16 or UTF-32 does: with a mark, or with two characters that are padded with zeros. Such a line is
+/// refused. Other zeros must pass, because a value with a schema id begins with some.
 #[inline]
-pub(super) fn starts_utf16(line: &[u8]) -> bool {
-    let wide = match line {
-        [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] => rest,
-        [.., b'\r', 0] => line,
-        _ => return false,
-    };
-    // In UTF-16BE, the line ends with half of its line feed.
-    without_mark(&wide[..wide.len() & !1]) != Encoding::Utf8
+pub(super) fn is_wide(line: &[u8]) -> bool {
+    matches!(
+        *line,
+        [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] | [0, 0, 0xfe, 0xff, ..]
+    ) || matches!(
+        *line,
+        [a, 0, b, 0, ..] | [0, a, 0, b, ..] | [a, 0, 0, 0, b, 0, 0, 0, ..] | [0, 0, 0, a, 0, 0, 0, b, ..]
+            if a.min(b) >= b'\t'
+    )
 }
 
 /// Appends the bytes of one read, and returns their number.
@@ -108,56 +90,34 @@ fn read_more(input: &mut impl Read, bytes: &mut Vec<u8>) -> io::Result<usize> {
     }
 }
 
-/// Converts UTF-16 or UTF-32 to UTF-8. It fails only after it has handed out all characters before the invalid one.
-struct Decoder<R> {
+/// Converts the input to UTF-8. It fails only after it has handed out all characters before an invalid one.
+struct Decoded<R> {
     input: R,
-    encoding: Encoding,
-    undecoded: Vec<u8>,
-    text: VecDeque<u8>,
-    is_invalid: bool,
+    decoder: Decoder,
+    text: Cursor<String>,
+    /// Why the decoder takes no more input.
+    end: Option<DecoderResult>,
 }
 
-impl<R> Decoder<R> {
-    /// Leaves the start of a character that is not complete yet.
-    fn decode(&mut self) {
-        let width = self.encoding.unit_bytes();
-        let mut rest = &self.undecoded[..];
-        loop {
-            let mut next = self.encoding.units(rest);
-            let (code, length) = match next.next() {
-                None => break,
-                Some(high @ 0xd800..0xdc00) if width == 2 => match next.next() {
-                    None => break,
-                    Some(low @ 0xdc00..0xe000) => {
-                        (0x1_0000 + ((high - 0xd800) << 10) + (low - 0xdc00), 4)
-                    }
-                    Some(_) => (high, width),
-                },
-                Some(code) => (code, width),
-            };
-            let Some(character) = char::from_u32(code) else {
-                self.is_invalid = true;
-                break;
-            };
-            self.text.extend(character.encode_utf8(&mut [0; 4]).bytes());
-            rest = &rest[length..];
-        }
-        self.undecoded = rest.to_vec();
-    }
-}
-
-impl<R: Read> Read for Decoder<R> {
+impl<R: Read> Read for Decoded<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.text.is_empty() {
-            if self.is_invalid {
-                let message = format!("it is not valid {}", self.encoding);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        while self.text.position() == self.text.get_ref().len() as u64 {
+            match self.end {
+                None => {}
+                Some(DecoderResult::InputEmpty) => return Ok(0),
+                Some(_) => {
+                    let message = format!("it is not valid {}", self.decoder.encoding().name());
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                }
             }
-            match read_more(&mut self.input, &mut self.undecoded)? {
-                0 if self.undecoded.is_empty() => return Ok(0),
-                0 => self.is_invalid = true,
-                _ => self.decode(),
-            }
+            let (decoder, mut bytes) = (&mut self.decoder, Vec::new());
+            let is_last = read_more(&mut self.input, &mut bytes)? == 0;
+            let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+            let mut text = String::with_capacity(room.expect("a read is small"));
+            let (result, _) =
+                decoder.decode_to_string_without_replacement(&bytes, &mut text, is_last);
+            self.end = (is_last || result != DecoderResult::InputEmpty).then_some(result);
+            self.text = Cursor::new(text);
         }
         self.text.read(buffer)
     }
@@ -168,14 +128,11 @@ mod tests {
     use super::super::blocks::tests::Trickle;
     use super::*;
 
-    fn encoded(text: &str) -> [Vec<u8>; 5] {
-        let wide = || text.chars().map(u32::from);
+    fn encoded(text: &str) -> [Vec<u8>; 3] {
         [
             text.as_bytes().to_vec(),
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            wide().flat_map(u32::to_le_bytes).collect(),
-            wide().flat_map(u32::to_be_bytes).collect(),
         ]
     }
 
@@ -194,20 +151,18 @@ mod tests {
                 assert_eq!(read(&input, piece), text.as_bytes(), "{input:?}");
             }
         }
-        for input in encoded(text) {
-            assert_eq!(read(&input, 1000), text.as_bytes(), "{input:?}");
-        }
         for input in encoded("\u{feff}") {
             assert_eq!(read(&input, 1), b"");
         }
     }
 
     #[test]
-    fn input_in_no_recognized_encoding_is_passed_through_unchanged() {
+    fn input_without_a_mark_is_passed_through_unchanged() {
         for input in [
             &b"M\xfcller\n"[..],
             b"k\0v\nk\0v\n",
-            b"a\0b\0\n",
+            b"\0\0\0\0\x2a\0\x10\0\n",
+            b"k:\0\0\0\0\x2a\0\x10\0\n",
             b"\x01\0\x02\0\n\0",
             b"\0\n",
             b"10%\r20%\n",
@@ -219,22 +174,19 @@ mod tests {
     }
 
     #[test]
-    fn starts_utf16_distinguishes_utf16_lines_from_other_bytes() {
-        for line in [
-            &b"\xff\xfek\0:\0v\0"[..],
-            b"\xfe\xff\0k\0:\0v\0",
-            b"k\0:\0v\0\r\0",
-        ] {
-            assert!(starts_utf16(line), "{line:?}");
+    fn utf32_and_utf16_without_a_mark_are_refused() {
+        let utf32 = |text: &str| -> [Vec<u8>; 2] {
+            let units = || text.chars().map(u32::from);
+            [u32::to_le_bytes, u32::to_be_bytes].map(|unit| units().flat_map(unit).collect())
+        };
+        let mut inputs = utf32("\u{feff}日本\n").to_vec();
+        for text in ["k:v", "a\n", "\r\nä\r\n", "ä:日本\n"] {
+            inputs.extend(utf32(text));
+            inputs.extend_from_slice(&encoded(text)[1..]);
         }
-        for line in [
-            &b"\xff\xfe\x01\x02\x03\x04"[..],
-            b"\xff\xfe",
-            b"a\0b\0",
-            b"value \r\0",
-            b"",
-        ] {
-            assert!(!starts_utf16(line), "{line:?}");
+        for input in inputs {
+            let refused = open(&input[..]).err();
+            assert!(matches!(refused, Some(BlockError::Wide)), "{input:?}");
         }
     }
 
