@@ -27,7 +27,7 @@ DROPPED = {Fault.CUTS: "", Fault.LOSS: "numgen random mod 100 < 30", Fault.LARGE
 # The duration of a flush. A sync takes one or two, and may wait for those of other syncs.
 FLUSH_SECONDS = {Fault.HUNG_DISK: math.inf, Fault.CRAWLING_DISK: 0.3, Fault.SLOW_DISKS: 0.15}
 # For how many seconds a broker stands still, and for how many all run before the next one does.
-RHYTHMS = {Fault.STARVED: (0.3, 0.005), Fault.PAUSES: (0.5, 1.5)}
+RHYTHMS = {Fault.STARVED: (0.495, 0.005), Fault.PAUSES: (0.5, 1.5)}
 # The processes that compete for each core of a saturated machine.
 BUSY_PER_CORE = 8
 

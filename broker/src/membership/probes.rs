@@ -70,9 +70,19 @@ pub(crate) async fn run(
             act(&shared, view);
         }
         // No interval, which would catch up: a stall of this broker must count as one round.
-        due = now().plus_millis(pause_ms);
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        due = pause(pause_ms).await;
     }
+}
+
+/// Waits for the next round, and returns when it was due: as long ago as the later of two timers was late. A single timer would
+/// fall into step with a process that runs in short bursts, and seem punctual.
+async fn pause(pause_ms: u64) -> Moment {
+    let (began, mut late_ms) = (now(), 0);
+    for due in [pause_ms / 4, pause_ms].map(|ms| began.plus_millis(ms)) {
+        tokio::time::sleep(Duration::from_millis(due.millis_since(now()))).await;
+        late_ms = late_ms.max(now().millis_since(due));
+    }
+    Moment::from_millis(now().millis() - late_ms)
 }
 
 /// The work that shows that the disk is alive. The reads of the other kinds may come from the page cache.

@@ -20,7 +20,7 @@ const SLOW_FACTOR: u64 = 10;
 const RECOVERED_FACTOR: u64 = 3;
 
 /// A part that is quicker than this is never slow.
-const SLOW_MIN_MS: u64 = 100;
+pub(super) const SLOW_MIN_MS: u64 = 100;
 
 /// A disk that works syncs one byte within this time, so one that has been far slower since its broker started is slow too.
 const DISK_BEST_MS: u64 = 25;

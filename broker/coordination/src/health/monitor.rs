@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 
-use super::gauge::Gauge;
+use super::gauge::{Gauge, SLOW_MIN_MS};
 use super::throughput::{Completed, Throughput};
 use super::{Condition, HealthView, measures_health};
 use crate::cluster_image::ClusterImage;
@@ -126,7 +126,7 @@ impl Monitor {
             peer.link.on_round(now);
         }
         self.judge_disk();
-        self.judge_links();
+        self.judge_links(now.millis_since(due) > SLOW_MIN_MS);
 
         let mut round = Round {
             probes: Vec::new(),
@@ -309,7 +309,8 @@ impl Monitor {
         self.disk.judge(is_down, median_ms);
     }
 
-    fn judge_links(&mut self) {
+    /// `is_late`: this broker has waited for the CPU, and needs no other to confirm that its calls are slow.
+    fn judge_links(&mut self, is_late: bool) {
         let (me, round) = (self.me, self.round);
         let quickest_ms = compared(self.quickest_link_ms());
         // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
@@ -332,7 +333,7 @@ impl Monitor {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
-            let is_mutual = peer.link_to(me, round).is_some_and(|back| back.is_slower);
+            let is_mutual = is_late || peer.link_to(me, round).is_some_and(|back| back.is_slower);
             peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
         }
     }

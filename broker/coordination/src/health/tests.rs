@@ -473,6 +473,27 @@ fn a_short_broker_pause_or_a_cluster_wide_pause_is_not_reported_as_a_fault() {
 }
 
 #[test]
+fn a_broker_that_runs_in_short_bursts_is_slow_also_if_the_calls_of_the_others_meet_them() {
+    // Broker 1 calls at 170 ms of every 500, and broker 2 at 340.
+    for burst_ms in [0, 170, 340] {
+        let mut world = World::of(3);
+        world.pass(burst_ms + 10);
+        for _ in 0..20 {
+            world.paused.insert(3);
+            world.pass(490);
+            world.paused.clear();
+            // The broker has found that it was late in the middle of its round.
+            world.due.insert(3, world.now - 375);
+            world.pass(10);
+        }
+        for id in [1, 2] {
+            assert_eq!(world.view(id).link(node(id), node(3)), Slow, "{burst_ms}");
+        }
+        assert_eq!(world.view(1).link(node(1), node(2)), Sound);
+    }
+}
+
+#[test]
 fn broker_failures_in_quick_succession_are_detected_together() {
     for offset_ms in (0..500).step_by(50) {
         let mut world = World::of(3);
