@@ -2,6 +2,7 @@
 //! lost quorum, and the return of a node with damaged files.
 
 pub(crate) mod death_report;
+pub(crate) mod floor;
 pub(crate) mod formation;
 pub(crate) mod life;
 pub(crate) mod mending;

@@ -144,6 +144,9 @@ pub enum StartError {
     /// The cluster rejects this broker.
     #[error("the cluster rejected this broker: {0}")]
     Register(String),
+    /// A broker of the cluster runs a release that is too old.
+    #[error("{0}. The data directory is untouched")]
+    OlderBroker(String),
     /// The cluster has never had a user, and the password of the first one cannot be read.
     #[error("security.first.user.password.file: {0}")]
     FirstUser(String),

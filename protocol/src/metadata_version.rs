@@ -26,6 +26,9 @@ pub struct UnknownMetadataVersion {
     pub known: MetadataVersions,
 }
 
+/// The highest version that release 0.4.0 knows, and the first that earlier releases do not.
+pub const FLOOR: MetadataVersion = MetadataVersion::new(12);
+
 /// The version that introduces key compaction: the settings of a compacted topic, and the formats of its logs.
 /// An older build would apply retention to such a topic, and lose records that must stay.
 pub const COMPACTION: MetadataVersion = MetadataVersion::new(2);

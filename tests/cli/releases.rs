@@ -4,6 +4,7 @@
 mod behaviour;
 mod first_release;
 mod fixtures;
+mod floor;
 mod help;
 mod kafka;
 mod record;

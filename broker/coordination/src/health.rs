@@ -23,22 +23,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::NodeId;
 pub use highwater_protocol::messages::PartCondition as Condition;
-use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 pub use self::monitor::{Monitor, PADDING_BYTES_MAX, Round};
 pub use self::presence::{Facts, Presence, Stance};
 pub use self::throughput::Completed;
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
-use crate::cluster_image::BrokerImage;
 use crate::mutant::{Mutant, mutate};
 pub use crate::timers::ROUNDS_PER_PATIENCE;
-
-/// Whether the build of a broker sends and answers probes, and acts on the verdicts. That came with the same release as this
-/// `metadata.version`, but does not need it to be in force.
-pub(crate) fn measures_health(broker: &BrokerImage) -> bool {
-    broker.metadata_versions.highest >= UNPROVEN_REPLICAS
-}
 
 /// Whether a broker is a good choice as the controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

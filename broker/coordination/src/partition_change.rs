@@ -28,15 +28,11 @@ use crate::mutant::{Mutant, mutate};
 /// from its own last epoch that it has missed one.
 pub const UNCLEAN_EPOCH_STEP: u32 = 1000;
 
-/// Brokers of this version never confirm a handover, so their moves cannot wait for that.
-const UNCONFIRMING_VERSION: &str = "0.1.0";
-
 /// Which brokers are active, and which are shutting down.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standings {
     active: BTreeSet<NodeId>,
     leaving: BTreeSet<NodeId>,
-    unconfirming: BTreeSet<NodeId>,
     /// Whether the `metadata.version` has comparisons of logs. Without them every member of the ELR is trusted.
     compares_logs: bool,
 }
@@ -50,10 +46,6 @@ impl Standings {
             ..Self::default()
         };
         for (id, broker) in image.brokers() {
-            let registration = broker.registration.as_ref();
-            if registration.is_some_and(|one| one.version == UNCONFIRMING_VERSION) {
-                standings.unconfirming.insert(id);
-            }
             if broker.is_active() {
                 standings.active.insert(id);
             } else if broker.registration.is_some() && !broker.fenced {
@@ -371,9 +363,7 @@ impl<'a> PartitionChange<'a> {
                 && self.standings.is_up(*node)
                 && (!self.is_confirmed || self.before.leader == Some(*node))
         };
-        if mutate!(self.isr.iter().any(may_still_lead), MoveDropsFormerLeader => false)
-            && !self.standings.unconfirming.contains(&leader)
-        {
+        if mutate!(self.isr.iter().any(may_still_lead), MoveDropsFormerLeader => false) {
             self.election = Election::Node(leader);
             return;
         }

@@ -229,11 +229,6 @@ fn a_reassignment_completes_when_added_replicas_are_in_sync_and_the_target_meets
     assert!(!done.is_moving() && done.elr.is_empty());
     assert_eq!(epochs(&done), (9, 7));
 
-    let mut mixed = all.clone();
-    mixed.unconfirming.insert(node(3));
-    let at_once = change(&[1, 3, 4], 2, &mixed);
-    assert!(!at_once.is_moving(), "3 would never confirm");
-
     let only_leaving = active(&[1]).with_leaving(node(3)).with_leaving(node(4));
     assert!(
         change(&[1, 3, 4], 2, &only_leaving).is_moving(),

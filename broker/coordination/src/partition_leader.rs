@@ -128,7 +128,7 @@ pub struct PartitionLeader {
     followers: BTreeMap<NodeId, Follower>,
     conditions: FollowerConditions,
     departure: Departure,
-    /// The departure was confirmed since the last tick. A controller of 0.1.0 accepts that without ever ending some moves.
+    /// The departure was confirmed since the last tick, so that a move which does not end is not confirmed in a loop.
     has_confirmed: bool,
     /// From then on no former leader has a lease.
     former_leases_end: Moment,

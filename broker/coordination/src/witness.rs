@@ -12,9 +12,8 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
-use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
-use crate::cluster_image::{BrokerImage, ClusterImage};
+use crate::cluster_image::ClusterImage;
 use crate::lease::is_watched;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
@@ -31,12 +30,6 @@ const SESSION_MAX_MS: u64 = 3_600_000;
 /// that leaves every lease in a majority of the brokers valid: one among three or four, two among five or six, and so on.
 pub(crate) fn vouches_needed(brokers: usize) -> usize {
     (brokers.saturating_sub(1) / 2).max(1)
-}
-
-/// Whether the build of a broker waits for [`vouches_needed`]. Earlier builds are content with one vouch. The rule came with the
-/// same release as this `metadata.version`, but does not need it to be in force.
-pub(crate) fn counts_vouches(broker: &BrokerImage) -> bool {
-    broker.metadata_versions.highest >= UNPROVEN_REPLICAS
 }
 
 /// One registration of a node.

@@ -8,8 +8,7 @@
 //! A partition is asked again until it has the marker. The coordinator itself strikes off the partitions of deleted topics.
 //! Repeating a marker of version 2 is harmless, because every transaction has an epoch of its own. With version 1, the next
 //! transaction can have the same epoch, and a marker that arrives very late would end it. So such a marker is not repeated
-//! when the partition has it, and its request has a `fence`, by which leaders refuse it after its repetition. Earlier builds
-//! know no fences: a marker that may be on its way to one of them is not repeated.
+//! when the partition has it, and its request has a `fence`, by which leaders refuse it after its repetition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,16 +25,11 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::transaction_record::{TransactionTopic, TransactionVersion};
 
-use crate::mutant::{Mutant, mutate};
-
 pub mod fence;
 pub mod write;
 
 /// Pause before a partition without the marker is asked again, in ms.
 const RETRY_MS: u64 = 100;
-
-/// After this time, a request that got no response has arrived, or never will, in ms.
-pub const ARRIVED_MS: u64 = 60_000;
 
 /// Pause after the coordinator has refused a request, because it waits for its log or for a lease, in ms.
 const REFUSED_MS: u64 = 50;
@@ -48,8 +42,6 @@ const PARTITIONS_AT_ONCE: usize = 10_000;
 pub struct MarkerSender {
     /// Its partition of `__transactions`.
     coordinator: PartitionId,
-    /// [`ARRIVED_MS`], except in simulations.
-    arrived_ms: u64,
     /// By [`Markers::number`].
     transactions: BTreeMap<u64, Undelivered>,
     /// Numbers of transactions whose partitions all have the marker, as long as a response can still have them: one that was
@@ -103,17 +95,14 @@ pub enum Delivered {
     Refused,
     /// There is no response. The request may still be carried out, as far as its fence allows.
     Unknown,
-    /// There is no response from a broker that knows no fences. The request may still be carried out.
-    Unfenced,
 }
 
 impl MarkerSender {
     /// Sends the markers of the coordinator whose log is this partition of `__transactions`.
     #[must_use]
-    pub const fn new(coordinator: PartitionId, arrived_ms: u64) -> Self {
+    pub const fn new(coordinator: PartitionId) -> Self {
         Self {
             coordinator,
-            arrived_ms,
             transactions: BTreeMap::new(),
             finished: BTreeSet::new(),
             due: BTreeSet::new(),
@@ -201,7 +190,7 @@ impl MarkerSender {
                 None => self.strike_off(number, at),
                 Some(topic) => match topic.partition(at.1).and_then(|partition| partition.leader) {
                     Some(leader) => by_leader.entry(leader).or_default().push((number, at)),
-                    None => self.ask_later(number, at, now, RETRY_MS),
+                    None => self.ask_later(number, at, now),
                 },
             }
         }
@@ -229,19 +218,13 @@ impl MarkerSender {
         for (index, number) in delivery.numbers.iter().enumerate() {
             let done = match outcome {
                 Delivered::Answered(response) => written(response, index),
-                Delivered::Refused | Delivered::Unknown | Delivered::Unfenced => BTreeSet::new(),
+                Delivered::Refused | Delivered::Unknown => BTreeSet::new(),
             };
             let marker = &delivery.request.markers[index];
-            let pause_ms = match (outcome, marker.version) {
-                (Delivered::Unfenced, TransactionVersion::One) => {
-                    mutate!(self.arrived_ms, MarkerRepeatedAtOnce => RETRY_MS)
-                }
-                _ => RETRY_MS,
-            };
             let asked = partitions_of(marker);
             let (done, left): (Vec<_>, Vec<_>) = asked.partition(|at| done.contains(at));
             for at in left {
-                self.ask_later(*number, at, now, pause_ms);
+                self.ask_later(*number, at, now);
             }
             let Some(transaction) = self.transactions.get(number).filter(|_| !done.is_empty())
             else {
@@ -258,8 +241,8 @@ impl MarkerSender {
         }
     }
 
-    fn ask_later(&mut self, number: u64, at: TopicPartition, now: Moment, pause_ms: u64) {
-        let when = Moment::from_millis(now.millis().saturating_add(pause_ms));
+    fn ask_later(&mut self, number: u64, at: TopicPartition, now: Moment) {
+        let when = Moment::from_millis(now.millis().saturating_add(RETRY_MS));
         self.due.insert((when, number, at));
     }
 
@@ -456,7 +439,7 @@ mod tests {
     #[test]
     fn transaction_markers_are_sent_in_one_request_per_leader_and_retried_on_failure() {
         let cluster = cluster();
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         let first = markers(1, TWO, &[at(1, 1), at(1, 2), at(2, 1)]);
         let second = markers(2, TWO, &[at(2, 1), at(1, 0)]);
         sender.take_in(vec![first.clone(), second], moment(0));
@@ -489,7 +472,7 @@ mod tests {
     #[test]
     fn no_markers_are_sent_to_partitions_of_deleted_topics() {
         let mut cluster = cluster();
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         sender.take_in(vec![markers(1, TWO, &[at(1, 1), at(2, 1)])], moment(0));
         let deleted = MetadataRecord::TopicDeleted { id: at(1, 0).0 };
         cluster.apply(&deleted).unwrap();
@@ -501,7 +484,7 @@ mod tests {
 
     #[test]
     fn the_transaction_marker_sender_retries_failed_coordinator_requests_after_a_backoff() {
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         let ask = |again| Some(Request::Markers { again });
         assert_eq!(sender.next_request(moment(0)), ask(true));
         assert_eq!(sender.next_request(moment(0)), None, "one at a time");
@@ -524,7 +507,7 @@ mod tests {
     fn a_transaction_marker_is_not_sent_twice_if_a_stale_coordinator_response_still_lists_it() {
         let (cluster, now) = (cluster(), moment(0));
         let markers = || Some(vec![markers(1, TransactionVersion::One, &[at(1, 1)])]);
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         sender.next_request(now).unwrap();
         sender.on_markers(markers(), now);
         let sent = sender.due(&cluster, now).remove(0);
@@ -550,7 +533,7 @@ mod tests {
     #[test]
     fn transaction_marker_requests_carry_leader_epochs_only_for_transaction_version_1() {
         let mut cluster = cluster();
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         let older = markers(1, TransactionVersion::One, &[at(1, 1)]);
         let newer = markers(2, TWO, &[at(2, 1), at(2, 2)]);
         sender.take_in(vec![older, newer], moment(0));
@@ -572,25 +555,19 @@ mod tests {
         assert!(!sent[1].is_for_a_leader(&cluster));
     }
 
-    /// The next transaction of the producer can have the same epoch: a marker that is on its way to a broker without fences
-    /// would end it.
     #[test]
-    fn a_v1_transaction_marker_is_not_resent_while_the_first_attempt_may_be_in_flight() {
+    fn a_marker_that_was_not_written_is_sent_again_only_after_a_pause() {
         let cluster = cluster();
         let one = TransactionVersion::One;
-        let mut sender = MarkerSender::new(PartitionId::ZERO, ARRIVED_MS);
+        let mut sender = MarkerSender::new(PartitionId::ZERO);
         sender.take_in(vec![markers(1, one, &[at(1, 1)])], moment(0));
         let mut now = 0;
-        for (outcome, pause) in [
-            (Delivered::Unfenced, ARRIVED_MS),
-            (Delivered::Unknown, RETRY_MS),
-            (Delivered::Refused, RETRY_MS),
-        ] {
+        for outcome in [Delivered::Unknown, Delivered::Refused] {
             let sent = sender.due(&cluster, moment(now)).remove(0);
             sender.on_answer(&sent, &outcome, moment(now));
             // After a pause, the coordinator names all of its transactions again.
             sender.take_in(vec![markers(1, one, &[at(1, 1)])], moment(now));
-            now += pause;
+            now += RETRY_MS;
             assert!(sender.due(&cluster, moment(now - 1)).is_empty());
         }
         assert_eq!(sender.due(&cluster, moment(now)).len(), 1);

@@ -13,9 +13,6 @@ highwater_protocol::mutants! {
     ReadNotParked,
     /// Readers of committed records get those of open transactions.
     OpenTransactionReadable,
-    /// The marker of a transaction of version 1 is repeated while the first one may be on its way to a broker without
-    /// fences: it can end the next transaction of the producer.
-    MarkerRepeatedAtOnce,
     /// The marker of a transaction of version 1 is written after its repetition has arrived.
     OvertakenMarkerWritten,
     /// A replica that was away while tombstones were removed continues its log without them: deleted keys come back.

@@ -52,16 +52,14 @@ pub(crate) async fn forward<R: Request + Sync>(
     timeout: Duration,
 ) -> Result<R::Response, RequestError> {
     let encode = |version| encode_request(request, version, CorrelationId::ZERO);
-    if let Some(origin) = origin
-        && let Some((body, version)) =
-            call_wrapped(peers, node, origin, R::API, &encode, timeout).await?
-    {
-        return decode_body(body, version).map_err(malformed);
-    }
-    peers.call(node, request, timeout).await
+    let Some(origin) = origin else {
+        return peers.call(node, request, timeout).await;
+    };
+    let (body, version) = call_wrapped(peers, node, origin, R::API, &encode, timeout).await?;
+    decode_body(body, version).map_err(malformed)
 }
 
-/// The body of the response and its version; `None` if the build of that node has no rules, and no wrapper.
+/// The body of the response and its version.
 async fn call_wrapped(
     peers: &Peers,
     node: NodeId,
@@ -69,7 +67,7 @@ async fn call_wrapped(
     api: Api,
     encode: &(dyn Fn(ApiVersion) -> Vec<Bytes> + Sync),
     timeout: Duration,
-) -> Result<Option<(Decoder, ApiVersion)>, RequestError> {
+) -> Result<(Decoder, ApiVersion), RequestError> {
     let caller = &origin.caller;
     let (lowest, mut version) = api.versions();
     loop {
@@ -82,14 +80,11 @@ async fn call_wrapped(
             address: origin.address.map(|address| address.to_string()),
             request: Bytes::from(frame).slice(size_of::<u32>()..),
         };
-        let answer = match peers.call(node, &wrapped, timeout).await {
-            Err(error) if error.has_no_common_version() => return Ok(None),
-            answer => answer?,
-        };
+        let answer = peers.call(node, &wrapped, timeout).await?;
         let mut input = Decoder::new(answer.response);
         let code = decode_response_header(&mut input).map_err(malformed)?.error;
         if code == ErrorCode::None {
-            return Ok(Some((input, version)));
+            return Ok((input, version));
         }
         let message = decode_error_message(input).map_err(malformed)?;
         if code != ErrorCode::UnsupportedVersion || version <= lowest {

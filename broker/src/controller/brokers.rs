@@ -210,8 +210,6 @@ fn last_life(registration: Option<BrokerEpoch>, end: SessionEnd) -> &'static str
 }
 
 impl ControllerRequest for ReportDeathRequest {
-    const IS_OPTIONAL: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let report = self.clone();
         let change = controller.change_by_policy(move |policy, now| {

@@ -47,9 +47,6 @@ pub(crate) type Outcome<R> = Result<<R as Request>::Response, Refusal>;
 pub(crate) trait ControllerRequest:
     Request<Response: Send> + Clone + Send + Sync + 'static
 {
-    /// Whether the request is given up if the controller's build lacks the API, instead of waiting for another controller.
-    const IS_OPTIONAL: bool = false;
-
     /// Whether the broker also catches up with the controller once [`Self::is_visible`] holds: a lagging image may lack what
     /// was deleted, or have an older, equal value. False saves a round trip where no older image can show the change.
     const CATCHES_UP: bool = true;
@@ -80,8 +77,6 @@ pub(crate) trait ControllerRequest:
 trait Errand: Sync {
     fn api(&self) -> Api;
 
-    fn is_optional(&self) -> bool;
-
     fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>>;
 
     /// With an origin, the request is wrapped.
@@ -97,10 +92,6 @@ trait Errand: Sync {
 impl<R: ControllerRequest> Errand for R {
     fn api(&self) -> Api {
         R::API
-    }
-
-    fn is_optional(&self) -> bool {
-        R::IS_OPTIONAL
     }
 
     fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>> {
@@ -243,10 +234,6 @@ impl ControllerClient {
                 let is_passing = may_go_elsewhere(api, code) || is_busy;
                 Attempt::failed(Refusal { code, message }, is_passing)
             }
-            Err(error) if error.has_no_common_version() && request.is_optional() => {
-                let code = ErrorCode::UnsupportedVersion;
-                Attempt::Done(Err(refusal(code, error.to_string())))
-            }
             Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
             Err(error) => Attempt::failed(in_doubt(&error.to_string()), may_repeat(api)),
         }
@@ -262,8 +249,7 @@ impl ControllerClient {
     }
 
     /// Sends a request to another broker, with its caller. A request without a wrapper counts as anonymous, so those of
-    /// anonymous clients need none, and builds that do not know the wrapper understand them. `JoinCluster` always has one:
-    /// without it, the request would be this broker's own.
+    /// anonymous clients need none. `JoinCluster` always has one: without it, the request would be this broker's own.
     async fn send(
         &self,
         node: NodeId,

@@ -36,7 +36,9 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         let mut heard = controller.heard_clocks.lock();
         let policy = policy_settings(&controller.agreed.at(&image));
         heard.configure(policy.session_ms, policy.healing.after_ms);
-        heard.hear(term, node, clock, arrived);
+        if let Some(clock) = clock {
+            heard.hear(term, node, clock, arrived);
+        }
         let own = controller.clock.of_machine();
         answer.medians = Some(heard.medians(&image, controller.me, own, lease::now()));
         Ok(answer)

@@ -38,8 +38,6 @@ impl Controller {
 }
 
 impl ControllerRequest for SetReplicasRequest {
-    const IS_OPTIONAL: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let topic = controller.image().topic(&self.topic).cloned();
         let has_more = |partition: &PartitionImage| partition.replicas.len() > self.replicas.into();

@@ -11,8 +11,6 @@ use super::Controller;
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl ControllerRequest for AlterThrottlesRequest {
-    const IS_OPTIONAL: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let change = controller.change_image(move |image| alter_throttles(image, &self));
         Ok(change.await?)

@@ -17,8 +17,6 @@ impl ControllerRequest for CommitTierRequest {
 }
 
 impl ControllerRequest for DropTierRequest {
-    const IS_OPTIONAL: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let change = controller.change_image(move |image| drop_tier(image, &self));
         Ok(change.await?)

@@ -351,8 +351,6 @@ impl ControllerRequest for CreateTopicsRequest {
 }
 
 impl ControllerRequest for RecoverTopicRequest {
-    const IS_OPTIONAL: bool = true;
-
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let (topic, validate_only) = (self.topic.clone(), self.validate_only);
         let created = controller.create_topic(&topic, Some(self), validate_only);

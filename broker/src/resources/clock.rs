@@ -78,12 +78,15 @@ impl Clock {
 
     /// Takes the cluster's time from the answer to a heartbeat, which has just arrived.
     pub(crate) fn take_answer(&self, sent: Moment, answer: &BrokerHeartbeatResponse) {
+        let Some(medians) = answer.medians.clone() else {
+            return;
+        };
         let exchange = Exchange {
             sent,
             received: since_boot(),
             own: self.of_machine(),
             session_ms: answer.session_timeout_ms.into(),
-            medians: answer.medians.clone(),
+            medians,
         };
         let (step_ms, stamper) = {
             let mut cluster = self.cluster.lock();

@@ -39,7 +39,7 @@ use crate::membership::mending::{REPLACED, node_of, remedy};
 use crate::membership::rejoin::Rejoined;
 use crate::membership::seeds::{are_at_least, may_be_at_least};
 use crate::membership::self_repair::{Flaw, Repair, Unrepairable};
-use crate::membership::{relocation, second_cluster, stale_copy};
+use crate::membership::{floor, relocation, second_cluster, stale_copy};
 use crate::resources::admission::Budgets;
 use crate::resources::clock::Clock;
 use crate::resources::disk_space::DiskSpace;
@@ -95,6 +95,9 @@ impl Joining {
         asked: Asked<'_>,
         damage: Option<StartError>,
     ) -> Result<Joined, StartError> {
+        if let Some(refusal) = floor::find_older_broker(&self.newcomer(), &self.config).await {
+            return Err(StartError::OlderBroker(refusal));
+        }
         let (config, pinned) = (self.config.clone(), Arc::clone(&self.pinned));
         blocking_step(move || pin(&config, &pinned)).await??;
         if let Some(damage) = damage {

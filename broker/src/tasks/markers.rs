@@ -9,8 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::transactions::{Reply, Request, Transactions};
 use highwater_protocol::api::Api;
-use highwater_protocol::codec::ApiVersion;
-use highwater_replica::markers::{ARRIVED_MS, Delivered, Delivery, MarkerSender};
+use highwater_replica::markers::{Delivered, Delivery, MarkerSender};
 use highwater_replica::shard::Shard;
 use highwater_transport::RequestError;
 use tokio::time::sleep;
@@ -24,12 +23,9 @@ use crate::shared::Shared;
 /// Time limit for a response, above the time for which a leader waits until markers are committed.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
 
-/// The first version of WriteMarkers with a fence.
-const FENCED_FROM: ApiVersion = ApiVersion(2);
-
 /// Writes the markers of a coordinator until its leader epoch is over.
 pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions>>) {
-    let mut sender = MarkerSender::new(shard.partition().key().1, ARRIVED_MS);
+    let mut sender = MarkerSender::new(shard.partition().key().1);
     let mut in_flight = FuturesUnordered::new();
     let mut poll = None;
     while !shard.is_over() {
@@ -96,12 +92,11 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let Ok(connection) = connection else {
         return Delivered::Refused;
     };
-    let knows_fences = connection.api_version(Api::WriteMarkers) >= Some(FENCED_FROM);
     let answer = tokio::select! {
         biased;
         answer = connection.call(&delivery.request, timeout) => answer,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
-        () = shared.metadata.until(leads_none), if knows_fences => return Delivered::Unknown,
+        () = shared.metadata.until(leads_none) => return Delivered::Unknown,
     };
     match answer {
         Ok(response) => Delivered::Answered(response),
@@ -110,8 +105,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
             match error {
                 RequestError::Refused { .. } => Delivered::Refused,
                 error if !error.may_have_committed() => Delivered::Refused,
-                _ if knows_fences => Delivered::Unknown,
-                _ => Delivered::Unfenced,
+                _ => Delivered::Unknown,
             }
         }
     }

@@ -84,13 +84,11 @@ impl Admin {
         }
         let responses = self.ask_each(&chosen, request, timeout).await;
         let levels = responses.into_iter().map(|(node, response)| {
-            let message = "it is too old for temporary log levels: upgrade it";
-            let too_old = || refused(node, ErrorCode::UnsupportedVersion, message);
-            let level = match response {
-                Err(error) if error.has_no_common_version() => Err(too_old()),
-                response => response.and_then(|found| level_in(found).ok_or_else(too_old)),
-            };
-            (node, level)
+            let missing = || refused(node, ErrorCode::Internal, "its response has no log level");
+            (
+                node,
+                response.and_then(|found| level_in(found).ok_or_else(missing)),
+            )
         });
         levels.collect()
     }

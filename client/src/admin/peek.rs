@@ -17,7 +17,7 @@ use highwater_protocol::messages::{self as m, JobState};
 use self::partitions::Partition;
 use super::Admin;
 use super::offsets::topic_name;
-use super::queues::{Call, refused, settings_of};
+use super::queues::{Call, settings_of};
 use crate::error::AdminError;
 
 /// Requests that are in flight at the same time.
@@ -142,7 +142,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`AdminError`] if the queue does not exist, has no topic that the caller may describe, or does not read the topic or
-    /// partition, and with `UnsupportedVersion` if a leader is too old. Other errors of partitions are in [`Peeked::errors`].
+    /// partition. Other errors of partitions are in [`Peeked::errors`].
     ///
     /// # Cancel safety
     /// Dropping the future only discards the responses.
@@ -234,12 +234,6 @@ impl Admin {
         let at = (partition.at.topic_id, partition.at.partition);
         match self.core().ask_leader(&topic, at, &request, Ok).await {
             Ok(answer) => Ok(answer.peeked),
-            Err(error) if error.has_no_common_version() => {
-                let message = format!(
-                    "the broker that leads {partition} is too old to show its jobs: upgrade it"
-                );
-                Err(refused(queue, ErrorCode::UnsupportedVersion, &message))
-            }
             Err(error) => Err(partitions::naming(&partition.to_string(), error)),
         }
     }
@@ -247,8 +241,5 @@ impl Admin {
 
 /// Whether asking further partitions would only repeat the error.
 fn is_about_all(error: &AdminError) -> bool {
-    matches!(
-        error.broker_code(),
-        Some(ErrorCode::UnsupportedVersion | ErrorCode::GroupNotFound)
-    )
+    error.broker_code() == Some(ErrorCode::GroupNotFound)
 }

@@ -284,7 +284,7 @@ impl Admin {
         self.alter_queue(request).await.map(drop)
     }
 
-    /// The queues. A broker that is too old for queues has none.
+    /// The queues.
     ///
     /// # Errors
     /// [`AdminError`] if a broker does not respond.
@@ -310,10 +310,7 @@ impl Admin {
             let (mut queues, mut loading, mut leaders) = (BTreeMap::new(), 0, Leaders::default());
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 self.note_leaders(kind, node_id, &mut leaders).await?;
-                let answer = match self.core().ask(node_id, &request).await {
-                    Err(error) if error.has_no_common_version() => continue,
-                    answer => answer?,
-                };
+                let answer = self.core().ask(node_id, &request).await?;
                 self.note_leaders(kind, node_id, &mut leaders).await?;
                 loading += answer.loading;
                 for one in answer.queues {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_protocol::api::Request;
 use highwater_protocol::messages::{self as m, BrokerEndpoint, MetadataRequest};
-use highwater_protocol::{api::Request, error_code::ErrorCode::UnsupportedVersion};
 
 use super::Admin;
 use crate::error::{AdminError, RequestError};
@@ -66,7 +66,7 @@ impl Admin {
     /// Retries for at most the request timeout while the status is 503, but never a DELETE whose outcome is unknown.
     ///
     /// # Errors
-    /// [`AdminError`] if no broker responds, or with [`UnsupportedVersion`] if the broker has no registry.
+    /// [`AdminError`] if no broker responds.
     ///
     /// # Cancel safety
     /// Dropping the future discards the response; the request may be carried out nevertheless.
@@ -86,10 +86,6 @@ impl Admin {
         let is_away = |it: &m::CallRegistryResponse| it.status == 503 && may_repeat(&it.body);
         let ask = || self.core().ask_until(&request, is_away, Vec::new());
         let (_, answer) = match ask().await {
-            Err(error) if error.has_no_common_version() => {
-                let why = Some("its release has no schema registry; upgrade it".to_owned());
-                return Err(AdminError::refused("the broker", UnsupportedVersion, why));
-            }
             Err(RequestError::ConnectionLost { .. }) if method != "DELETE" => ask().await?,
             answer => answer?,
         };

@@ -34,11 +34,6 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_throttles(&self) -> Result<Vec<MoveThrottle>, AdminError> {
         let request = m::DescribeThrottlesRequest { reserved: false };
-        match self.core().ask_any(&request).await {
-            Ok(response) => Ok(response.throttles),
-            // A cluster with such a build has no throttles.
-            Err(error) if error.has_no_common_version() => Ok(Vec::new()),
-            Err(error) => Err(error.into()),
-        }
+        Ok(self.core().ask_any(&request).await?.throttles)
     }
 }

@@ -69,11 +69,6 @@ fn refused(subject: &str, code: ErrorCode, message: &str) -> AdminError {
     AdminError::refused(subject, code, Some(message.to_owned()))
 }
 
-fn too_old(subject: &str) -> AdminError {
-    let message = "its broker is too old to flush: upgrade it";
-    refused(subject, ErrorCode::UnsupportedVersion, message)
-}
-
 fn unanswered(subject: &str) -> AdminError {
     let message = "no broker in charge of it has answered";
     refused(subject, ErrorCode::RequestTimedOut, message)
@@ -108,8 +103,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`AdminError`] names a partition and its obstacle; the others are flushed nevertheless. The code is `RequestTimedOut` if
-    /// `wait` is over, `PreconditionFailed` if a topic is not tiered, or is paused with records to upload, and
-    /// `UnsupportedVersion` if a broker is too old.
+    /// `wait` is over, and `PreconditionFailed` if a topic is not tiered, or is paused with records to upload.
     ///
     /// # Cancel safety
     /// Dropping the future ends the wait. Uploads that were asked for go on.
@@ -250,10 +244,8 @@ impl Admin {
         let at = (upload.topic.topic_id, upload.partition);
         let request = m::FlushTierRequest::new(at.0, at.1, upload.end);
         let name = topic_name(&upload.topic.name)?;
-        match self.core().ask_leader(&name, at, &request, Ok).await {
-            Err(error) if error.has_no_common_version() => Err(too_old(&upload.subject())),
-            answer => Ok(answer?.progress),
-        }
+        let answer = self.core().ask_leader(&name, at, &request, Ok).await?;
+        Ok(answer.progress)
     }
 
     async fn save_catalog(&self, deadline: Instant) -> Result<Timestamp, AdminError> {
@@ -276,9 +268,6 @@ impl Admin {
             return Err(refused(CATALOG, ErrorCode::NotController, message));
         };
         let request = m::SaveCatalogRequest::new(millis(self.core().request_timeout / 2));
-        match self.ask_broker(controller, &request).await {
-            Err(error) if error.has_no_common_version() => Err(too_old(CATALOG)),
-            answer => Ok(answer?.catalog_time),
-        }
+        Ok(self.ask_broker(controller, &request).await?.catalog_time)
     }
 }

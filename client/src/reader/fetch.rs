@@ -275,7 +275,7 @@ impl ReaderCore {
         let session = match sessions {
             Some(sessions) if has_session => sessions.resting.take(),
             Some(sessions) if may_begin && sessions.policy.begins(asked.len()) => {
-                Session::begin(&self.client, connection)
+                Some(Session::begin(&self.client, connection))
             }
             _ => None,
         };

@@ -12,8 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use highwater_protocol::api::Api;
-use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::messages::{ConsumerSession, FetchRequest, PartitionsOfTopic};
 use highwater_transport::Connection;
 use tokio::runtime::Handle;
@@ -26,9 +24,6 @@ use super::session_policy::{PARTITIONS_MIN, SessionPolicy};
 use super::state::{Key, State};
 use crate::client::ClientCore;
 use crate::metadata::Metadata;
-
-/// The first version of Fetch with sessions for consumers.
-const SESSIONS_FROM: ApiVersion = ApiVersion(4);
 
 /// The round after which the count begins again at 1.
 const ROUND_MAX: u32 = i32::MAX.unsigned_abs();
@@ -59,12 +54,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// `None` if the broker is too old.
-    pub(super) fn begin(client: &ClientCore, connection: &Arc<Connection>) -> Option<Box<Self>> {
-        if connection.api_version(Api::Fetch)? < SESSIONS_FROM {
-            return None;
-        }
-        Some(Box::new(Self {
+    pub(super) fn begin(client: &ClientCore, connection: &Arc<Connection>) -> Box<Self> {
+        Box::new(Self {
             id: None,
             round: 0,
             parked: BTreeMap::new(),
@@ -73,7 +64,7 @@ impl Session {
             connection: Arc::downgrade(connection),
             runtime: client.runtime.clone(),
             request_timeout: client.request_timeout,
-        }))
+        })
     }
 
     pub(super) fn parked_count(&self) -> usize {

@@ -94,18 +94,15 @@ async fn a_failed_fetch_is_retried_before_the_prefetch_buffer_is_drained() {
 
 #[tokio::test]
 async fn a_reader_keeps_naming_idle_partitions_to_a_broker_that_grants_no_session() {
-    // Version 3 has no sessions. In version 4, the fake broker declines them.
-    for version in [3, 4] {
-        let broker = FakeBroker::with_topic(40).await;
-        broker.limit_version(Api::Fetch, version);
-        let client = connect(&broker).await;
-        let builder = client.reader("t").fetch_wait(Duration::from_millis(5));
-        let mut reader = soon(builder.build()).await.unwrap();
-        broker.more_requests_than(Api::Fetch, 10).await;
-        let (producer, partition) = (client.producer().build(), PartitionId::new(39));
-        let record = ProducerRecord::new("t", "x").partition(partition);
-        soon(producer.send(record)).await.unwrap();
-        let batch = soon(reader.next_batch()).await.unwrap().unwrap();
-        assert_eq!(batch.partition(), partition);
-    }
+    // The fake broker declines sessions.
+    let broker = FakeBroker::with_topic(40).await;
+    let client = connect(&broker).await;
+    let builder = client.reader("t").fetch_wait(Duration::from_millis(5));
+    let mut reader = soon(builder.build()).await.unwrap();
+    broker.more_requests_than(Api::Fetch, 10).await;
+    let (producer, partition) = (client.producer().build(), PartitionId::new(39));
+    let record = ProducerRecord::new("t", "x").partition(partition);
+    soon(producer.send(record)).await.unwrap();
+    let batch = soon(reader.next_batch()).await.unwrap().unwrap();
+    assert_eq!(batch.partition(), partition);
 }

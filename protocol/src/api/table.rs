@@ -226,13 +226,13 @@ apis! { ($)
     Discover = 40, versions 1..=1, DiscoverRequest => DiscoverResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Nothing;
     /// Between brokers: a new node joins the cluster.
-    JoinCluster = 41, versions 1..=3, JoinClusterRequest => JoinClusterResponse,
+    JoinCluster = 41, versions 2..=3, JoinClusterRequest => JoinClusterResponse,
         asked by Both, answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a starting broker registers.
     RegisterBroker = 42, versions 1..=1, RegisterBrokerRequest => RegisterBrokerResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a heartbeat, which renews the lease.
-    BrokerHeartbeat = 43, versions 1..=4, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
+    BrokerHeartbeat = 43, versions 4..=4, BrokerHeartbeatRequest => BrokerHeartbeatResponse,
         asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: a leader's ISR proposals.
     AlterPartition = 44, versions 1..=1, AlterPartitionRequest => AlterPartitionResponse,
@@ -250,13 +250,13 @@ apis! { ($)
     RaftSnapshot = 48, versions 1..=1, RaftSnapshotRequest => RaftSnapshotResponse,
         asked by Brokers(ballot.node), answered by AnyBroker, repeat Harmless, needs Hello;
     /// Between brokers: a voter's contact with the leader.
-    RaftProbe = 49, versions 1..=2, RaftProbeRequest => RaftProbeResponse,
+    RaftProbe = 49, versions 2..=2, RaftProbeRequest => RaftProbeResponse,
         asked by Brokers(from), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the log ends of replicas.
-    ReplicaLogs = 50, versions 1..=2, ReplicaLogsRequest => ReplicaLogsResponse,
+    ReplicaLogs = 50, versions 2..=2, ReplicaLogsRequest => ReplicaLogsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the end of transactions.
-    WriteMarkers = 51, versions 1..=3, WriteMarkersRequest => WriteMarkersResponse,
+    WriteMarkers = 51, versions 2..=3, WriteMarkersRequest => WriteMarkersResponse,
         asked by Brokers(_), answered by Leader, repeat Harmless, needs Hello;
     /// Between brokers: whether partitions are part of a transaction.
     VerifyTransaction = 52, versions 1..=1, VerifyTransactionRequest => VerifyTransactionResponse,

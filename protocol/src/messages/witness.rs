@@ -16,7 +16,7 @@ wire_struct! {
         pub timeout_ms: u32;
         /// In a ping, and in a question that introduces the subject: the subject's session timeout, in ms. Otherwise 0.
         pub session_ms: u32;
-        /// In a ping or a question: the index up to which the sender has applied the metadata log. 0 in a ping of 0.2.0.
+        /// In a ping or a question: the index up to which the sender has applied the metadata log.
         pub metadata_index: u64;
         /// Reserved. A message in which it is not 0 is malformed.
         pub reserved: Reserved, since 2;

@@ -21,15 +21,12 @@ use tokio::sync::oneshot::error::TryRecvError;
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
 use crate::node::number_of;
-use crate::plan::{Coordinated, Plan};
+use crate::plan::Coordinated;
 
 /// Time limit for a response, in ms.
 const ANSWER_MS: u64 = 300;
 /// Time limit for markers to be committed, in ms.
 const COMMIT_MS: u64 = 100;
-/// After this time, markers without a response have arrived, or never will, in ms: above the longest delay and the length of a
-/// session, by any clock.
-const ARRIVED_MS: u64 = 2500;
 
 /// The markers that a coordinator has to write.
 #[derive(Debug)]
@@ -57,11 +54,6 @@ fn refusal(code: ErrorCode) -> Refusal {
     }
 }
 
-/// Whether the sender and the recipient both know fences.
-fn is_fenced(plan: &Plan, from: usize, delivery: &Delivery) -> bool {
-    from.min(number_of(delivery.to)) >= plan.older_brokers
-}
-
 impl Cluster {
     // ---- coordinators ----
 
@@ -79,7 +71,7 @@ impl Cluster {
                 Some(errand) if Arc::ptr_eq(&errand.shard, &shard) => errand,
                 _ => Errand {
                     shard: Arc::clone(&shard),
-                    sender: MarkerSender::new(shard.partition().key().1, ARRIVED_MS),
+                    sender: MarkerSender::new(shard.partition().key().1),
                     poll: None,
                     in_flight: BTreeMap::new(),
                 },
@@ -113,11 +105,7 @@ impl Cluster {
         }
         let image = Arc::clone(&self.nodes[node].running().image);
         for delivery in errand.sender.due(&image, now) {
-            let mut request = delivery.request.clone();
-            if !is_fenced(&self.plan, node, &delivery) {
-                request.fence = None;
-            }
-            let body = Message::WriteMarkers(request);
+            let body = Message::WriteMarkers(delivery.request.clone());
             let call = self.ask(node, number_of(delivery.to), body, ANSWER_MS);
             errand.in_flight.insert(call, delivery);
         }
@@ -134,11 +122,7 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         for errand in process.errands.values_mut() {
             if let Some(delivery) = errand.in_flight.remove(&call) {
-                let delivered = match response {
-                    Some(response) => Delivered::Answered(response),
-                    None if is_fenced(&self.plan, node, &delivery) => Delivered::Unknown,
-                    None => Delivered::Unfenced,
-                };
+                let delivered = response.map_or(Delivered::Unknown, Delivered::Answered);
                 errand.sender.on_answer(&delivery, &delivered, now);
                 return true;
             }

@@ -62,8 +62,6 @@ pub struct Plan {
     pub coordinated_clients: usize,
     /// How many of them use the first protocol of transactions.
     pub older_clients: usize,
-    /// How many brokers are of a build that knows no fences for markers.
-    pub older_brokers: usize,
     /// How logs are compacted.
     pub cleaning: Cleaning,
     /// Tiered storage. Only [`Focus::Tiers`] and [`Focus::Queues`] have it.
@@ -248,8 +246,6 @@ pub enum Focus {
     Transactions,
     /// Many transactions with the first protocol, with late messages, while their coordinators are cut off now and then.
     OlderTransactions,
-    /// The same with brokers that know no fences for markers.
-    OlderBrokers,
     /// Producers that share transactional ids, and whose responses get lost.
     Rivals,
     /// Replicas that are taken away from brokers that are down, and given back.
@@ -327,7 +323,6 @@ impl Plan {
             coordinator_tick_ms: [25, 25, 100][of_shards.below(3) as usize],
             coordinated_clients: 3 + of_shards.below(3) as usize,
             older_clients: [0, 0, 1, 2, 6][of_versions.below(5) as usize],
-            older_brokers: [0, 0, 1, 2][of_versions.below(4) as usize],
             cleaning: Cleaning {
                 pause_ms: 1 + of_cleaning.below(60),
                 step_bytes: [500, 5000, 1 << 20][of_cleaning.below(3) as usize],
@@ -418,11 +413,7 @@ impl Plan {
                 plan.faults.move_every = 600;
                 plan.readers = 2;
             }
-            Focus::OlderTransactions | Focus::OlderBrokers => {
-                plan.older_brokers = match focus {
-                    Focus::OlderBrokers => plan.nodes,
-                    _ => 0,
-                };
+            Focus::OlderTransactions => {
                 plan.older_clients = 6;
                 plan.faulty_ms = 6000;
                 plan.faults = Faults {

@@ -11,7 +11,7 @@ use highwater_coordination::lease::lease_ms;
 use highwater_coordination::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
-use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ClockMedians};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Appended;
 use highwater_storage::Log;
@@ -124,12 +124,9 @@ impl Cluster {
                 .quorum
                 .image_at(term.ended_at.unwrap_or(self.quorum.index()));
             let clocks = &mut process.heard_clocks;
-            clocks.hear(
-                term.leadership.term,
-                request.node_id,
-                request.clock,
-                arrived,
-            );
+            if let Some(clock) = request.clock {
+                clocks.hear(term.leadership.term, request.node_id, clock, arrived);
+            }
             answer.medians = Some(clocks.medians(image, node_id(node), own, now));
         }
         answer
@@ -142,24 +139,23 @@ impl Cluster {
         sent: Moment,
         answer: &BrokerHeartbeatResponse,
     ) {
+        let Some(medians) = &answer.medians else {
+            return;
+        };
         let exchange = Exchange {
             sent,
             received: self.moment(node),
             own: self.machine_time(node),
             session_ms: answer.session_timeout_ms.into(),
-            medians: answer.medians.clone(),
+            medians: medians.clone(),
         };
         let process = self.nodes[node].running_mut();
         process.time.on_answer(&exchange);
         // An answer that is older than a lease tells no time.
         let is_timely = exchange.received.millis_since(sent) < lease_ms(exchange.session_ms);
-        let Some(medians) = answer
-            .medians
-            .as_ref()
-            .filter(|one| one.is_complete && is_timely)
-        else {
+        if !medians.is_complete || !is_timely {
             return;
-        };
+        }
         process.known_clocks = medians.clocks;
         // A longer retention outlasts the pauses after a step and after a start, and so the run.
         let is_exposed = self.plan.has_wrong_clock() && self.plan.wrong.retention_ms.is_some();
@@ -252,7 +248,12 @@ impl Cluster {
                 received: now,
                 own,
                 session_ms: self.plan.session_ms,
-                medians: None,
+                medians: ClockMedians {
+                    lower: own,
+                    upper: own,
+                    clocks: 1,
+                    is_complete: true,
+                },
             });
             for partition in process.replicas.partitions.online() {
                 let (options, start) = (partition.log().options(), partition.log_start());

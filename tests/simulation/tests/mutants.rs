@@ -112,7 +112,6 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
             ReplicaMutant::AnsweredBeforeWatermark | ReplicaMutant::ReadNotParked => {
                 (0, Focus::Counters)
             }
-            ReplicaMutant::MarkerRepeatedAtOnce => (0, Focus::OlderBrokers),
             ReplicaMutant::OvertakenMarkerWritten => (0, Focus::OlderTransactions),
             ReplicaMutant::StaleLogContinued => (0, Focus::Exiles),
             ReplicaMutant::FollowerServesLogEnd

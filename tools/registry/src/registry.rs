@@ -13,11 +13,10 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
 
 // The codes of the failures that arise in this client.
 const BAD_REQUEST: u32 = 400;
-const NO_REGISTRY: u32 = 501;
 const UNAVAILABLE: u32 = 50301;
 const OUTCOME_UNKNOWN: u32 = 50302;
 
-/// A registry. A broker whose release has none answers with status 501.
+/// A registry.
 #[derive(Debug, Clone)]
 pub struct Registry {
     route: Route,
@@ -59,14 +58,14 @@ impl Api for Registry {
             Route::Native(admin) => {
                 let answer = admin.call_registry(method, target, body).await;
                 answer.map_err(|error| {
-                    let code = match error.code() {
-                        "UnsupportedVersion" => NO_REGISTRY,
-                        _ if error.may_have_committed() && method != "GET" => {
-                            let message = format!("{error}; the change may have been made");
-                            return Failure::new(OUTCOME_UNKNOWN, message);
-                        }
-                        _ if error.may_have_committed() => OUTCOME_UNKNOWN,
-                        _ => UNAVAILABLE,
+                    if error.may_have_committed() && method != "GET" {
+                        let message = format!("{error}; the change may have been made");
+                        return Failure::new(OUTCOME_UNKNOWN, message);
+                    }
+                    let code = if error.may_have_committed() {
+                        OUTCOME_UNKNOWN
+                    } else {
+                        UNAVAILABLE
                     };
                     Failure::new(code, error)
                 })

@@ -19,7 +19,7 @@ use crate::controller::{ControllerError, Decision, fence_brokers, registered_bro
 use crate::health::Condition;
 use crate::mutant::{Mutant, mutate};
 use crate::timers::quiet_witness_ms;
-use crate::witness::{Incarnation, WITNESSES_MIN, counts_vouches, vouches_needed, witnesses_of};
+use crate::witness::{Incarnation, WITNESSES_MIN, vouches_needed, witnesses_of};
 
 /// A silent broker, and the question about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,12 +180,7 @@ impl ActiveController {
         // so those are not counted.
         let is_known = |node: &&NodeId| now.image.broker(**node).is_some();
         let brokers = 1 + witnesses.len() + former.iter().filter(is_known).count();
-        let vouches = if counts_vouches(now.image.broker(subject)?) {
-            vouches_needed(brokers)
-        } else {
-            1
-        };
-        let spare = vouches.checked_sub(former.len() + 1)?;
+        let spare = vouches_needed(brokers).checked_sub(former.len() + 1)?;
         (witnesses.len() >= WITNESSES_MIN).then_some(Panel {
             witnesses,
             former,

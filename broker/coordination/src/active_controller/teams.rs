@@ -17,7 +17,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use super::presence::Contact;
 use super::{ActiveController, Event, Situation};
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
-use crate::health::{Condition, Fitness, HealthView, Outlook, measures_health, worst_of_best};
+use crate::health::{Condition, Fitness, HealthView, Outlook, worst_of_best};
 use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::{LeaderTarget, partitions_of};
@@ -414,9 +414,7 @@ impl Review<'_> {
         let (me, view) = (self.controller.me, &self.controller.health);
         let isr = &subject.partition.isr;
         // A leader that knows nothing of the verdicts would take them back at once.
-        if view.partner(me, leader) >= Condition::Slow
-            || !self.now.image.broker(leader).is_some_and(measures_health)
-        {
+        if view.partner(me, leader) >= Condition::Slow {
             return Vec::new();
         }
         let team_without = |left_out: &[NodeId]| {

@@ -23,8 +23,8 @@ pub struct Exchange {
     pub own: Timestamp,
     /// The session timeout of the answer, in ms.
     pub session_ms: u64,
-    /// The medians of the answer; `None` from a controller of an older build.
-    pub medians: Option<ClockMedians>,
+    /// The medians of the answer.
+    pub medians: ClockMedians,
 }
 
 /// All that stamping needs. It fits into one atomic number.
@@ -112,23 +112,17 @@ impl ClusterClock {
     /// Takes the answer to a heartbeat, before it renews the lease. Returns the step of the lower median in ms, if it has
     /// made one.
     pub fn on_answer(&mut self, exchange: &Exchange) -> Option<i64> {
-        let (sent, received, own) = (exchange.sent, exchange.received, exchange.own);
+        let (sent, received) = (exchange.sent, exchange.received);
         let valid_until = sent.plus_millis(lease_ms(exchange.session_ms));
         if valid_until <= received {
             // The broker may have stood still with the answer in its socket.
             return None;
         }
         self.first_answer.get_or_insert(received);
-        // Under an older controller every broker is on its own.
-        let medians = exchange.medians.clone().unwrap_or(ClockMedians {
-            lower: own,
-            upper: own,
-            clocks: 1,
-            is_complete: true,
-        });
+        let medians = &exchange.medians;
         let lower = Reading::of(medians.lower, received);
         if medians.clocks > 1 {
-            self.take_common(exchange, &medians);
+            self.take_common(exchange, medians);
         } else if medians.is_complete {
             self.common = None;
         }
@@ -221,7 +215,12 @@ impl ClusterClock {
             received: now,
             own,
             session_ms: 6000,
-            medians: None,
+            medians: ClockMedians {
+                lower: own,
+                upper: own,
+                clocks: 1,
+                is_complete: true,
+            },
         });
         self.expiry(now, own)
     }

@@ -13,8 +13,7 @@ use crate::moment::Moment;
 #[derive(Debug, Clone, Copy)]
 struct Heard {
     arrived: Moment,
-    /// `None`: its build tells no clock.
-    clock: Option<Reading>,
+    clock: Reading,
 }
 
 /// The wall clocks of the brokers, as far as the controller has heard them in its term.
@@ -46,15 +45,15 @@ impl HeardClocks {
         self.heal_after_ms = heal_after_ms;
     }
 
-    /// Notes a heartbeat that the controller has accepted in this term. `clock` is `None` for a broker of an older build.
-    pub fn hear(&mut self, term: u64, node: NodeId, clock: Option<Timestamp>, arrived: Moment) {
+    /// Notes a heartbeat that the controller has accepted in this term.
+    pub fn hear(&mut self, term: u64, node: NodeId, clock: Timestamp, arrived: Moment) {
         if self.term.is_none_or(|(known, _)| known < term) {
             self.term = Some((term, arrived));
             self.heard.clear();
         }
         let last = self.heard.get(&node);
         if last.is_none_or(|last| last.arrived <= arrived) {
-            let clock = clock.map(|clock| Reading::of(clock, arrived));
+            let clock = Reading::of(clock, arrived);
             self.heard.insert(node, Heard { arrived, clock });
         }
     }
@@ -62,7 +61,7 @@ impl HeardClocks {
     /// The medians for the answer to a heartbeat, after [`Self::hear`]. `own` is the wall clock of the controller `me`.
     ///
     /// They are complete once every active broker has been heard, and if there is only one clock, once no other can be
-    /// expected. A broker of an older build has no clock to wait for.
+    /// expected.
     #[must_use]
     pub fn medians(
         &self,
@@ -81,7 +80,7 @@ impl HeardClocks {
             let last = self.heard.get(&node);
             let away_ms = now.millis_since(last.map_or(began, |last| last.arrived));
             match last {
-                Some(last) if away_ms <= self.session_ms => clocks.extend(last.clock),
+                Some(last) if away_ms <= self.session_ms => clocks.push(last.clock),
                 _ => {
                     lacks_active |= broker.is_active();
                     expects_another |= self.heal_after_ms.is_none_or(|after| away_ms < after);

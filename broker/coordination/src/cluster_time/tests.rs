@@ -13,7 +13,6 @@ const BEAT_MS: u64 = 500;
 struct Broker {
     skew_ms: i64,
     is_down: bool,
-    is_older: bool,
     clock: ClusterClock,
 }
 
@@ -71,19 +70,18 @@ impl World {
     /// A heartbeat whose answer is under way for a time. Returns the step that the broker sees.
     fn beat_slowly(&mut self, broker: usize, delay_ms: u64) -> Option<i64> {
         let (sent, at) = (self.moment(broker), self.moment(self.controller));
-        let clock = (!self.brokers[broker].is_older).then(|| self.wall(broker));
+        let clock = self.wall(broker);
         self.heard
             .hear(self.term, node(broker as u32 + 1), clock, at);
         let (me, own) = (node(self.controller as u32 + 1), self.wall(self.controller));
         let medians = self.heard.medians(&self.cluster.image, me, own, at);
-        let is_told = clock.is_some() && !self.brokers[self.controller].is_older;
         self.elapsed_ms += delay_ms;
         let exchange = Exchange {
             sent,
             received: self.moment(broker),
             own: self.wall(broker),
             session_ms: SESSION_MS,
-            medians: is_told.then_some(medians),
+            medians,
         };
         self.brokers[broker].clock.on_answer(&exchange)
     }
@@ -311,24 +309,6 @@ fn a_new_controller_waits_briefly_for_another_brokers_time_before_trusting_its_o
     assert!(world.awaits(0));
     world.run(BEAT_MS);
     assert!(!world.awaits(0));
-}
-
-#[test]
-fn brokers_on_an_older_version_do_not_pause_time_based_expiry() {
-    let mut world = World::new(&[0, 0, 0]);
-    (world.brokers[1].is_older, world.brokers[2].is_older) = (true, true);
-    world.run(2 * BEAT_MS);
-    world.assert_all(RIGHT);
-}
-
-#[test]
-fn a_broker_with_clock_skew_stops_expiring_data_if_the_controller_runs_an_older_version() {
-    let mut world = World::settled(&[0, 0, FAR]);
-    world.brokers[1].is_older = true;
-    (world.controller, world.term) = (1, 2);
-    world.run(BEAT_MS);
-    assert_eq!(world.errors(0), RIGHT);
-    assert_eq!(world.errors(2), (FAR, FAR, None));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 
 use super::gauge::{Gauge, SLOW_MIN_MS};
 use super::throughput::{Completed, Throughput};
-use super::{Condition, HealthView, measures_health};
+use super::{Condition, HealthView};
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
@@ -51,8 +51,6 @@ pub struct Monitor {
     throughput: Throughput,
     is_syncing: bool,
     peers: BTreeMap<NodeId, Peer>,
-    /// Another broker has a build that answers no probes.
-    has_older_peer: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -94,7 +92,6 @@ impl Monitor {
             throughput: Throughput::default(),
             is_syncing: false,
             peers: BTreeMap::new(),
-            has_older_peer: false,
         }
     }
 
@@ -239,19 +236,13 @@ impl Monitor {
         }
     }
 
-    /// Probes all registered brokers, fenced ones too. Builds that answer no probes are left out, and so never accused.
+    /// Probes all registered brokers, fenced ones too.
     fn follow(&mut self, image: &ClusterImage) {
         let mut before = std::mem::take(&mut self.peers);
-        self.has_older_peer = false;
         for (node, broker) in image.brokers() {
-            if node == self.me || broker.registration.is_none() {
-                continue;
-            }
-            if measures_health(broker) {
+            if node != self.me && broker.registration.is_some() {
                 self.peers
                     .insert(node, before.remove(&node).unwrap_or_default());
-            } else {
-                self.has_older_peer = true;
             }
         }
     }
@@ -302,9 +293,7 @@ impl Monitor {
         }
         let others = self.other_disks_ms();
         let median_ms = others.get(others.len() / 2).copied().map(compared);
-        // The disks of builds without probes may be just as slow.
-        let is_down = (median_ms.is_some() || !self.has_older_peer)
-            && self.disk.missed() >= ROUNDS_PER_PATIENCE
+        let is_down = self.disk.missed() >= ROUNDS_PER_PATIENCE
             && self.disk.waited_ms() >= median_ms.unwrap_or(0) * DOWN_FACTOR;
         self.disk.judge(is_down, median_ms);
     }

@@ -26,9 +26,6 @@ use crate::shared::Shared;
 /// Longest time for which the response to a change waits after its commit.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(SETTINGS_VALID_MS);
 
-/// A build without reminders fetches the settings once a second. They never expire there, so a longer wait would prove no more.
-const OLDER_BUILD_WAIT: Duration = Duration::from_millis(1500);
-
 /// Pause before a reminder is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -94,10 +91,6 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
     let reminder = request(queue, Vec::new());
     match links.call(node, &reminder, WAIT_MAX).await {
         Ok(_) => true,
-        Err(error) if error.has_no_common_version() => {
-            sleep(OLDER_BUILD_WAIT).await;
-            true
-        }
         // A broker that has shut down stays unfenced until its session ends. Neither sign proves the stop alone: a broker
         // still leases while it shuts down, and a firewall can refuse connections to one that runs.
         Err(RequestError::Connect(ConnectError::Io { source, .. })) => {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_config::ClusterConfig;
-use highwater_protocol::api::{Needs, Request};
+use highwater_protocol::api::{Api, Needs, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
@@ -90,20 +90,42 @@ impl Dialing {
             checked.map_err(|reason| ConnectError::Tls { address, reason })?;
             return Ok(response);
         }
-        let dialer = Dialer {
+        let dialer = self.as_client(None, timeout);
+        let connection = self.connect(dialer, &address, None).await?;
+        connection.call(request, left()).await
+    }
+
+    /// Says Hello at an address as a client of this cluster. Returns the refusal if an older broker answers.
+    pub(crate) async fn find_older(
+        &self,
+        address: &str,
+        cluster: ClusterId,
+        timeout: Duration,
+    ) -> Option<String> {
+        let dialer = self.as_client(Some(cluster), timeout);
+        match self.connect(dialer, &Arc::from(address), None).await {
+            Err(ConnectError::Refused {
+                code: ErrorCode::UnsupportedVersion,
+                message,
+                ..
+            }) => Some(message),
+            _ => None,
+        }
+    }
+
+    fn as_client(&self, cluster_id: Option<ClusterId>, connect_timeout: Duration) -> Dialer {
+        Dialer {
             name: "broker".into(),
             node_id: None,
             credentials: None,
-            cluster_id: None,
-            connect_timeout: timeout,
+            cluster_id,
+            connect_timeout,
             frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
             silence_max: self.stretch.of(SILENCE_MAX),
             spins: false,
             on_silence: None,
             tls: None,
-        };
-        let connection = self.connect(dialer, &address, None).await?;
-        connection.call(request, left()).await
+        }
     }
 
     /// Says Hello at an address as the node `me` of this quorum, and nothing else.
@@ -236,6 +258,8 @@ impl Dialing {
         })
     }
 
+    /// A broker of release 0.3.0 or earlier is refused. With its vote, this broker could become the controller and raise
+    /// `metadata.version`, which would end all such brokers.
     async fn connect(
         &self,
         mut dialer: Dialer,
@@ -243,13 +267,24 @@ impl Dialing {
         node: Option<NodeId>,
     ) -> Result<Connection, ConnectError> {
         dialer.tls = self.first();
-        match dialer.open_to(address, node, None).await {
+        let connection = match dialer.open_to(address, node, None).await {
             Err(ConnectError::Refused { code, .. }) if self.tries_tls_after(Some(code)) => {
                 dialer.tls = self.tls();
                 dialer.open_to(address, node, None).await
             }
             opened => opened,
+        }?;
+        if connection.api_version(Api::BrokerHeartbeat).is_none() {
+            return Err(ConnectError::Refused {
+                address: Arc::clone(address),
+                code: ErrorCode::UnsupportedVersion,
+                message: format!(
+                    "the broker at {address} runs release 0.3.0 or an earlier one, which cannot share a cluster with this \
+                     release: stop all brokers and start them with this release, or first upgrade all of them to 0.4.0"
+                ),
+            });
         }
+        Ok(connection)
     }
 
     fn is_permissive(&self) -> bool {

@@ -161,11 +161,7 @@ fn hello(node_id: NodeId, cluster_id: ClusterId) -> HelloResponse {
     let apis = Api::ALL.iter().map(|api| ApiRange {
         api: api.code(),
         version_min: 1,
-        // A voter that answers probes in version 1 counts as proven.
-        version_max: match api {
-            Api::RaftProbe => api.versions().1.0,
-            _ => 1,
-        },
+        version_max: api.versions().1.0,
     });
     HelloResponse {
         cluster_id,

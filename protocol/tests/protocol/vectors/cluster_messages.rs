@@ -134,16 +134,14 @@ fn join_cluster_request_and_response_match_their_vectors() {
         node_id: None,
         listeners: vec![Listener::for_clients("10.0.0.3", 7171)],
         metadata_versions: KNOWN,
-        may_replace: false,
+        may_replace: true,
         returns: false,
     };
-    let mut response = JoinClusterResponse {
+    let response = JoinClusterResponse {
         cluster_id: cluster_id(),
         node_id: node(3),
-        replaces: false,
+        replaces: true,
     };
-    check(62, &request, &response);
-    (request.may_replace, response.replaces) = (true, true);
     check_in(ApiVersion(2), 62, &request, &response);
     request.returns = true;
     check_in(ApiVersion(3), 62, &request, &response);
@@ -201,7 +199,6 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         metadata_index: 77,
         medians: None,
     };
-    check(64, &request, &response);
 
     request.clock = Some(Timestamp::from_millis(1_700_000_000_002));
     response.medians = Some(ClockMedians {
@@ -210,7 +207,6 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         clocks: 2,
         is_complete: true,
     });
-    check_in(ApiVersion(2), 64, &request, &response);
     request.disk = Some(DiskReport {
         file_system: "a:7".to_owned(),
         total_bytes: 8_000_000_000,
@@ -224,7 +220,6 @@ fn broker_heartbeat_request_and_response_match_their_vectors() {
         }],
         other_replica_bytes: 512,
     });
-    check_in(ApiVersion(3), 64, &request, &response);
     request.settings = Some(super::metadata_records::broker_settings());
     check_in(ApiVersion(4), 64, &request, &response);
 }
@@ -476,47 +471,32 @@ fn raft_probe_request_and_response_match_their_vectors() {
         target: node(1),
         from: node(2),
     };
-    let mut response = RaftProbeResponse {
+    let response = RaftProbeResponse {
         term: 5,
         leader: Some(node(3)),
         last: Some(log_id(5, 3, 77)),
-        unproven_ms: None,
-        required: None,
+        unproven_ms: Some(30_000),
+        required: Some(log_id(5, 3, 80)),
     };
-    check(70, &request, &response);
-    response.unproven_ms = Some(30_000);
-    response.required = Some(log_id(5, 3, 80));
     check_in(ApiVersion(2), 70, &request, &response);
 }
 
 #[test]
 fn replica_logs_request_and_response_match_their_vectors() {
     let request = ReplicaLogsRequest {
-        topics: partitions(&[0, 1]),
+        topics: partitions(&[0]),
     };
-    let log = |partition, error, last_epoch: Option<u32>, end, high_watermark| ReplicaLog {
-        topic_id: topic_id(),
-        partition: PartitionId::new(partition),
-        error,
-        last_epoch: last_epoch.map(LeaderEpoch::new),
-        end: Offset::new(end),
-        high_watermark: Offset::new(high_watermark),
-    };
-    let response = ReplicaLogsResponse {
-        broker_epoch: BrokerEpoch::new(230),
-        logs: vec![
-            log(0, ErrorCode::None, Some(4), 5000, 4990),
-            log(1, ErrorCode::PartitionOffline, None, 0, 0),
-        ],
-        histories: Vec::new(),
-    };
-    check(71, &request, &response);
-
-    let topics = partitions(&[0]);
-    let request = ReplicaLogsRequest { topics };
     let mut response = ReplicaLogsResponse {
-        logs: vec![log(0, ErrorCode::None, Some(6), 5000, 4990)],
-        ..response
+        broker_epoch: BrokerEpoch::new(230),
+        logs: vec![ReplicaLog {
+            topic_id: topic_id(),
+            partition: PartitionId::ZERO,
+            error: ErrorCode::None,
+            last_epoch: Some(LeaderEpoch::new(6)),
+            end: Offset::new(5000),
+            high_watermark: Offset::new(4990),
+        }],
+        histories: Vec::new(),
     };
     let span = |epoch, end| EpochSpan {
         epoch: LeaderEpoch::new(epoch),

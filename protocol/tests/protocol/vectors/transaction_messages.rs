@@ -154,7 +154,7 @@ fn write_markers_request_and_response_match_their_vectors() {
         markers: vec![TransactionMarker {
             identity: identity(4),
             coordinator_epoch: LeaderEpoch::new(5),
-            version: TransactionVersion::Two,
+            version: TransactionVersion::One,
             result: TransactionResult::Commit,
             topics: topics(),
             decided: None,
@@ -172,9 +172,7 @@ fn write_markers_request_and_response_match_their_vectors() {
             }],
         }],
     };
-    check(97, &request, &response);
 
-    request.markers[0].version = TransactionVersion::One;
     let partitions = [(0, 7), (2, 3)].map(|(partition, epoch)| FencedPartition {
         topic_id: topic_id(),
         partition: PartitionId::new(partition),

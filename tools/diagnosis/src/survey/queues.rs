@@ -57,16 +57,12 @@ impl Queues {
         let request = &m::ListQueuesRequest {
             with_reserved: false,
         };
-        let asking = of_each(nodes, scope.deadline, |node| async move {
-            match admin.ask_broker(node, request).await {
-                Err(AdminError::Request(error)) if error.has_no_common_version() => Ok(None),
-                answer => answer.map(Some),
-            }
+        let asking = of_each(nodes, scope.deadline, |node| {
+            admin.ask_broker(node, request)
         });
         let (found, missing) = responses(asking.await)?;
         let (mut all, mut loading) = (Self::default(), 0);
         for (node, response) in found {
-            let Some(response) = response else { continue };
             loading += response.loading;
             let listed = response.queues.into_iter();
             all.names.extend(listed.map(|one| (one.queue, node)));

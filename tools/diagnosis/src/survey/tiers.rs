@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_client::{
-    Admin, AdminError, DescribeTierResponse, NodeId, PartitionId, TierProblem, TierReplica, TopicId,
+    Admin, DescribeTierResponse, NodeId, PartitionId, TierProblem, TierReplica, TopicId,
 };
 use highwater_protocol::messages::METADATA_IS_OLDER;
 
@@ -37,15 +37,9 @@ impl Tiers {
         topic: Option<TopicId>,
         deadline: Duration,
     ) -> Part<Self> {
-        let asking = of_each(nodes, deadline, |node| async move {
-            match admin.describe_tier(node, topic).await {
-                Err(AdminError::Request(error)) if error.has_no_common_version() => Ok(None),
-                answer => answer.map(Some),
-            }
-        });
+        let asking = of_each(nodes, deadline, |node| admin.describe_tier(node, topic));
         let (found, missing) = responses(asking.await)?;
-        let found = found.into_iter();
-        let brokers = found.filter_map(|(node, one)| Some((node, one?))).collect();
+        let brokers = found.into_iter().collect();
         Ok(Self { brokers, missing })
     }
 

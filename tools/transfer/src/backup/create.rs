@@ -149,7 +149,6 @@ pub(super) async fn run(
             match dump(&Registry::of(&client)).await {
                 Ok(dump) if dump.versions.is_empty() && dump.state.revision.is_empty() => {}
                 Ok(dump) => schemas = Some(dump),
-                Err(too_old) if too_old.status() == 501 => {}
                 Err(why) => readers.warn(format!("the schemas are left out: {why}")),
             }
         }

@@ -398,14 +398,8 @@ impl<'a> Job<'a> {
         }
         checkpoint::save(&self.admin, checkpoints).await?;
         match self.admin.delete_records(topic, &starts).await {
-            // Brokers up to release 0.2.0 delete no records of a compacted mirror, and no broker deletes protected ones.
-            // A promotion names what stays.
-            Err(error)
-                if matches!(
-                    error.broker_code(),
-                    Some(ErrorCode::PreconditionFailed | ErrorCode::TopicProtected)
-                ) =>
-            {
+            // No broker deletes protected records. A promotion names what stays.
+            Err(error) if error.broker_code() == Some(ErrorCode::TopicProtected) => {
                 self.note_once(&format!(
                     "warning: the deletions in topic {topic} are not followed: {error}"
                 ));

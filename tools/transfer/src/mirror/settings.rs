@@ -122,18 +122,6 @@ impl Applied {
     }
 }
 
-/// Leaves out the resets of settings that the copy's cluster is too old to know, and would refuse.
-pub(super) fn drop_unknown_resets(
-    present: &[ConfigDescription],
-    changes: &mut BTreeMap<String, Option<String>>,
-) {
-    for key in SCHEMA_VALIDATION {
-        if changes.get(key) == Some(&None) && !present.iter().any(|one| one.key == key) {
-            changes.remove(key);
-        }
-    }
-}
-
 /// Keeps the source's `protected=on` from lowering the protection of a copy. An option, whose name is in `kept`, may lower it.
 pub(super) fn keep_protection(
     present: &[ConfigDescription],
@@ -228,7 +216,7 @@ impl SettingsArgs {
                 settings.extend(native.into_iter().map(|(key, value)| (key, Some(value))));
             }
         }
-        // Kafka's texts carry the local retention, and a cluster of an earlier release refuses the native names.
+        // Kafka's texts carry the local retention.
         settings.retain(|key, _| !kept.contains(key) && !key.starts_with("local.retention."));
         settings.extend(
             overrides

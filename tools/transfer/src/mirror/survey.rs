@@ -16,9 +16,7 @@ use super::checkpoint::{self, Stored};
 use super::job::Job;
 use super::link::partition_name;
 use super::partition::{Leader, Partition, Standing, Topic};
-use super::settings::{
-    Applied, REFUSED_HINT, SourceSettings, differences, drop_unknown_resets, keep_protection,
-};
+use super::settings::{Applied, REFUSED_HINT, SourceSettings, differences, keep_protection};
 use super::target::{self, mirror_id};
 use super::worker::COPY_AGAIN;
 use super::{AT_ONCE, selects};
@@ -323,7 +321,6 @@ impl Survey<'_> {
         };
         let mut replaced = Vec::new();
         let present = job.admin.describe_configs(name, None).await?;
-        drop_unknown_resets(&present, &mut changes);
         keep_protection(&present, &kept, &mut changes);
         settings.keep_pins(&present, &mut changes);
         if job.plan.is_final && !changes.is_empty() {

@@ -1,7 +1,5 @@
 //! Early fencings.
 
-use highwater_protocol::ids::MetadataVersion;
-
 use super::*;
 use crate::controller::shut_down_broker;
 use crate::witness::Incarnation;
@@ -204,21 +202,6 @@ fn replicas_that_become_unreachable_together_move_from_isr_to_elr_together() {
     let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
     assert_eq!(bed.cluster.apply(decision), [node(2), node(5)].into());
     assert_eq!(bed.cluster.partition("t").elr, nodes(&[2, 5]));
-}
-
-#[test]
-fn an_old_version_broker_is_fenced_before_its_session_expires_only_if_no_broker_can_reach_it() {
-    let mut bed = Bed::new(5, settings());
-    bed.cluster = TestCluster::of(5).before_comparisons();
-    let mut request = bed.cluster.register_request(2, SessionEnd::Clean, &[]);
-    request.metadata_versions.highest = MetadataVersion::new(7);
-    bed.cluster.register_with(&request);
-    bed.pass(2 * SESSION);
-    bed.alive.remove(&2);
-    bed.pass(TIMEOUT);
-    let suspicion = bed.suspicion();
-    assert!(!bed.fences_with(&suspicion, &bed.incarnations(&[1, 3, 4])));
-    assert!(bed.fences(&suspicion));
 }
 
 #[test]

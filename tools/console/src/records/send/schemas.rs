@@ -155,8 +155,7 @@ impl Offer {
         };
         let read = timeout(PART_TIMEOUT, offer.read(&visit.registry())).await;
         let failure = read.unwrap_or_else(|_| Err(too_slow())).err();
-        // Brokers without a registry answer with 501.
-        offer.failure = failure.filter(|failure| !matches!(failure.status(), 404 | 501));
+        offer.failure = failure.filter(|failure| failure.status() != 404);
         offer
     }
 
