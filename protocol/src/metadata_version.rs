@@ -2,8 +2,8 @@
 //!
 //! It is stored in a record of the metadata log, and starts from 1. It decides which kinds and
 //! versions of metadata records may be written, and thereby all features that need such records.
-//! Only a command raises it, never an upgrade of the software, so that until then every broker can
-//! go back to the previous build.
+//! Brokers raise it to [`FLOOR`] by themselves. Only a command raises it further, so that until then
+//! every broker can go back to the previous build.
 
 use thiserror::Error;
 
@@ -26,8 +26,13 @@ pub struct UnknownMetadataVersion {
     pub known: MetadataVersions,
 }
 
-/// The highest version that release 0.4.0 knows, and the first that earlier releases do not.
+/// The lowest version at which a broker serves. It is the highest that release 0.4.0 knows, and no earlier release knows it.
+/// Only the controller and the quorum can see a lower one, while their broker starts.
 pub const FLOOR: MetadataVersion = MetadataVersion::new(12);
+
+/// A raise to this version renames the topics of users that have the names of internal topics. An older build would write to
+/// such a topic as if it were internal.
+pub const RENAMED_TOPICS: MetadataVersion = MetadataVersion::new(13);
 
 /// The version that introduces key compaction: the settings of a compacted topic, and the formats of its logs.
 /// An older build would apply retention to such a topic, and lose records that must stay.

@@ -2,11 +2,10 @@
 //! build, configured to support one more metadata version.
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
-use highwater_client::{AdminError, Client, ErrorCode, NewTopic, ProducerRecord};
+use highwater_client::{AdminError, Client};
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::messages::{Acks, ProduceRequest};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_tests::embedded::{assert_fails, client_of};
+use highwater_tests::embedded::assert_fails;
 use highwater_tests::health::Health;
 use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::DEADLINE;
@@ -86,38 +85,4 @@ async fn a_single_broker_refuses_to_start_with_a_build_too_old_for_its_metadata_
     broker.restart().await.unwrap();
     let described = health.client().admin().describe_topic("t").await;
     assert!(described.is_ok(), "{described:?}");
-}
-
-/// An older build could not read the data of a cluster with transactions, so the brokers wait for the command.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_are_refused_until_the_metadata_version_is_raised() {
-    let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
-    let mut broker = old.await.unwrap();
-    let client = client_of(&broker).await;
-    let topic = NewTopic::new("t").partitions(1);
-    client.admin().create_topic(topic).await.unwrap();
-    for build in [MetadataVersion::FIRST, OLD] {
-        broker.install_build(build);
-        broker.restart().await.unwrap();
-        let refused = client.transactional("billing").build().await.unwrap_err();
-        assert_eq!(refused.code(), "Unsupported");
-        let refused = refused.to_string();
-        assert!(refused.contains("`highwater cluster upgrade`"), "{refused}");
-        // A client that has not asked for a coordinator.
-        let request = ProduceRequest {
-            transactional_id: Some("billing".to_owned()),
-            acks: Acks::All,
-            timeout_ms: 1000,
-            topics: Vec::new(),
-        };
-        let refused = RawClient::hello(broker.address()).call(&request);
-        assert_eq!(refused.unwrap_err().code, ErrorCode::Unsupported);
-    }
-    assert_eq!(raise(&client, None).await.unwrap(), OLD);
-    let mut producer = client.transactional("billing").build().await.unwrap();
-    let transaction = producer.begin().await.unwrap();
-    let record = ProducerRecord::new("t", "a");
-    transaction.send(record).await.unwrap();
-    transaction.commit().await.unwrap();
-    broker.shutdown().await.unwrap();
 }

@@ -5,10 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use highwater_broker::EmbeddedBroker;
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::TRANSACTIONS;
-use highwater_tests::command_line::{Broker, command_at, run_args, run_command, wait};
+use highwater_tests::command_line::{Broker, run_args, wait};
 use serde_json::{Value, json};
 
 use crate::output::{Outcome as _, Text as _};
@@ -169,24 +166,4 @@ fn log_dump_decodes_transaction_state_records() {
     let states: Vec<_> = states.collect();
     let expected = ["empty", "ongoing", "prepare_commit"];
     assert!(states.starts_with(&expected), "{dump}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_fail_on_an_old_metadata_version_until_cluster_upgrade_is_run() {
-    let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
-    let mut broker = old.await.unwrap();
-    broker.install_build(TRANSACTIONS);
-    broker.restart().await.unwrap();
-    let address = broker.address().to_string();
-    let run = |line: &str, input: &str| {
-        let mut command = command_at(&address, line);
-        tokio::task::block_in_place(|| run_command(&mut command, input.as_bytes()))
-    };
-    run("topic create t -p 1", "").ok();
-    let produce = || run("produce t --transaction import", "a\n");
-    produce().fails_with(1, "`highwater cluster upgrade`");
-    run("cluster upgrade", "").ok();
-    produce().ok();
-    assert_eq!(run("consume t -e", "").ok(), "a\n");
-    broker.shutdown().await.unwrap();
 }

@@ -250,16 +250,14 @@ fn node_remove_with_force_succeeds_right_after_the_broker_is_killed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_upgrade_fails_and_names_the_broker_that_still_runs_an_old_build() {
-    let old = EmbeddedBroker::start_build(MetadataVersion::FIRST)
+    let old = EmbeddedBroker::start_build(MetadataVersion::new(12))
         .await
         .unwrap();
     let at = At(old.address().to_string());
     let new = EmbeddedBroker::start_with(|config| config.seeds = vec![at.0.clone()]);
     let _new = new.await.unwrap();
     at.refuses("cluster upgrade -y", 2, "the new build on node 1");
-    at.ok("cluster upgrade -y --to 1");
-    // The warning comes before the request, which the old broker makes fail.
-    at.refuses("cluster upgrade -y --to 11", 1, "balance.disk.percent");
+    at.ok("cluster upgrade -y --to 12");
 }
 
 #[test]

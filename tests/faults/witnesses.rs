@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
-use highwater_broker::EmbeddedBroker;
 use highwater_client::ErrorCode;
-use highwater_protocol::ids::{MetadataVersion, Offset, PartitionId};
+use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{Acks, ProduceRequest};
-use highwater_protocol::metadata_version::WITNESSES;
 use highwater_tests::cluster_process::ClusterProcess;
 use highwater_tests::health::Health;
 use highwater_tests::http::metric;
@@ -194,24 +192,4 @@ async fn short_pauses_of_one_or_all_brokers_cause_no_fencing_or_leader_change() 
     for (before, after) in before.partitions.iter().zip(&after.partitions) {
         assert_eq!(before.leader_epoch, after.leader_epoch, "{after:?}");
     }
-}
-
-/// An older build would not answer them, so its peers would lose their leases.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn brokers_ping_each_other_only_after_the_metadata_version_is_raised() {
-    let old = MetadataVersion::new(WITNESSES.get() - 1);
-    let mut first = EmbeddedBroker::start_build(old).await.unwrap();
-    first.install_build(WITNESSES);
-    first.restart().await.unwrap();
-    let seeds = vec![first.address().to_string()];
-    let join = || EmbeddedBroker::start_with(|config| config.seeds.clone_from(&seeds));
-    let _others = (join().await.unwrap(), join().await.unwrap());
-    let health = Health::of(&seeds, DEADLINE).await;
-    health.voters(3).await;
-    let pings = async || metric::<u64>(first.admin_address(), PINGS).await.unwrap();
-    assert_eq!(pings().await, 0);
-
-    let admin = health.client().admin();
-    admin.raise_metadata_version(Some(WITNESSES)).await.unwrap();
-    eventually("it is pinged", async || pings().await > 0).await;
 }

@@ -25,9 +25,10 @@ use std::sync::Arc;
 use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ProducerId, TopicId, TopicName,
 };
+use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{ConfigEntry, TierPointer};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::SCHEMAS;
+use highwater_protocol::metadata_version::{RENAMED_TOPICS, SCHEMAS};
 
 use self::brokers::has_clients;
 pub use self::brokers::{BrokerImage, Registration};
@@ -534,6 +535,11 @@ impl ClusterImage {
                 }
             }
             MetadataRecord::MetadataVersionRaised { version } => {
+                for kind in InternalTopic::ALL {
+                    if self.metadata_version < kind.since() && *version >= RENAMED_TOPICS {
+                        self.topics.vacate(kind.name());
+                    }
+                }
                 self.metadata_version = self.metadata_version.max(*version);
             }
             MetadataRecord::BrokerSettingsChanged { node_id, settings } => {

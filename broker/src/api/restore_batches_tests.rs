@@ -333,13 +333,3 @@ async fn describe_configs_hides_the_mirror_id_setting_from_kafka_clients() {
         assert_eq!(configs.filter(|one| one.key == MIRROR_ID).count(), entries);
     }
 }
-
-#[tokio::test]
-async fn creating_a_mirror_topic_requires_metadata_version_4() {
-    let older = highwater_protocol::metadata_version::RESTORE;
-    let broker = EmbeddedBroker::start_build(older).await.unwrap();
-    let request = requests::create_topic("orders", 1, &[(MIRROR_ID, "7")]);
-    let created = call(broker.running().shared(), &request).await;
-    let message = created.topics[0].message.clone().unwrap();
-    assert!(message.contains("needs metadata.version 4"), "{message}");
-}

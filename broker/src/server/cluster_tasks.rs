@@ -26,8 +26,8 @@ use tracing::{error, warn};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{
-    death_report, life, mending, pings, probes, relocation, roll_call, second_cluster, seeds,
-    stale_copy,
+    death_report, floor, life, mending, pings, probes, relocation, roll_call, second_cluster,
+    seeds, stale_copy,
 };
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
@@ -130,6 +130,7 @@ impl ClusterTasks {
         let damaged = doubts::to_report(&shared.engine, &image, shared.node_id, &opened);
         let (joined, has_joined) = watch::channel(false);
         self.register(shared, damaged, has_joined).await?;
+        self.run(floor::reach(Arc::clone(shared))).await?;
 
         let reconcile = replication::reconcile(shared);
         let replication =

@@ -139,7 +139,7 @@ impl EmbeddedBroker {
     }
 
     /// Starts a broker with a build that supports versions of the metadata up to `highest`, which is the version of its new
-    /// cluster, too. [`Self::install_build`] upgrades the broker.
+    /// cluster, too, and must be at least the floor. [`Self::install_build`] upgrades the broker.
     ///
     /// # Errors
     /// [`EmbeddedError`].

@@ -24,7 +24,7 @@ pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
     {
         warn!(
             "security.mode is on and the cluster has no administrator. Set security.first.user.password.file, or use admin.token \
-             (docs/operating/SECURITY.md); below metadata.version 3, first run `highwater cluster upgrade` with the mode permissive"
+             (docs/operating/SECURITY.md)"
         );
     }
     Ok(())

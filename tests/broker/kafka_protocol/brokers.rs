@@ -14,8 +14,7 @@ use highwater_kafka::messages::describe_configs::{
 use highwater_kafka::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
-use highwater_protocol::metadata_version::SECURITY;
-use highwater_tests::embedded::{client_of, start_broker, start_cluster, start_old_broker};
+use highwater_tests::embedded::{client_of, start_broker, start_cluster};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::secured::switched_on;
 use highwater_tests::waiting::until;
@@ -180,17 +179,6 @@ async fn throttles_are_the_only_broker_settings_that_can_be_altered() {
     }
     assert_eq!(native.admin().alter_throttles(throttles).await.unwrap(), 2);
     assert!(describe(&mut client, "").is_empty());
-    broker.shutdown().await.unwrap();
-}
-
-#[tokio::test]
-async fn replication_throttles_can_be_removed_but_not_set_at_an_older_metadata_version() {
-    let broker = start_old_broker(SECURITY).await;
-    let mut client = KafkaConnection::open(broker.kafka_address());
-    let id = only_broker(&mut client);
-    assert_eq!(alter(&mut client, &id, &CLEAR), NONE);
-    let set = alter(&mut client, &id, &[(LEADER, SET, Some("1000"))]);
-    assert_eq!(set, UNSUPPORTED_VERSION);
     broker.shutdown().await.unwrap();
 }
 

@@ -1,13 +1,11 @@
 //! Requests that say which brokers hold the replicas of new partitions, as tools for moves and mirrors do.
 
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::alter_partition_reassignments::*;
 use highwater_kafka::messages::create_partitions::CreatePartitionsAssignment;
 use highwater_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use highwater_kafka::messages::metadata::MetadataRequest;
-use highwater_protocol::ids::MetadataVersion;
 use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::until;
@@ -106,19 +104,6 @@ async fn create_topics_and_create_partitions_honor_manual_replica_assignments() 
         delete(&mut client);
     }
     cluster.shutdown().await.unwrap();
-}
-
-/// In such a cluster the controller may be an older build, which would place the replicas itself.
-#[tokio::test]
-async fn old_clusters_refuse_named_replicas() {
-    let broker = EmbeddedBroker::start_build(MetadataVersion::FIRST);
-    let broker = broker.await.unwrap();
-    let mut client = KafkaConnection::open(broker.kafka_address());
-    let brokers = client.ask(&MetadataRequest::default(), 12).brokers;
-    let (code, _) = create(&mut client, &[(0, &[brokers[0].node_id])], -1);
-    assert_eq!(code, UNSUPPORTED_VERSION);
-    assert_eq!(create(&mut client, &[], 1), (NONE, 1));
-    broker.shutdown().await.unwrap();
 }
 
 pub(super) fn reassign(

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
-use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages as m;
-use highwater_tests::embedded::start_old_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 
@@ -401,21 +399,5 @@ async fn a_batch_larger_than_segment_bytes_can_be_produced_and_fetched() {
         let fetched = fetched.responses[0].partitions[0].records.as_ref();
         assert_eq!(fetched.unwrap().len(), records.len());
     }
-    broker.shutdown().await.unwrap();
-}
-
-#[tokio::test]
-async fn topic_configs_read_back_normalized_instead_of_verbatim_before_metadata_version_4() {
-    let broker = start_old_broker(MetadataVersion::new(3)).await;
-    let mut client = KafkaConnection::open(broker.kafka_address());
-    let configs = [("retention.ms", LONG_MAX), ("compression.type", "lz4")];
-    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
-    assert_eq!(alter(&mut client, SET, THROTTLED, Some("0:1")), NONE);
-    assert_eq!(overrides(&mut client), ["retention.ms=-1"]);
-    assert_eq!(alter(&mut client, DELETE, THROTTLED, None), NONE);
-    assert_eq!(replace_all(&mut client, "retention.ms", "0"), NONE);
-    assert_eq!(overrides(&mut client), ["retention.ms=1"]);
-    let empty = alter(&mut client, SET, "cleanup.policy", Some(""));
-    assert_eq!(empty, INVALID_CONFIG);
     broker.shutdown().await.unwrap();
 }

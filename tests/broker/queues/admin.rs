@@ -7,11 +7,9 @@ use highwater_client::{
     QueueAction, Redrive, Timestamp,
 };
 use highwater_config::SecurityMode;
-use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::QUEUES;
 use highwater_security::pki::Holder;
-use highwater_tests::embedded::{assert_fails, client_of};
+use highwater_tests::embedded::assert_fails;
 use highwater_tests::secured::{self, Secured};
 
 use super::{DEAD, QUEUE, Scene, TOPIC, accept, assert_idle, new_queue, record, soon, start, take};
@@ -138,24 +136,6 @@ async fn a_queue_can_be_paused_reset_and_deleted_while_a_worker_is_running() {
     scene.create(QUEUE, &[]).await;
     assert_eq!(c.accept().await.unwrap_err().code(), "LeaseLost");
     accept(&mut scene.worker(1).await, &["a", "b", "c"]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn queues_are_refused_until_the_metadata_version_is_raised() {
-    let old = EmbeddedBroker::start_build(MetadataVersion::new(QUEUES.get() - 1));
-    let mut broker = old.await.unwrap();
-    broker.install_build(QUEUES);
-    broker.restart().await.unwrap();
-    let scene = Scene::new(client_of(&broker).await);
-    scene.create_topic(TOPIC, &[]).await;
-    let (admin, advice) = (&scene.admin, ["highwater cluster upgrade"]);
-    assert_fails(admin.create_queue(new_queue(QUEUE, &[])).await, &advice);
-    assert_fails(scene.client.queue(QUEUE).build().await, &advice);
-    assert!(admin.list_queues().await.unwrap().queues.is_empty());
-    admin.raise_metadata_version(None).await.unwrap();
-    admin.create_queue(new_queue(QUEUE, &[])).await.unwrap();
-    scene.write(&["a"]).await;
-    accept(&mut scene.worker(1).await, &["a"]).await;
 }
 
 /// A queue with one job, as the administrator sees it and as Ann does, who has no rights yet.

@@ -9,12 +9,11 @@ use highwater_client::{
     LetterSelection, Offset, PartitionId, ProducerRecord, Record, Redrive, Redriven, Timestamp,
 };
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{GroupEpoch, MetadataVersion};
+use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::{HandledLetters, MIRROR_ID, QueueHeartbeatRequest};
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_settings::{UNFINISHED_MAX, header};
 use highwater_tests::embedded::{
-    assert_fails, client, client_of, kill_and_restart, start_old_broker, start_quick_cluster,
+    assert_fails, client, client_of, kill_and_restart, start_quick_cluster,
 };
 use highwater_tests::health::{Health, index};
 use highwater_tests::waiting::{DEADLINE, eventually};
@@ -312,23 +311,6 @@ async fn marks_beyond_the_end_of_the_log_are_reported_and_hide_no_letter() {
     admin.delete_records(DEAD, &everything).await.unwrap();
     assert_eq!(discard(&scene, all().key("none")).await.unwrap(), 0);
     assert_eq!(position(&scene).await, 3);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_metadata_version_refuses_a_selection_and_changes_nothing() {
-    let broker = start_old_broker(MetadataVersion::new(QUEUE_HISTORY.get() - 1)).await;
-    let scene = Scene::new(client_of(&broker).await);
-    scene.create_topic(TOPIC, &[]).await;
-    scene.create(QUEUE, &[]).await;
-    let jobs = &mut bury(&scene, &[("a", "x"), ("b", "x")]).await;
-    let advice = ["metadata.version 9", "highwater cluster upgrade"];
-    assert_fails(redrive(&scene, all().key("b")).await, &advice);
-    assert_fails(discard(&scene, all().key("a")).await, &advice);
-    assert_eq!(pending(&scene, all().reason("x")).await, "ab");
-    assert_eq!(discard(&scene, all()).await.unwrap(), 2);
-    assert_eq!(pending(&scene, all()).await, "");
-    scene.write(&["c"]).await;
-    accept(jobs, &["c"]).await;
 }
 
 /// A redrive that skips ten new letters one by one, and is no longer polled once it has stored a position.

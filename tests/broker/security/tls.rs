@@ -11,8 +11,6 @@ use highwater_client::{
 };
 use highwater_config::{BrokerConfig, ClientCertificates, SecurityMode};
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_security::pki::Holder;
 use highwater_tests::embedded::assert_fails;
 use highwater_tests::http::{self, get};
@@ -220,18 +218,14 @@ async fn a_non_loopback_listener_requires_an_explicit_security_mode() {
 }
 
 #[tokio::test]
-async fn tls_startup_fails_with_another_nodes_certificate_or_an_old_metadata_version() {
+async fn tls_startup_fails_with_another_nodes_certificate() {
     let secured = Secured::default();
-    let old = EmbeddedBroker::start_build(MetadataVersion::new(2));
-    let mut broker = old.await.unwrap();
+    let mut broker = EmbeddedBroker::start().await.unwrap();
     broker.stop().await.unwrap();
-    broker.install_build(MetadataVersions::KNOWN.highest);
     broker.configure(|config| {
         secured.configure(config, SecurityMode::Permissive);
         config.tls.broker_listen = Some("127.0.0.1:0".to_owned());
     });
-    assert_fails(broker.restart().await, &["highwater cluster upgrade"]);
-
     let two = Holder::Node(NodeId::new(2));
     secured.issue(&two, "127.0.0.1:1");
     let files = secured.pki.key_files(&two);

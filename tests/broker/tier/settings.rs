@@ -5,7 +5,6 @@ use highwater_kafka::error::codes::{INVALID_CONFIG, NONE};
 use highwater_kafka::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterableConfig,
 };
-use highwater_protocol::ids::MetadataVersion;
 use highwater_tests::embedded::{
     assert_fails, client, client_of, new_topic, quick, start_broker, start_cluster,
 };
@@ -51,27 +50,19 @@ async fn remote_storage_enable_is_refused_until_a_store_is_configured() {
         ("local.retention.ms", "0"),
     ];
     let dir = tempfile::tempdir().unwrap();
-    let mut broker = EmbeddedBroker::start_build(MetadataVersion::new(4))
-        .await
-        .unwrap();
+    let mut broker = EmbeddedBroker::start().await.unwrap();
     let client = client_of(&broker).await;
     let admin = client.admin();
-    assert_fails(
-        admin.create_topic(tiered(1, &[])).await,
-        &["highwater cluster upgrade"],
-    );
     admin
         .create_topic(new_topic(TOPIC, 1, 1, &[]))
         .await
         .unwrap();
     assert_eq!(replace(&broker, &remote), INVALID_CONFIG);
 
-    broker.install_build(MetadataVersion::new(5));
     broker.configure(|config| use_store(config, dir.path()));
     broker.restart().await.unwrap();
     let client = client_of(&broker).await;
     let admin = client.admin();
-    admin.raise_metadata_version(None).await.unwrap();
     for (configs, expected) in [(&[][..], "off"), (&remote[..], "on")] {
         assert_eq!(replace(&broker, configs), NONE);
         assert_eq!(state(&broker, TOPIC).await, expected);

@@ -1,9 +1,7 @@
 //! Queues in backups. Each record is a script for the worker's shell.
 
-use highwater_broker::EmbeddedBroker;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::QueueHeartbeatRequest;
-use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::retry;
 
@@ -135,22 +133,6 @@ fn a_discarded_letter_stays_discarded_after_a_restore() {
     // The redrive position has passed the discarded letter, so older builds can read the next backup.
     sh.ok("backup create later");
     assert_eq!(manifest_of(&dir.path().join("later"))["format"], 2);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_below_metadata_version_9_warns_that_discarded_letters_are_pending_again() {
-    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
-    let sh = Shell::new(&dir, &broker.address);
-    discard_one_of_three(|line, input| sh.feed(line, input));
-    sh.ok("backup create b");
-    let old = EmbeddedBroker::start_build(UNPROVEN_REPLICAS);
-    let old = old.await.unwrap();
-    let address = old.address().to_string();
-    let sh = Shell::new(&dir, &address);
-    let restored = sh.run("backup restore b");
-    restored.exits_with(2, "1 redriven or discarded letter pending again");
-    restored.stdout.assert_has("metadata.version");
-    assert_redrives(&sh, "abc");
 }
 
 #[test]

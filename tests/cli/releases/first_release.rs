@@ -48,7 +48,6 @@ fn upgrade_and_grow(fixture: &Fixture, mut cluster: Cluster) {
     checks.retain(|check| !text(&check["run"]).starts_with("cluster info"));
     let reach = format!("-b {}", cluster.seeds()[new]);
     fixture.assert("through the new node", &Value::from(checks), &reach);
-    // Groups need the raised version.
     let read = work.ok(&format!("consume reborn -g readers -e -f %o {reach}"));
     assert_eq!(read, "012");
 }
@@ -88,15 +87,7 @@ fn a_broker_upgraded_from_the_first_release_serves_other_machines_only_with_a_se
     assert!(log.contains("security.mode"), "{log}");
 
     let closed = work.launch("node-1", &free_addresses(1)[0]);
-    let closed = closed.arguments(["--secure"]);
-    let log = refused(&closed);
-    assert!(log.contains("cluster upgrade"), "{log}");
-    let open = work.launch("node-1", "127.0.0.1:0");
-    let broker = start(&open.settings(["security.mode=off"]));
-    let port = broker.address().port();
-    work.ok(&format!("cluster upgrade -y -b 127.0.0.1:{port}"));
-    broker.stop().unwrap();
-    start(&closed).stop().unwrap();
+    start(&closed.arguments(["--secure"])).stop().unwrap();
 }
 
 #[test]

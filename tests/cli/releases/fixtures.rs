@@ -20,8 +20,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster};
+use highwater_protocol::metadata_version::{FLOOR, MetadataVersions};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, Launch};
 use highwater_tests::cluster_process::free_addresses;
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ const PARALLEL: usize = 4;
 pub(crate) struct Fixture {
     pub(crate) work: Workdir,
     pub(crate) expected: Value,
-    name: String,
+    pub(crate) name: String,
     /// The Kafka listener and its setting, if the fixture needs one.
     listener: Option<(SocketAddr, String)>,
 }
@@ -58,10 +58,24 @@ impl Fixture {
         values.map(|value| text(value).to_owned()).collect()
     }
 
-    pub(crate) fn start(&self) -> Cluster {
+    fn settings(&self) -> Vec<String> {
         let mut settings = self.strings("settings");
         settings.extend(self.listener.iter().map(|(_, setting)| setting.clone()));
-        self.work.start(&self.strings("nodes"), &settings)
+        settings
+    }
+
+    pub(crate) fn launches(&self) -> Vec<Launch> {
+        self.work.launches(&self.strings("nodes"), &self.settings())
+    }
+
+    pub(crate) fn start(&self) -> Cluster {
+        self.work.start(&self.strings("nodes"), &self.settings())
+    }
+
+    /// The `metadata.version` in force.
+    pub(crate) fn version(&self, reach: &str) -> u16 {
+        let info = self.work.json(&format!("cluster info {reach}"));
+        u16::try_from(info["metadata_version"].as_u64().unwrap()).unwrap()
     }
 
     /// Runs checks, with the words `reach` after each command.
@@ -80,7 +94,7 @@ impl Fixture {
     }
 
     /// Runs the checks that hold after every start.
-    fn assert_whole(&self, stage: &str, reach: &str) {
+    pub(crate) fn assert_whole(&self, stage: &str, reach: &str) {
         self.assert(stage, &self.expected["checks"], reach);
         if let Some((address, _)) = &self.listener {
             let what = format!("{}, {stage}", self.name);
@@ -97,6 +111,7 @@ impl Fixture {
         }
         let mut cluster = self.start();
         let reach = reach(&cluster);
+        assert!(self.version(&reach) >= FLOOR.get(), "{}", self.name);
         self.assert("preparation", &expected["prepare"], &reach);
         self.assert_whole("first start", &reach);
         self.work.restart(&mut cluster);
@@ -246,8 +261,8 @@ fn every_release_and_every_metadata_version_has_fixtures() {
     }
 }
 
-#[test]
-fn data_directories_of_all_releases_open_intact_and_accept_new_records() {
+/// Unpacks every fixture for a check, several at a time.
+pub(crate) fn for_all(check: impl Fn(&Fixture) + Sync) {
     let mut waiting: Vec<(PathBuf, String)> = Vec::new();
     for dir in entries(&releases_dir()).iter().filter(|dir| dir.is_dir()) {
         waiting.extend(names(dir).into_iter().map(|name| (dir.clone(), name)));
@@ -260,11 +275,16 @@ fn data_directories_of_all_releases_open_intact_and_accept_new_records() {
         for _ in 0..PARALLEL {
             scope.spawn(|| {
                 while let Some((release, name)) = next() {
-                    Fixture::unpack(&release, &name).check();
+                    check(&Fixture::unpack(&release, &name));
                 }
             });
         }
     });
+}
+
+#[test]
+fn data_directories_of_all_releases_open_intact_and_accept_new_records() {
+    for_all(Fixture::check);
 }
 
 #[test]

@@ -1,20 +1,30 @@
 //! Data and brokers of releases before 0.4.0.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::mpsc;
+use std::time::Duration;
 
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_request_header, encode_response};
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{ApiRange, DiscoverResponse, HelloResponse};
+use highwater_protocol::metadata_version::FLOOR;
+use highwater_rig::{Cleanup, Cluster, Launch};
 use highwater_tests::broker_process::refused;
 use highwater_tests::cluster_process::free_addresses;
 
-use super::fixtures::{Fixture, files};
+use super::fixtures::{Fixture, files, for_all};
 use super::releases_dir;
+use super::workdir::reach;
+
+/// The lines of the log before and after the raise.
+const RAISING: &str = "raising metadata.version";
+const RAISED: &str = "the raised metadata.version is in force";
 
 /// Answers the first request of a connection as node 2 does with release 0.3.0.
 fn answer_as_older_broker(mut socket: TcpStream, cluster_id: ClusterId) -> std::io::Result<()> {
@@ -88,4 +98,82 @@ fn a_broker_that_meets_one_of_release_0_3_names_the_way_and_writes_nothing() {
         );
     }
     assert!(content(&node) == before);
+}
+
+/// Starts brokers, and kills all when the first logs `words`. Returns false if one has served without that.
+fn kill_at(launches: &[Launch], words: &'static str) -> bool {
+    let (sender, seen) = mpsc::channel();
+    let mut children = Vec::new();
+    for launch in launches {
+        let mut command = launch.command();
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let (log, sender) = (BufReader::new(child.stderr.take().unwrap()), sender.clone());
+        std::thread::spawn(move || {
+            for line in log.lines().map_while(Result::ok) {
+                if line.contains(words) || line.contains("broker serves clients") {
+                    // Only the first one is awaited.
+                    let _ = sender.send(line.contains(words));
+                }
+            }
+        });
+        children.push(child);
+    }
+    drop(sender);
+    let outcome = seen.recv_timeout(Duration::from_secs(60));
+    for child in &mut children {
+        child.kill().unwrap();
+    }
+    for child in &mut children {
+        child.wait().unwrap();
+    }
+    outcome.expect("a broker raises the version or serves")
+}
+
+/// Brings a fixture to the floor although its brokers are killed when one logs `words`, and although the last broker of a
+/// cluster is missing until the others serve. Returns the version then; `None` if the fixture needs no raise.
+fn raise_under_faults(fixture: &Fixture, words: &'static str) -> Option<u16> {
+    let mut launches = fixture.launches();
+    let missing = if launches.len() > 2 {
+        launches.pop()
+    } else {
+        None
+    };
+    if launches.is_empty() || !kill_at(&launches, words) {
+        return None;
+    }
+    let cluster = Cluster::start(launches, &Cleanup::default());
+    let mut cluster = cluster.unwrap_or_else(|error| panic!("{}: {error}", fixture.name));
+    let reach = reach(&cluster);
+    let version = fixture.version(&reach);
+    if let Some(missing) = missing {
+        let added = cluster.add(missing);
+        added.unwrap_or_else(|error| panic!("{}: {error}", fixture.name));
+    }
+    fixture.work.await_health(&cluster);
+    fixture.assert("preparation", &fixture.expected["prepare"], &reach);
+    fixture.assert_whole("after the kill", &reach);
+    fixture.assert("new records", &fixture.expected["then"], &reach);
+    Some(version)
+}
+
+#[test]
+fn old_data_reaches_the_floor_despite_a_kill_and_a_missing_broker() {
+    for (name, words) in [("cluster", RAISING), ("clean", RAISED)] {
+        let fixture = Fixture::unpack(&releases_dir().join("07874dc"), name);
+        assert_eq!(raise_under_faults(&fixture, words), Some(FLOOR.get()));
+    }
+}
+
+#[test]
+#[ignore = "starts every fixture four times; .ci/rolling-upgrade runs it"]
+fn every_fixture_reaches_the_floor_despite_a_kill_and_a_missing_broker() {
+    for words in [RAISING, RAISED] {
+        for_all(|fixture| {
+            let expected = FLOOR.get() + u16::from(fixture.name.ends_with("/reserved"));
+            if let Some(version) = raise_under_faults(fixture, words) {
+                assert_eq!(version, expected, "{}", fixture.name);
+            }
+        });
+    }
 }

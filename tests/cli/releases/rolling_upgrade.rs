@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Child;
 
-use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::metadata_version::{FLOOR, MetadataVersions};
 use highwater_rig::{BrokerProcess, Launch};
 use highwater_storage::disk::FsDisk;
 use highwater_storage::journal;
@@ -12,9 +12,9 @@ use highwater_tests::cluster_process::free_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::fixtures::files;
-use super::items;
 use super::record::fill_metadata_log;
 use super::workdir::{Workdir, start, until};
+use super::{items, releases_dir};
 
 /// Records per second in each topic of a checker. With more, unoptimized workers on two slow cores fall so far behind that they
 /// cannot finish their queues in the end.
@@ -115,14 +115,29 @@ fn previous() -> PathBuf {
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
 fn a_rolling_upgrade_under_load_loses_nothing() {
+    roll_under_load(None);
+}
+
+/// Version 2 is the first with the checker's groups and transactions.
+#[test]
+#[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
+fn a_rolling_upgrade_raises_an_old_metadata_version_to_the_floor_under_load() {
+    roll_under_load(Some(2));
+}
+
+/// With `stored`, the cluster has the data of the first release, and this `metadata.version`.
+fn roll_under_load(stored: Option<u16>) {
     let previous = previous();
     let (old, new) = (Workdir::with_program(&previous), Workdir::new());
+    if stored.is_some() {
+        old.tar("-xzf", &releases_dir().join("07874dc/cluster.tar.gz"), &[]);
+    }
     let addresses = free_addresses(3);
     let reach = format!("-b {}", addresses.join(","));
     let seeds = format!("cluster.seeds={}", addresses.join(","));
     let launch = |at: usize, is_new: bool| {
         let program = if is_new { binary() } else { previous.as_path() };
-        let dir = old.path().join(format!("node-{at}"));
+        let dir = old.path().join(format!("node-{}", at + 1));
         Launch::new(program, &addresses[at], &dir)
             .settings([seeds.as_str()])
             .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
@@ -145,11 +160,13 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
     });
     await_health();
 
-    // The clients of both builds meet the brokers of both.
-    let mut checkers = [
-        Checker::start(&old, "old", &reach),
-        Checker::start(&new, "new", &reach),
-    ];
+    let mut checkers = Vec::new();
+    match stored {
+        Some(version) => drop(old.ok(&format!("cluster upgrade -y --to {version} {reach}"))),
+        // The clients of both builds meet the brokers of both.
+        None => checkers.push(Checker::start(&new, "new", &reach)),
+    }
+    checkers.push(Checker::start(&old, "old", &reach));
     let mut await_progress = || await_growth(&mut checkers);
     await_progress();
     // Before `cluster upgrade` a broker can go back.
@@ -162,6 +179,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
     }
     let raised = new.json(&format!("cluster upgrade -y {reach}"));
     let highest = MetadataVersions::KNOWN.highest.get();
+    assert_eq!(raised["before"], FLOOR.get(), "{raised}");
     assert_eq!(raised["now"], highest, "{raised}");
     await_progress();
     // The workers of one checker must not compete with the load of the other while they finish.
@@ -172,7 +190,7 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
     for broker in brokers {
         broker.stop().unwrap();
     }
-    for at in 0..3 {
+    for at in 1..=3 {
         let dir = old.path().join(format!("node-{at}"));
         new.ok(&format!("log verify {}", dir.display()));
     }

@@ -81,8 +81,8 @@ impl Workdir {
             .log_to(&self.path().join(format!("{name}.log")))
     }
 
-    /// Starts a broker on each of these data directories, at new addresses, and waits until the cluster is healthy.
-    pub(crate) fn start(&self, names: &[String], settings: &[String]) -> Cluster {
+    /// The brokers of a cluster on these data directories, at new addresses.
+    pub(crate) fn launches(&self, names: &[String], settings: &[String]) -> Vec<Launch> {
         let addresses = free_addresses(names.len());
         let seeds = (names.len() > 1).then(|| format!("cluster.seeds={}", addresses.join(",")));
         let launches = names.iter().zip(&addresses).map(|(name, listen)| {
@@ -92,7 +92,12 @@ impl Workdir {
                 .settings(settings)
                 .settings(seeds.as_ref())
         });
-        let cluster = Cluster::start(launches.collect(), &Cleanup::default());
+        launches.collect()
+    }
+
+    /// Starts a broker on each of these data directories, and waits until the cluster is healthy.
+    pub(crate) fn start(&self, names: &[String], settings: &[String]) -> Cluster {
+        let cluster = Cluster::start(self.launches(names, settings), &Cleanup::default());
         let cluster = cluster.unwrap_or_else(|error| panic!("{error}"));
         self.await_health(&cluster);
         cluster

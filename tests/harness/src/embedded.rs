@@ -6,7 +6,6 @@ use std::time::Duration;
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
 use highwater_client::{Client, NewTopic, Until};
 use highwater_config::BrokerConfig;
-use highwater_protocol::ids::MetadataVersion;
 
 use crate::raw::RawClient;
 use crate::secured::{follow_switch, switched_on};
@@ -24,22 +23,6 @@ pub async fn start_broker(
         follow_switch(config);
     })
     .await
-}
-
-/// Starts one broker as a build that knows no later `metadata.version`.
-pub async fn start_old_broker(highest: MetadataVersion) -> EmbeddedBroker {
-    let mut broker = EmbeddedBroker::start_build(highest)
-        .await
-        .expect("the broker starts");
-    if switched_on().is_some() {
-        broker.stop().await.expect("the broker stops");
-        broker.configure(|config| {
-            follow_switch(config);
-            config.tls.broker_listen = Some("127.0.0.1:0".to_owned());
-        });
-        broker.restart().await.expect("the broker starts closed");
-    }
-    broker
 }
 
 /// Starts one broker with the default settings, and connects to it.

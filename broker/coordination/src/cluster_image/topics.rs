@@ -78,6 +78,23 @@ impl Topics {
         }
     }
 
+    /// Gives the topic of this name, if there is one, the first free name `NAME.old-N`. Every broker must choose the same,
+    /// also with a later build.
+    pub(super) fn vacate(&mut self, name: &str) {
+        let Some(topic) = self.by_name.get(name) else {
+            return;
+        };
+        let mut topic = TopicImage::clone(topic);
+        self.by_name.remove(&topic.name);
+        let mut names = (1..u32::MAX).map(|number| format!("{name}.old-{number}"));
+        let free = names.find(|new| self.by_name.get(new.as_str()).is_none());
+        let free = free.and_then(|new| TopicName::new(&new).ok());
+        topic.name =
+            free.expect("reserved names are short, and there are fewer topics than numbers");
+        self.names.insert(topic.id, topic.name.clone());
+        self.by_name.insert(topic.name.clone(), Arc::new(topic));
+    }
+
     pub(super) fn add_partitions(&mut self, id: TopicId, total: u32) -> Result<(), ApplyError> {
         let (topic, totals) = self.with_totals(id)?;
         let now = topic.partitions.len();

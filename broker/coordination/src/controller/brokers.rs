@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, mutate};
 use crate::partition_change::{Election, PartitionChange, Standings};
 use crate::reassignment::{origin_of, partitions_of};
 
-use super::listeners::{check_listeners, check_security};
+use super::listeners::check_listeners;
 use super::metadata_version::check_build;
 use super::{ControllerError, Decision, changes_of, registered_broker};
 
@@ -125,7 +125,6 @@ pub fn register_broker(
     }
     check_build(image, &request.metadata_versions)?;
     check_listeners(&request.listeners)?;
-    check_security(image, &request.listeners)?;
     let highest = image
         .brokers()
         .filter_map(|(_, broker)| broker.epoch())

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{Listener, ListenerSecurity, RegisterBrokerRequest};
-use highwater_protocol::metadata_version::SECURITY;
 
 use super::ControllerError;
-use super::metadata_version::check_in_force;
 use crate::cluster_image::ClusterImage;
 
 /// Most listeners of a broker.
@@ -37,19 +35,6 @@ pub(super) fn check_listeners(listeners: &[Listener]) -> Result<(), ControllerEr
         return refused("none is named `clients`");
     }
     Ok(())
-}
-
-/// Refuses listeners with TLS while older builds may be members: they could not read the record.
-pub(super) fn check_security(
-    image: &ClusterImage,
-    listeners: &[Listener],
-) -> Result<(), ControllerError> {
-    let is_plain = |listener: &Listener| listener.security == ListenerSecurity::Plaintext;
-    // A new cluster gets the newest version with its first node.
-    if image.cluster_id().is_none() || listeners.iter().all(is_plain) {
-        return Ok(());
-    }
-    check_in_force(image, SECURITY, "brokers whose security.mode is not off")
 }
 
 /// The unfenced brokers other than `except` that have registered with `security.mode = off`. A broker with `on` cannot talk to them.

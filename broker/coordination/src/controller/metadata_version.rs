@@ -3,7 +3,7 @@
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::messages::{RaiseMetadataVersionRequest, RaiseMetadataVersionResponse};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::metadata_version::{FLOOR, MetadataVersions, RENAMED_TOPICS};
 
 use crate::cluster_image::{BrokerImage, ClusterImage};
 
@@ -15,6 +15,10 @@ use super::{ControllerError, Decision};
 /// Every member must know the version, even one that is down or has never started. It could not start again
 /// otherwise, and if it is a voter, the quorum would lack it for good.
 ///
+/// The step to [`FLOOR`] differs, because no broker serves before it, and so no operator could remove an obstacle. Fenced
+/// members do not count. If a user's topic has the name of an internal one, the step goes on to [`RENAMED_TOPICS`], once no
+/// running member is too old for that.
+///
 /// # Errors
 /// [`ControllerError::MembersTooOld`], [`ControllerError::MetadataVersionInForce`],
 /// [`ControllerError::NameOfInternalTopic`].
@@ -25,31 +29,38 @@ pub fn raise_metadata_version(
     let before = image.metadata_version();
     let known = |(_, broker): (_, &BrokerImage)| broker.metadata_versions.highest;
     let common = image.brokers().map(known).min().unwrap_or(before);
-    let wanted = request.version.unwrap_or_else(|| common.max(before));
+    let mut wanted = request.version.unwrap_or_else(|| common.max(before));
     if wanted < before {
         return Err(ControllerError::MetadataVersionInForce {
             in_force: before,
             wanted,
         });
     }
-    let reply = RaiseMetadataVersionResponse {
-        before,
-        now: wanted,
-    };
+    let reply = |now| RaiseMetadataVersionResponse { before, now };
     if wanted == before {
-        return Ok(Decision::nothing(reply));
+        return Ok(Decision::nothing(reply(before)));
     }
-    let too_old: Vec<NodeId> = image
-        .brokers()
-        .filter(|(_, broker)| broker.metadata_versions.check(wanted).is_err())
-        .map(|(node_id, _)| node_id)
-        .collect();
+    let is_floor = wanted == FLOOR;
+    let too_old_for = |version: MetadataVersion| -> Vec<NodeId> {
+        image
+            .brokers()
+            .filter(|(_, broker)| !(is_floor && broker.fenced))
+            .filter(|(_, broker)| broker.metadata_versions.check(version).is_err())
+            .map(|(node_id, _)| node_id)
+            .collect()
+    };
+    let too_old = too_old_for(wanted);
     if !too_old.is_empty() {
         return Err(ControllerError::MembersTooOld { wanted, too_old });
     }
-    check_names_are_free(image, wanted)?;
+    if let Err(taken) = check_names_are_free(image, wanted) {
+        if !is_floor || !too_old_for(RENAMED_TOPICS).is_empty() {
+            return Err(taken);
+        }
+        wanted = RENAMED_TOPICS;
+    }
     let raised = MetadataRecord::MetadataVersionRaised { version: wanted };
-    Ok(Decision::one(raised, reply))
+    Ok(Decision::one(raised, reply(wanted)))
 }
 
 /// Refuses `what` while the version that introduces it is not in force.
@@ -80,7 +91,7 @@ pub(super) fn check_build(
 #[cfg(test)]
 mod tests {
     use highwater_protocol::error_code::ErrorCode;
-    use highwater_protocol::ids::ClusterId;
+    use highwater_protocol::ids::{ClusterId, TopicId, TopicName};
     use highwater_protocol::messages::SessionEnd;
 
     use super::super::test_cluster::{TestCluster, join, replay};
@@ -144,6 +155,65 @@ mod tests {
         assert!(old.to_string().contains(&needed), "{old}");
         let old = join_cluster(&cluster.image, &join(4, Some(4))).unwrap_err();
         assert_eq!(old.code(), ErrorCode::NodeRefused);
+    }
+
+    /// A cluster at the first version. Node 1 has this build, and node 2 one that knows up to `highest`. Both are active.
+    fn old_cluster(highest: u16) -> TestCluster {
+        let mut cluster = TestCluster::of(2);
+        cluster.image = cluster.image_in_first_version();
+        cluster.fence(2);
+        start(&mut cluster, 2, highest).unwrap();
+        cluster.unfence(2);
+        cluster
+    }
+
+    #[test]
+    fn only_the_step_to_the_floor_leaves_a_fenced_member_behind() {
+        let floor = FLOOR.get();
+        let mut cluster = old_cluster(floor - 1);
+        assert!(raise(&mut cluster, Some(floor)).is_err(), "it runs");
+        cluster.fence(2);
+        assert!(raise(&mut cluster, Some(floor + 1)).is_err());
+        assert_eq!(raise(&mut cluster, Some(floor)), Ok((1, floor)));
+        assert_eq!(raise(&mut cluster, Some(floor)), Ok((floor, floor)));
+        assert!(raise(&mut cluster, Some(floor + 1)).is_err());
+    }
+
+    #[test]
+    fn a_topic_with_a_reserved_name_is_renamed_once_no_running_broker_would_miss_that() {
+        let (floor, name) = (FLOOR.get(), "__offsets");
+        let mut image = old_cluster(floor).image;
+        let id = |byte| TopicId::from_bytes([byte; 16]);
+        for (byte, name) in [(1, name), (2, "__offsets.old-1")] {
+            let created = MetadataRecord::TopicCreated {
+                id: id(byte),
+                name: TopicName::new(name).unwrap(),
+                partitions: 0,
+                replicas: 1,
+                isr_min: 1,
+                configs: Vec::new(),
+            };
+            image.apply(&created).unwrap();
+        }
+        let version = Some(FLOOR);
+        let request = RaiseMetadataVersionRequest { version };
+        let refused = raise_metadata_version(&image, &request).unwrap_err();
+        assert_eq!(refused, ControllerError::NameOfInternalTopic { name });
+
+        for record in fence_brokers(&image, &[NodeId::new(2)].into()) {
+            image.apply(&record).unwrap();
+        }
+        let raised = raise_metadata_version(&image, &request).unwrap();
+        assert_eq!(raised.reply.now, RENAMED_TOPICS);
+        image.apply(&raised.records[0]).unwrap();
+        assert!(image.topic(name).is_none());
+        assert_eq!(image.topic("__offsets.old-1").unwrap().id, id(2));
+        assert_eq!(image.topic("__offsets.old-2").unwrap().id, id(1));
+        assert_eq!(
+            image.topic_by_id(id(1)).unwrap().name.as_str(),
+            "__offsets.old-2"
+        );
+        assert_eq!(replay(&image.snapshot()), image);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::healing::replicas_left;
 use crate::partition_change::{PartitionChange, Standings};
 
-use super::listeners::{check_listeners, check_security};
+use super::listeners::check_listeners;
 use super::metadata_version::check_build;
 use super::moves::{difference, replicas_without_move};
 use super::{ControllerError, Decision, changes_of, protection};
@@ -128,7 +128,6 @@ fn joined(
     }
     check_build(image, &request.metadata_versions)?;
     check_listeners(&request.listeners)?;
-    check_security(image, &request.listeners)?;
     let joined = MetadataRecord::NodeJoined {
         node_id,
         directory,

@@ -379,7 +379,7 @@ pub enum ControllerError {
     /// A topic from before the coordinators has the name of theirs.
     #[error(
         "the next metadata.version needs the name of topic {name} for its coordinators: copy the records that you \
-         need to another topic, then delete it"
+         need to another topic, then delete it. Or start all brokers with the new build, which then renames the topic"
     )]
     NameOfInternalTopic {
         /// The topic.

@@ -15,7 +15,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 
-use super::listeners::{check_listeners, check_security};
+use super::listeners::check_listeners;
 use super::metadata_version::check_build;
 use super::{ControllerError, Decision, changes_of};
 use crate::cluster_image::{ClusterImage, PartitionImage};
@@ -49,7 +49,6 @@ pub fn replace_directory(
     };
     check_build(image, &request.metadata_versions)?;
     check_listeners(&request.listeners)?;
-    check_security(image, &request.listeners)?;
     if !broker.fenced || has_session(node_id) {
         return Err(ControllerError::FormerDirectoryActive { node_id });
     }

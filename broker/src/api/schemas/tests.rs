@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use highwater_config::SecurityMode;
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Delete, Describe, Write};
 use highwater_protocol::messages::ResourceKind::Topic;
-use highwater_protocol::metadata_version::QUEUES;
 use highwater_protocol::schema_record::Level;
 use highwater_schemas::rest::Api;
 use highwater_schemas::transfer::{Dump, dump, restore};
@@ -452,20 +451,6 @@ async fn a_schema_too_large_to_forward_between_brokers_is_refused() {
         .await
         .to_string();
     assert!(refused.contains("network.frame.bytes.max"), "{refused}");
-    broker.shutdown().await.unwrap();
-}
-
-#[tokio::test]
-async fn the_registry_is_empty_and_read_only_at_an_older_metadata_version() {
-    let broker = EmbeddedBroker::start_build(QUEUES).await.unwrap();
-    let at = At::of(&broker);
-    at.expect("GET /subjects => []").await;
-    assert!(
-        at.add("s", record(&[]))
-            .await
-            .to_string()
-            .contains("cluster upgrade")
-    );
     broker.shutdown().await.unwrap();
 }
 

@@ -1,7 +1,5 @@
 //! The members, offsets and settings of share groups.
 
-use highwater_broker::EmbeddedBroker;
-use highwater_protocol::metadata_version::TIERED;
 use k::alter_share_group_offsets as alter;
 use k::describe_configs::DescribeConfigsRequest;
 use k::describe_share_group_offsets as describe;
@@ -181,25 +179,4 @@ pub(super) fn settings(t: &mut Table) {
         .., get("later", START) => [], "\"latest\"";
         .., get("later", "order") => [], "\"key\"";
     }
-}
-
-#[tokio::test]
-async fn share_groups_are_unsupported_at_an_older_metadata_version() {
-    // This broker has no TLS, which the connection would use.
-    if switched_on().is_some() {
-        return;
-    }
-    let broker = EmbeddedBroker::start_build(TIERED).await.unwrap();
-    let mut client = KafkaConnection::open(broker.kafka_address());
-    let offered = client.ask(&k::api_versions::ApiVersionsRequest::default(), 4);
-    assert_eq!(offered.api_keys.last().unwrap().api_key, 75);
-    assert!(!format!("{offered:?}").contains("share.version"));
-    let code = with_coordinator(&mut client, |to| to.ask(&beat("jobs", 0), 1).error_code);
-    assert_eq!(code, UNSUPPORTED_VERSION);
-    let refused = client.ask(&set("jobs", "order", "key"), 1);
-    assert!(format!("{refused:?}").contains("highwater cluster upgrade"));
-    let list = k::list_groups::ListGroupsRequest::default();
-    let code = with_coordinator(&mut client, |to| to.ask(&list, 5).error_code);
-    assert_eq!(code, NONE);
-    broker.shutdown().await.unwrap();
 }

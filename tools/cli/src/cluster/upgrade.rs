@@ -2,7 +2,6 @@
 
 use clap::Args;
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::OPERATIONS;
 use serde_json::json;
 
 use crate::connect::{self, Session};
@@ -34,12 +33,6 @@ pub(super) async fn run(args: &UpgradeArgs, session: &Session) -> Outcome {
     let cluster = admin.describe_cluster().await?;
     let now = cluster.metadata_version;
     let wanted = args.to.unwrap_or(cluster.metadata_version_possible());
-    if now < OPERATIONS && wanted >= OPERATIONS && !session.json {
-        output::note(format_args!(
-            "from metadata.version {OPERATIONS} on, replicas move by themselves off disks that are fuller than \
-             balance.disk.percent (80 by default); to prevent that, first set it to off on all brokers"
-        ));
-    }
     if wanted != now {
         let question = format!(
             "Raise metadata.version from {now} to {wanted}? Older builds can then no longer start in this cluster."

@@ -1,8 +1,6 @@
 //! Who may produce over HTTP.
 
 use highwater_config::SecurityMode;
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_security::scram::new_keys;
 use highwater_security::tls::ClientTls;
 
@@ -133,21 +131,7 @@ async fn a_web_page_cannot_produce_over_http() {
 }
 
 #[tokio::test]
-async fn an_upgraded_broker_takes_no_records_over_http_until_its_operator_decides() {
-    let before = MetadataVersion::new(OPERATIONS.get() - 1);
-    let mut broker = EmbeddedBroker::start_build(before).await.unwrap();
+async fn a_broker_takes_no_records_over_http_until_its_operator_decides() {
+    let broker = EmbeddedBroker::start().await.unwrap();
     assert_eq!(broker.running().http_url(), None);
-    broker.stop().await.unwrap();
-    broker.install_build(OPERATIONS);
-    broker.configure(listen);
-    broker.restart().await.unwrap();
-    let answer = request(
-        address(&broker),
-        "POST",
-        "/topics/logs",
-        V2_JSON,
-        ONE_RECORD,
-    )
-    .await;
-    answer.assert_refused(50301, "highwater cluster upgrade");
 }

@@ -13,7 +13,6 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId};
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::record_batch::{ProducerStamp, set_producer};
 use highwater_schemas::rest::{Api, Entry};
 use serde_json::{Value, json};
@@ -343,14 +342,4 @@ async fn dead_letters_need_no_schema() {
         Some(Offset::ZERO)
     );
     scene.end().await;
-}
-
-#[tokio::test]
-async fn schema_validation_needs_its_metadata_version() {
-    let broker = EmbeddedBroker::start_build(QUEUE_HISTORY).await.unwrap();
-    let request = requests::create_topic("t", 1, &[(VALUES, "id")]);
-    let mut response = call(broker.running().shared(), &request).await;
-    let message = response.topics.remove(0).message.unwrap();
-    assert!(message.contains("metadata.version 10"), "{message}");
-    broker.shutdown().await.unwrap();
 }

@@ -1,7 +1,5 @@
 //! Settings, small routes, and what becomes of each parameter and field.
 
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
-
 use super::*;
 
 /// Sends a request that must succeed, and returns the names in its warning.
@@ -47,19 +45,6 @@ async fn normalize_reads_back_is_restored_and_ends_with_its_configuration_or_sub
         .await;
     source.shutdown().await.unwrap();
     target.shutdown().await.unwrap();
-}
-
-#[tokio::test]
-async fn at_an_older_metadata_version_normalize_is_named_in_a_warning_and_not_stored() {
-    let broker = EmbeddedBroker::start_build(QUEUE_HISTORY).await.unwrap();
-    let at = At::of(&broker);
-    let body = json!({ "compatibility": "FULL", "normalize": true });
-    assert_eq!(ignored(&at, "PUT /config/s", &body).await, "normalize");
-    at.expect(r#"GET /config/s => {"compatibilityLevel":"FULL"}"#)
-        .await;
-    let state = at.send("GET /highwater/state", Value::Null).await;
-    assert_eq!(state.get("normalize"), None);
-    broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
