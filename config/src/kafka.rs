@@ -161,7 +161,7 @@ pub fn native_keys(name: &str) -> Result<Vec<&'static str>, String> {
     Ok(native.chain(kafka.map(|kafka| kafka.text_key)).collect())
 }
 
-/// The overrides to store for one setting of a Kafka client, at `metadata.version` 4: the native value, then the text.
+/// The overrides to store for one setting of a Kafka client: the native value, then the text.
 ///
 /// Native names and values, such as `7d`, are accepted as well, and have no text. An invalid value of a setting without effect, or
 /// of `local.retention.*`, is dropped.
@@ -248,7 +248,7 @@ pub fn unmet(name: &str, text: &str, config: &TopicConfig) -> Option<&'static st
     let is_below = |limit: u128| text.parse::<u128>().is_ok_and(|number| number < limit);
     match name {
         REMOTE_STORAGE if text.eq_ignore_ascii_case("true") && config.tiered == Tiered::Off => {
-            Some("it needs the same `tier.store` on all brokers, and metadata.version 5")
+            Some("it needs the same `tier.store` on all brokers")
         }
         "flush.messages" if is_unsynced && is_below(i64::MAX.unsigned_abs().into()) => {
             Some("it needs durability=synced")
@@ -489,8 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_local_retention_ms_takes_effect_without_a_metadata_version_upgrade() {
-        use highwater_protocol::metadata_version::KAFKA_SETTINGS;
+    fn kafkas_local_retention_ms_takes_effect() {
         let name = "local.retention.ms";
         for (text, value) in [
             ("-2", "unlimited"),
@@ -499,7 +498,6 @@ mod tests {
             ("soon", "1d"),
         ] {
             let own = TopicOverrides::parse(to_native(name, text).unwrap()).unwrap();
-            assert_eq!(own.newer_than(KAFKA_SETTINGS), None);
             assert_eq!(
                 own.apply(&TopicConfig::default()).value(name).unwrap(),
                 value

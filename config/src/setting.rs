@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use highwater_protocol::ids::MetadataVersion;
 use thiserror::Error;
 
 use crate::address;
@@ -29,9 +28,6 @@ pub struct Setting {
     pub default: &'static str,
     /// What it means: whole sentences, the first on its own says the essence.
     pub doc: &'static str,
-    /// The `metadata.version` that introduces it. Builds that do not support this version cannot read a topic that
-    /// has its own value.
-    pub since: MetadataVersion,
     /// If its default follows the cores: the number that is multiplied by [`machine_scale`].
     pub(crate) scaled: Option<u64>,
     /// What happens while brokers have different values.
@@ -99,8 +95,6 @@ pub struct Choice {
     pub spellings: &'static [&'static str],
     /// Why it is refused, for a word that is known but does not work.
     pub refused: Option<&'static str>,
-    /// The `metadata.version` that introduces it, as for [`Setting::since`].
-    pub since: MetadataVersion,
 }
 
 /// A value that was read and fits its setting.
@@ -381,18 +375,6 @@ impl Setting {
             Value::Text(text) => text.clone(),
             Value::List(items) => items.join(","),
         }
-    }
-
-    /// The `metadata.version` that introduces a value of this setting.
-    pub(crate) fn since(&self, value: &Value) -> MetadataVersion {
-        let of_word = match (self.kind, value) {
-            (Kind::Choice(choices), Value::Text(text)) => {
-                let choice = choices.iter().find(|choice| choice.word == text);
-                choice.map(|choice| choice.since)
-            }
-            _ => None,
-        };
-        of_word.map_or(self.since, |since| since.max(self.since))
     }
 
     /// The default, read.

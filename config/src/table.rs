@@ -1,12 +1,8 @@
 //! The table of all settings. Parsing, validation, `explain` and `config/highwater.toml` derive
 //! from it.
 
-use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::limits::{
     BATCH_BYTES_MAX_LIMIT, FRAME_BYTES_MAX_LIMIT, PARTITIONS_PER_TOPIC_MAX,
-};
-use highwater_protocol::metadata_version::{
-    AGREED_SETTINGS, APPEND_TIME, COMPACTION, KAFKA_SETTINGS, OPERATIONS, SCHEMA_VALIDATION, TIERED,
 };
 
 use crate::agreement::IfDifferent::{
@@ -84,19 +80,10 @@ macro_rules! optional {
     };
 }
 
-macro_rules! since {
-    () => {
-        MetadataVersion::FIRST
-    };
-    ($since:ident) => {
-        $since
-    };
-}
-
 macro_rules! settings {
     ($(
         $key:literal => $owner:ident $($field:ident).+, $if_different:expr, $kind:expr, $default:literal
-        $(, scaled($scaled:expr))? $(, none $none:literal)? $(, aliases [$($alias:literal),*])? $(, since $since:ident)?;
+        $(, scaled($scaled:expr))? $(, none $none:literal)? $(, aliases [$($alias:literal),*])?;
         $doc:literal
     )*) => {
         &[$( Setting {
@@ -108,7 +95,6 @@ macro_rules! settings {
             scaled: optional!($($scaled)?),
             default: $default,
             doc: $doc,
-            since: since!($($since)?),
             place: place!($owner $($field).+),
         }, )*]
     };
@@ -137,19 +123,10 @@ const fn time(min_ms: u64, max_ms: u64) -> Kind {
 }
 
 const fn word(word: &'static str, spellings: &'static [&'static str]) -> Choice {
-    word_since(word, spellings, MetadataVersion::FIRST)
-}
-
-const fn word_since(
-    word: &'static str,
-    spellings: &'static [&'static str],
-    since: MetadataVersion,
-) -> Choice {
     Choice {
         word,
         spellings,
         refused: None,
-        since,
     }
 }
 
@@ -162,7 +139,6 @@ const fn not_yet(
         word,
         spellings,
         refused: Some(why),
-        since: MetadataVersion::FIRST,
     }
 }
 
@@ -196,8 +172,8 @@ const TIERINGS: &[Choice] = &[
 ];
 const CLEANUP_POLICIES: &[Choice] = &[
     word("delete", &["[delete]"]),
-    word_since("compact", &["[compact]"], COMPACTION),
-    word_since(
+    word("compact", &["[compact]"]),
+    word(
         "delete,compact",
         &[
             "compact,delete",
@@ -206,9 +182,8 @@ const CLEANUP_POLICIES: &[Choice] = &[
             "[delete,compact]",
             "[compact,delete]",
         ],
-        COMPACTION,
     ),
-    word_since("none", &[], KAFKA_SETTINGS),
+    word("none", &[]),
 ];
 const COMPRESSIONS: &[Choice] = &[
     word("producer", &[]),
@@ -220,25 +195,25 @@ const COMPRESSIONS: &[Choice] = &[
 ];
 const TIMESTAMPS: &[Choice] = &[
     word("create", &["CreateTime"]),
-    word_since("log-append", &["LogAppendTime"], APPEND_TIME),
+    word("log-append", &["LogAppendTime"]),
 ];
 const PROTECTIONS: &[Choice] = &[
     word("on", &["true"]),
     word("off", &["false"]),
-    word_since("records", &[], AGREED_SETTINGS),
+    word("records", &[]),
 ];
 const VALIDATIONS: &[Choice] = &[word("none", &[]), word("id", &[]), word("full", &[])];
 
 /// The settings that only a topic can have. As defaults of brokers, they would shut producers out of every topic without a
 /// schema, and could change with the leader.
 pub(crate) static TOPIC_ONLY_SETTINGS: &[Setting] = settings! {
-    "key.schema.validation" => TopicOnly key_validation, Harmless, Kind::Choice(VALIDATIONS), "none", since SCHEMA_VALIDATION;
+    "key.schema.validation" => TopicOnly key_validation, Harmless, Kind::Choice(VALIDATIONS), "none";
     "What the topic demands of the keys that producers send. none: nothing. id: the schema id of a version of the subject `TOPIC-key`. full: that id, and content that is valid under its schema. A record without a key passes."
 
-    "value.schema.validation" => TopicOnly value_validation, Harmless, Kind::Choice(VALIDATIONS), "none", since SCHEMA_VALIDATION;
+    "value.schema.validation" => TopicOnly value_validation, Harmless, Kind::Choice(VALIDATIONS), "none";
     "What the topic demands of the values that producers send. none: nothing. id: the schema id of a version of the subject `TOPIC-value`. full: that id, and content that is valid under its schema. A tombstone passes."
 
-    "protected" => TopicOnly protection, Harmless, Kind::Choice(PROTECTIONS), "off", since OPERATIONS;
+    "protected" => TopicOnly protection, Harmless, Kind::Choice(PROTECTIONS), "off";
     "Prevents the deletion of the topic, even by an administrator. on: its records can still be removed. records: trimming, settings that keep less, and repairs that give up records are refused too; the retention and compaction in force go on. If the brokers have `delete.topic.enable = off`, the default is on."
 };
 
@@ -269,7 +244,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Location of this broker, such as a rack or an availability zone. The replicas of a partition are spread over as many racks as possible."
 
     "follower.reads" => Broker replication.follower_reads, Harmless, Kind::Choice(SWITCH), "off";
-    "Lets a consumer that names its rack read from an in-sync follower in that rack instead of the leader. Set it on every broker, together with `rack`. It takes effect from `metadata.version` 11 on."
+    "Lets a consumer that names its rack read from an in-sync follower in that rack instead of the leader. Set it on every broker, together with `rack`."
 
     "delete.topic.enable" => Broker deletes_topics, Prefer("off"), Kind::Choice(SWITCH), "on";
     "Whether topics can be deleted without a further step. With off, every topic is protected unless it has `protected = off`, and new topics get `protected = on`."
@@ -572,7 +547,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Whether a new broker gets its share of replicas automatically. With off, use `highwater balance run`."
 
     "balance.disk.percent" => Broker healing.balance_disk_percent, Harmless, number(10, 99), "80", none "off";
-    "Replicas move by themselves off a disk that is fuller than this, to disks that stay below it. The space of `storage.min.free.bytes` does not count as part of the disk. Needs `metadata.version` 11."
+    "Replicas move by themselves off a disk that is fuller than this, to disks that stay below it. The space of `storage.min.free.bytes` does not count as part of the disk."
 
     "leader.balance.interval" => Broker healing.leader_balance_interval, Harmless, time(100, YEAR), "1m", none "off",
         aliases ["leader.imbalance.check.interval.seconds"];
@@ -624,18 +599,18 @@ pub static SETTINGS: &[Setting] = settings! {
         aliases ["log.retention.bytes"];
     "Bytes of each partition that are kept. The oldest segments are deleted as long as the rest has at least this size; so is a part of a segment, if the partition has twice this size. Does not apply with `cleanup.policy = compact`."
 
-    "tiered" => Topic tiered, MajorityOr("off"), Kind::Choice(TIERINGS), "off", since TIERED;
+    "tiered" => Topic tiered, MajorityOr("off"), Kind::Choice(TIERINGS), "off";
     "Whether records are uploaded to `tier.store`. on: they are, and leave the brokers' disks after the local retention; `retention.ms` and `retention.bytes` cover both tiers. paused: nothing more is uploaded or evicted, and stored records stay readable. A compacted topic stays on the disks, and the store has a copy for recovery. The broker's default applies to new topics only."
 
     "local.retention.ms" => Topic local_retention_ms, Reported, time(0, 1000 * YEAR), "1d", none "unlimited",
-        aliases ["log.local.retention.ms"], since TIERED;
+        aliases ["log.local.retention.ms"];
     "With `tiered = on`: age at which a segment that is in the store is removed from the brokers' disks. It goes earlier if free space falls below twice `storage.min.free.bytes`."
 
     "local.retention.bytes" => Topic local_retention_bytes, Reported, size(0, 1024 * TIB), "unlimited", none "unlimited",
-        aliases ["log.local.retention.bytes"], since TIERED;
+        aliases ["log.local.retention.bytes"];
     "With `tiered = on`: bytes of each partition that are kept on the brokers' disks. Records that are not in the store yet always stay."
 
-    "tier.upload.interval" => Topic tier_upload_interval, Lowest, time(1, DAY), "5m", since TIERED;
+    "tier.upload.interval" => Topic tier_upload_interval, Lowest, time(1, DAY), "5m";
     "With `tiered = on`: time after which new records are uploaded even if they are less than 64MiB. Less than 1MiB waits twelve times as long, which saves requests. A cluster that is lost loses what was not uploaded."
 
     "segment.bytes" => Topic segment_bytes, Harmless, size(64 * KIB, 2 * GIB - KIB), "256MiB",
@@ -661,19 +636,19 @@ pub static SETTINGS: &[Setting] = settings! {
     "How old records are removed. delete: whole segments are deleted, by `retention.ms` and `retention.bytes`. compact: of each key the newest record is kept, and older ones are removed; the retention settings do not apply. delete,compact: both. none: neither, so all records stay. A new topic keeps the policy that it was created with, so the broker's default applies to new topics only."
 
     "min.cleanable.dirty.ratio" => Topic dirty_ratio_min, Harmless, Kind::Ratio, "0.5",
-        aliases ["log.cleaner.min.cleanable.ratio"], since COMPACTION;
+        aliases ["log.cleaner.min.cleanable.ratio"];
     "With compaction: a partition is compacted when at least this share of its bytes has been written since the last time. A lower value saves space and costs more reading and writing."
 
     "min.compaction.lag.ms" => Topic compaction_lag_min, Highest, time(0, 1000 * YEAR), "0ms",
-        aliases ["log.cleaner.min.compaction.lag.ms"], since COMPACTION;
+        aliases ["log.cleaner.min.compaction.lag.ms"];
     "With compaction: time for which every record is kept, even if a newer one has its key. It counts from the record's arrival."
 
     "max.compaction.lag.ms" => Topic compaction_lag_max, Highest, time(1, 1000 * YEAR), "unlimited", none "unlimited",
-        aliases ["log.cleaner.max.compaction.lag.ms"], since COMPACTION;
+        aliases ["log.cleaner.max.compaction.lag.ms"];
     "With compaction: time after which a record is subject to compaction, even if `min.cleanable.dirty.ratio` is not reached. It limits how long a deleted value can remain on disk, also if nothing more is written. At least `min.compaction.lag.ms`. With unlimited, the broker chooses: it compacts a week after that minimum."
 
     "delete.retention.ms" => Topic tombstone_retention, Highest, time(0, 1000 * YEAR), "1d",
-        aliases ["log.cleaner.delete.retention.ms"], since COMPACTION;
+        aliases ["log.cleaner.delete.retention.ms"];
     "With compaction: time for which a tombstone, a record without a value that deletes its key, is kept after all replicas have compacted it. A consumer that reads the whole topic within this time learns of every deletion."
 
     "compression.type" => Topic compression, Harmless, Kind::Choice(COMPRESSIONS), "producer";

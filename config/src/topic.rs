@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::{KAFKA_SETTINGS, MIRROR, RESTORE};
-
 use crate::broker::Switch;
 use crate::error::{ConfigErrors, Fault};
 use crate::kafka;
@@ -453,19 +450,6 @@ impl TopicOverrides {
     #[must_use]
     pub fn has(&self, key: &str) -> bool {
         find(key).is_some_and(|setting| self.values.contains_key(setting.key))
-    }
-
-    /// The first value that needs a later `metadata.version` than the one in force, and the version that it needs.
-    /// Brokers with an older build could not read the settings of the topic.
-    #[must_use]
-    pub fn newer_than(&self, in_force: MetadataVersion) -> Option<(&'static str, MetadataVersion)> {
-        let since = |(key, value): (&&'static str, &Value)| Some((*key, find(key)?.since(value)));
-        let restore = self.restore_id.map(|_| (RESTORE_ID, RESTORE));
-        let mirror = self.mirror_id.map(|_| (MIRROR_ID, MIRROR));
-        let values = self.values.iter().filter_map(since);
-        let values = values.chain(restore).chain(mirror);
-        let texts = self.texts.keys().map(|key| (*key, KAFKA_SETTINGS));
-        values.chain(texts).find(|(_, since)| *since > in_force)
     }
 
     /// The topic's settings: its own values over the broker's defaults. `frame_bytes_max` is the broker's

@@ -19,9 +19,9 @@ pub const REPLICAS_PER_BROKER_MAX: u32 = 20_000;
 /// Most elements that the arrays of one request may have together: enough to name every partition of
 /// the largest topic.
 pub const REQUEST_ELEMENTS_MAX: usize = 1 << 17;
-/// Longest transactional id below `metadata.version` 4, in bytes.
+/// Longest group id or transactional id that counts as one id towards the limits of a coordinator, in bytes.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 255;
-/// Longest group id or transactional id from `metadata.version` 4 on, in bytes.
+/// Longest group id or transactional id, in bytes.
 pub const LONG_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// Longest text value in a broker's configuration, in bytes.
 pub const CONFIG_VALUE_BYTES_MAX: usize = 4096;

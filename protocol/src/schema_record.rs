@@ -140,7 +140,7 @@ pub enum SchemaRecord {
     Version(VersionKey, Option<VersionValue>),
     /// The settings of a subject. Those of the empty one are the defaults.
     Settings(String, Option<SubjectSettings>),
-    /// The setting `normalize` of a subject. Even its tombstone needs [`crate::metadata_version::SCHEMA_VALIDATION`].
+    /// The setting `normalize` of a subject.
     Normalize(String, Option<bool>),
 }
 

@@ -38,7 +38,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, TopicId};
-use highwater_protocol::metadata_version::OPERATIONS;
 
 use crate::balance::BalancePlan;
 use crate::broker_registry::BrokerRegistry;
@@ -268,8 +267,6 @@ impl ActiveController {
 
     /// The loads of the brokers, as far as they are known.
     fn loads(&self, now: &Situation<'_>) -> NodeLoads {
-        // A new build alone must not begin large moves, so bytes count only when the operator has completed the upgrade.
-        let weighs_bytes = now.image.metadata_version() >= OPERATIONS;
         let load = |node: NodeId| {
             let last = self.memory.registry.vitals(node);
             NodeLoad {
@@ -278,10 +275,7 @@ impl ActiveController {
                 disk_total_bytes: last.and_then(|vitals| vitals.disk_total_bytes).unwrap_or(0),
                 silent_ms: self.memory.registry.silent_ms(node, now.now_ms),
                 absent_since_ms: self.memory.absent_since.get(&node).copied(),
-                disk: self
-                    .disk_report(now, node)
-                    .filter(|_| weighs_bytes)
-                    .cloned(),
+                disk: self.disk_report(now, node).cloned(),
                 room_until_relief: None,
                 arrivals: self.memory.disks.arrivals_at(node),
             }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::ConfigEntry;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::AGREED_SETTINGS;
 
 use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, registered_broker};
@@ -75,11 +74,11 @@ fn entries_of(values: &Values) -> Vec<ConfigEntry> {
         .collect()
 }
 
-/// A broker's values, if the metadata can store them and has others.
+/// A broker's values, if the metadata has others.
 #[must_use]
 pub fn to_report(image: &ClusterImage, node: NodeId, own: &Values) -> Option<Vec<ConfigEntry>> {
     let is_stored = image.broker_settings().0.get(&node) == Some(own);
-    (image.metadata_version() >= AGREED_SETTINGS && !is_stored).then(|| entries_of(own))
+    (!is_stored).then(|| entries_of(own))
 }
 
 /// Stores the values in a heartbeat.
@@ -149,11 +148,5 @@ mod tests {
         assert_eq!(code(earlier, "7d"), ErrorCode::StaleBrokerEpoch);
         let long = "7".repeat(BYTES_MAX);
         assert_eq!(code(cluster.epoch(3), &long), ErrorCode::InvalidRequest);
-    }
-
-    #[test]
-    fn nothing_is_reported_while_an_older_build_may_read_the_metadata() {
-        let image = TestCluster::of(3).image_in_first_version();
-        assert_eq!(to_report(&image, node(3), &retention("7d")), None);
     }
 }

@@ -236,7 +236,7 @@ impl Groups {
                 client_name,
                 client_host,
             } => {
-                check_group_id(&request.group_id, turn.at.cluster)?;
+                check_group_id(&request.group_id)?;
                 match request.intent {
                     GroupIntent::Join if self.departures.is_late(&request, turn.at.now) => {
                         return Err(heartbeat::overtaken());
@@ -339,7 +339,7 @@ impl Groups {
                 GroupReply::EndTransaction
             }
             GroupRequest::JoinClassic(request) => {
-                check_group_id(&request.group_id, turn.at.cluster)?;
+                check_group_id(&request.group_id)?;
                 let group = self.group_or_new(&request.group_id);
                 Classic::new(group, turn).join(ticket, request)?;
                 return Ok(None);
@@ -398,7 +398,7 @@ impl Groups {
         let (dialect, instance_id) = (kind.dialect, kind.instance_id.as_deref());
         // Old consumers of Kafka commit for the empty id by default, and a restore has to bring those offsets back.
         if !request.group_id.is_empty() || request.transaction.is_some() {
-            check_group_id(&request.group_id, turn.at.cluster)?;
+            check_group_id(&request.group_id)?;
         }
         let transaction = request.transaction.clone();
         let is_allowed = match (&request.member, self.group(&request.group_id)) {

@@ -9,7 +9,6 @@
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::BrokerHeartbeatResponse;
-use highwater_protocol::metadata_version::WITNESSES;
 
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
@@ -67,9 +66,7 @@ pub const fn lease_ms(timeout_ms: u64) -> u64 {
 pub fn is_watched(image: &ClusterImage, me: NodeId, timeout_ms: Option<u64>) -> bool {
     let registered = image.brokers().filter(|(_, one)| one.epoch().is_some());
     let is_fenced = image.broker(me).is_some_and(|broker| broker.fenced);
-    timeout_ms.is_some()
-        && image.metadata_version() >= WITNESSES
-        && (is_fenced || registered.count() > WITNESSES_MIN)
+    timeout_ms.is_some() && (is_fenced || registered.count() > WITNESSES_MIN)
 }
 
 /// What a broker's lease is made of. By default there is no lease.
@@ -253,11 +250,9 @@ mod tests {
     }
 
     #[test]
-    fn fast_failover_is_off_without_a_failover_timeout_or_in_an_older_metadata_version() {
+    fn fast_failover_is_off_without_a_failover_timeout() {
         let cluster = TestCluster::of(3);
         assert!(!is_watched(&cluster.image, node(1), None));
-        let older = cluster.image_in_first_version();
-        assert!(!is_watched(&older, node(1), Some(TIMEOUT)));
     }
 
     #[test]

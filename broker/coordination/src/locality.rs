@@ -1,7 +1,6 @@
 //! Where a consumer is, as the broker that it asks sees it (KIP-392).
 
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::metadata_version::OPERATIONS;
 
 use crate::cluster_image::{BrokerImage, ClusterImage};
 
@@ -31,10 +30,6 @@ impl Locality {
         let is_in_rack = |broker: &BrokerImage| broker.rack() == Some(rack);
         if image.broker(node).is_some_and(is_in_rack) {
             return Self::SameRack;
-        }
-        // A follower of an older build would send the consumer back each time.
-        if image.metadata_version() < OPERATIONS {
-            return Self::OtherRack(Vec::new());
         }
         let brokers = image.brokers();
         let nearby = brokers.filter(|(_, broker)| is_in_rack(broker) && may_serve(broker));

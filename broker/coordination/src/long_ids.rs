@@ -3,25 +3,17 @@
 use highwater_protocol::limits::{
     LONG_ID_BYTES_MAX, TRANSACTIONAL_ID_BYTES_MAX as SHORT_BYTES_MAX,
 };
-use highwater_protocol::metadata_version::LONG_IDS;
-
-use crate::cluster_image::ClusterImage;
 
 /// Checks the length of an id.
 ///
 /// # Errors
 /// The message for the client.
-pub(crate) fn check(what: &str, id: &str, cluster: &ClusterImage) -> Result<(), String> {
+pub(crate) fn check(what: &str, id: &str) -> Result<(), String> {
     match id.len() {
         0 => Err(format!("the {what} must not be empty")),
         length if length > LONG_ID_BYTES_MAX => Err(format!(
             "the {what} has {length} bytes; the limit is {LONG_ID_BYTES_MAX}"
         )),
-        length if length > SHORT_BYTES_MAX && cluster.metadata_version() < LONG_IDS => {
-            Err(format!(
-                "the {what} has {length} bytes; the limit is {SHORT_BYTES_MAX} until metadata.version is raised to {LONG_IDS}"
-            ))
-        }
         _ => Ok(()),
     }
 }

@@ -19,7 +19,6 @@
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
-use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::mutant::{Mutant, mutate};
@@ -33,18 +32,13 @@ pub const UNCLEAN_EPOCH_STEP: u32 = 1000;
 pub struct Standings {
     active: BTreeSet<NodeId>,
     leaving: BTreeSet<NodeId>,
-    /// Whether the `metadata.version` has comparisons of logs. Without them every member of the ELR is trusted.
-    compares_logs: bool,
 }
 
 impl Standings {
     /// Takes the standings from the cluster image.
     #[must_use]
     pub fn of(image: &ClusterImage) -> Self {
-        let mut standings = Self {
-            compares_logs: image.metadata_version() >= UNPROVEN_REPLICAS,
-            ..Self::default()
-        };
+        let mut standings = Self::default();
         for (id, broker) in image.brokers() {
             if broker.is_active() {
                 standings.active.insert(id);
@@ -83,12 +77,6 @@ impl Standings {
     #[must_use]
     pub fn is_active(&self, node: NodeId) -> bool {
         self.active.contains(&node)
-    }
-
-    /// Whether the logs of eligible replicas are compared before one of them is elected.
-    #[must_use]
-    pub const fn compares_logs(&self) -> bool {
-        self.compares_logs
     }
 
     /// Active, or shutting down but still running: may go on leading while no other replica can.
@@ -189,9 +177,7 @@ impl<'a> PartitionChange<'a> {
     /// Marks `node` as unproven while it is in the ELR: it should be complete, but nothing shows that its disk is right.
     #[must_use]
     pub fn unproven(mut self, node: NodeId) -> Self {
-        if self.standings.compares_logs {
-            self.unproven.insert(node);
-        }
+        self.unproven.insert(node);
         self
     }
 
@@ -392,11 +378,8 @@ impl<'a> PartitionChange<'a> {
 
     fn elect(&self, complete: &BTreeSet<NodeId>, lost: &BTreeSet<NodeId>) -> Elected {
         let leader = self.before.leader;
-        let may_lead = |node: NodeId| {
-            !self.standings.compares_logs
-                || complete.len() == 1
-                || self.election == Election::Compared(node)
-        };
+        let may_lead =
+            |node: NodeId| complete.len() == 1 || self.election == Election::Compared(node);
         let eligible = self.replicas.iter().copied().find(|node| {
             complete.contains(node) && self.standings.is_active(*node) && may_lead(*node)
         });

@@ -90,7 +90,10 @@ fn replicas_that_leave_the_isr_below_min_isr_join_the_elr() {
     assert_eq!(PartitionChange::new(&none, 2, &only_three).build(), None);
 
     let two_returns = active(&[2, 3]);
+    let uncompared = PartitionChange::new(&none, 2, &two_returns);
+    assert_eq!(uncompared.build(), None);
     let led = PartitionChange::new(&none, 2, &two_returns)
+        .election(Election::Compared(node(2)))
         .build()
         .unwrap();
     assert_eq!(led.leader, Some(node(2)));

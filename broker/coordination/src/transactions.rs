@@ -197,7 +197,7 @@ impl Transactions {
             }
             _ => return None,
         };
-        if let Err(message) = long_ids::check("transactional id", id, at.cluster) {
+        if let Err(message) = long_ids::check("transactional id", id) {
             return Some(refused(ErrorCode::InvalidRequest, message));
         }
         if !(1..=self.settings.timeout_ms_max).contains(timeout_ms) {

@@ -179,12 +179,6 @@ impl ApiKey {
         }
     }
 
-    /// Whether it is an API of share groups.
-    #[must_use]
-    pub const fn is_of_share_groups(self) -> bool {
-        matches!(self.number(), 76..=79 | 90..=92)
-    }
-
     /// A version of the API's messages.
     #[must_use]
     pub const fn version(self, number: i16) -> Version {

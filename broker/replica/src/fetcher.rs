@@ -103,8 +103,6 @@ pub struct Situation {
     pub move_bytes: u64,
     /// Time until they allow more, in ms.
     pub move_wait_ms: u64,
-    /// All leaders can remove partitions from a fetch session.
-    pub can_forget: bool,
 }
 
 /// The next step of a fetcher.
@@ -203,7 +201,7 @@ impl Fetcher {
             .partition_bytes_max(bytes_max, self.appenders);
         let mut draft = Draft::new(now);
         self.fill(&followed, each, &mut draft, &mut Vec::new(), now);
-        let Some(session) = session.go_on(&mut draft, &due, &followed, now.can_forget) else {
+        let Some(session) = session.go_on(&mut draft, &due, &followed) else {
             // Further changes would end the next session too, so short waits would only cause more fetches of all partitions.
             self.amended = None;
             return None;

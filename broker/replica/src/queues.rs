@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use highwater_coordination::moment::Moment;
 use highwater_coordination::queues::{Time, check_settlements};
@@ -26,7 +26,6 @@ use highwater_protocol::messages::{
     LoadQueueRequest, LoadQueueResponse, PeekedPartition, QueueDefinition, QueuePeek,
     SettlePartition, StoreQueueRequest, StoreQueueResponse, Verdict,
 };
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_settings::QueueSettings;
 use parking_lot::Mutex;
 
@@ -108,7 +107,6 @@ impl LedQueues {
             served: count(&self.served)?,
             workers: Arc::clone(&self.workers),
             polls: AtomicUsize::new(0),
-            stores_failures: AtomicBool::new(false),
             partitions: Mutex::default(),
             errands: Mutex::default(),
         });
@@ -160,8 +158,6 @@ pub struct LedQueue {
     workers: Arc<()>,
     /// Counts the polls, which begin at different partitions.
     polls: AtomicUsize,
-    /// Whether a request has seen the `metadata.version` for it.
-    stores_failures: AtomicBool,
     partitions: Mutex<BTreeMap<Key, Arc<Served>>>,
     /// Taken before `partitions`.
     errands: Mutex<Errands>,
@@ -215,11 +211,6 @@ impl LedQueue {
         at: TopicPartition,
         now: Moment,
     ) -> Result<Arc<Served>, Refusal> {
-        if !self.stores_failures.load(Ordering::Relaxed)
-            && leaders.image.load().metadata_version() >= QUEUE_HISTORY
-        {
-            self.stores_failures.store(true, Ordering::Relaxed);
-        }
         let key = (at.topic_id, at.partition);
         let known = self.partitions.lock().get(&key).cloned();
         if let Some(served) = known.filter(|served| served.is_current()) {
@@ -347,7 +338,6 @@ impl LedQueue {
         if !errands.storing.is_empty() || time.now < errands.retry_at {
             return due;
         }
-        let stores_failures = self.stores_failures.load(Ordering::Relaxed);
         let (mut partitions, mut size) = (Vec::new(), 0);
         while size < STORED_AT_ONCE
             && let Some(&first) = errands.unstored.first()
@@ -360,7 +350,7 @@ impl LedQueue {
             errands.unstored.remove(&key);
             errands.turn = errands.unstored.range(key..).next().copied();
             if let Some(served) = get(&key)
-                && let Some(write) = served.write(time, stores_failures)
+                && let Some(write) = served.write(time)
             {
                 let pages = write.pages.iter().map(|page| 1 + page.runs.len() / 1024);
                 size += 1 + pages.sum::<usize>() + write.report.holders.len();

@@ -32,8 +32,6 @@ use highwater_coordination::image_changes::{LocalChange, LocalRole, led_elsewher
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
-use highwater_protocol::messages::PartitionsOfTopic;
-use highwater_protocol::metadata_version;
 use highwater_storage::layout::{SegmentFileKind, parse_segment_name};
 use highwater_storage::pinned::reach;
 use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError, parallel};
@@ -41,7 +39,6 @@ use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use crate::agreed_settings::AgreedSettings;
-use crate::by_topic;
 use crate::doubts::accept_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
@@ -71,12 +68,6 @@ pub struct OpenedPartition {
     pub meta: PartitionMeta,
     /// The log, or a readable reason why it is offline.
     pub log: Result<Arc<Log>, Arc<str>>,
-}
-
-/// The partitions whose logs cannot be used, for the controller.
-pub fn damaged(opened: &[OpenedPartition]) -> Vec<PartitionsOfTopic> {
-    let damaged = opened.iter().filter(|one| one.log.is_err());
-    by_topic::partitions(damaged.map(|one| (one.meta.topic_id, one.meta.partition)))
 }
 
 /// The parts of the broker that reconciliation works with.
@@ -146,7 +137,7 @@ impl Reconcile {
             .into_iter()
             .map(|opened| ((opened.meta.topic_id, opened.meta.partition), opened))
             .collect();
-        self.allow_formats(image);
+        self.allow_formats();
         let mut in_force = InForce::new(self.deps.settings.topics_at(image));
         let changes = local_changes(&ClusterImage::default(), image, self.deps.node);
         let wanted = changes.into_iter().filter_map(|change| match change {
@@ -191,15 +182,10 @@ impl Reconcile {
         self.remove_strays(image);
     }
 
-    /// Formats that the metadata.version allows may be written from now on. Before the disk has room for that, transactions
+    /// Formats that came after the first release may be written from now on. Before the disk has room for that, transactions
     /// are refused and nothing is compacted.
-    fn allow_formats(&self, image: &ClusterImage) {
-        if image.metadata_version() < metadata_version::COMPACTION {
-            return;
-        }
-        if image.metadata_version() >= metadata_version::KNOWN_LOG_SLOTS {
-            self.deps.engine.allow_known_log_slots();
-        }
+    fn allow_formats(&self) {
+        self.deps.engine.allow_known_log_slots();
         let allowed = self.deps.engine.allow_compaction();
         self.lacks_formats
             .store(allowed.is_err(), Ordering::Relaxed);
@@ -226,9 +212,6 @@ impl Reconcile {
         now: Now<'_>,
         publish: impl FnOnce(),
     ) {
-        if before.metadata_version() != after.metadata_version() {
-            self.allow_formats(after);
-        }
         let changes = local_changes(before, after, self.deps.node);
         let mut in_force = InForce::new(self.deps.settings.topics_at(after));
         self.create_new(before, &changes, &mut in_force);
@@ -297,7 +280,7 @@ impl Reconcile {
     /// regularly.
     pub fn finish(&self, image: &ClusterImage, now: Now<'_>) {
         if self.lacks_formats.load(Ordering::Relaxed) {
-            self.allow_formats(image);
+            self.allow_formats();
         }
         self.unsynced.lock().retain(|key| {
             let held = self.deps.partitions.online_one(*key);

@@ -19,13 +19,13 @@ fn with_lost_start(replicas: &[NodeId]) -> Broker {
 }
 
 /// What the registration says of the damaged partitions and of the last incarnation.
-fn report(engine: &Engine, image: &ClusterImage) -> (usize, Option<BrokerEpoch>) {
+fn report(engine: &Engine) -> (usize, Option<BrokerEpoch>) {
     let opened = engine.logs().into_iter().map(|log| OpenedPartition {
         meta: log.meta().clone(),
         log: Ok(log),
     });
     let opened: Vec<_> = opened.collect();
-    let damaged = crate::doubts::to_report(engine, image, ME, &opened);
+    let damaged = crate::doubts::to_report(engine, &opened);
     (damaged.len(), engine.session_evidence().last_broker_epoch)
 }
 
@@ -33,9 +33,8 @@ fn report(engine: &Engine, image: &ClusterImage) -> (usize, Option<BrokerEpoch>)
 fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
     let mut broker = with_lost_start(&[ME, OTHER]);
     broker.record(&[partition(2, OTHER, &[ME, OTHER], &[OTHER])]);
-    let image = broker.image.clone();
     let mut broker = broker.restart_after(true, |engine| {
-        assert_eq!(report(engine, &image), (1, Some(BrokerEpoch::new(10))));
+        assert_eq!(report(engine), (1, Some(BrokerEpoch::new(10))));
     });
     let held = broker.held().unwrap();
     let (ask, _) = held.ask().unwrap();
@@ -58,29 +57,16 @@ fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
 
 #[test]
 fn a_sole_replica_becomes_leader_even_if_its_oldest_records_were_lost_from_disk() {
-    // Under an older controller it is not reported, and the broker vouches for no log instead.
-    for (version, expected) in [
-        (metadata_version::COMPACTION, (0, None)),
-        (
-            metadata_version::UNPROVEN_REPLICAS,
-            (1, Some(BrokerEpoch::new(10))),
-        ),
-    ] {
-        let mut broker = with_lost_start(&[ME]);
-        broker.record(&[
-            MetadataRecord::MetadataVersionRaised { version },
-            partition(2, ME, &[ME], &[ME]),
-        ]);
-        let image = broker.image.clone();
-        let broker = broker.restart_after(true, |engine| {
-            assert_eq!(report(engine, &image), expected);
-        });
-        let held = broker.held().unwrap();
-        assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
-        assert_eq!(held.log().log_start(), Offset::new(1));
-        assert!(held.high_watermark() >= Offset::new(1));
-        assert!(!held.log().is_suspect());
-    }
+    let mut broker = with_lost_start(&[ME]);
+    broker.record(&[partition(2, ME, &[ME], &[ME])]);
+    let broker = broker.restart_after(true, |engine| {
+        assert_eq!(report(engine), (1, Some(BrokerEpoch::new(10))));
+    });
+    let held = broker.held().unwrap();
+    assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
+    assert_eq!(held.log().log_start(), Offset::new(1));
+    assert!(held.high_watermark() >= Offset::new(1));
+    assert!(!held.log().is_suspect());
 }
 
 /// A leader whose first record has changed in a sealed segment while it was down.

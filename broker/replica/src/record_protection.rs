@@ -171,7 +171,6 @@ fn is_empty_before(partition: &Partition, before: Offset) -> bool {
 #[cfg(test)]
 mod tests {
     use highwater_config::{TopicOverrides, topic_settings};
-    use highwater_protocol::metadata_version::OPERATIONS;
 
     use super::*;
 
@@ -267,13 +266,8 @@ mod tests {
     }
 
     #[test]
-    fn protected_records_need_a_version_that_all_brokers_enforce() {
+    fn the_value_records_protects_the_records_of_a_topic() {
         let own = TopicOverrides::parse([(PROTECTED, "records")]).unwrap();
-        let needed = (
-            PROTECTED,
-            highwater_protocol::metadata_version::AGREED_SETTINGS,
-        );
-        assert_eq!(own.newer_than(OPERATIONS), Some(needed));
         assert_eq!(
             own.apply(&TopicConfig::default()).protection,
             Protection::Records

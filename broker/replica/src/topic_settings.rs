@@ -9,16 +9,15 @@ use std::sync::Arc;
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
     BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, MIRROR_ID,
-    Protection, RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource,
+    RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource,
     topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_coordination::placement::lasting_brokers;
-use highwater_protocol::ids::{MetadataVersion, TopicId};
+use highwater_protocol::ids::TopicId;
 use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
-use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_storage::{CompactionOptions, Durability, LogOptions};
 use thiserror::Error;
 use tracing::{debug, error};
@@ -39,19 +38,6 @@ pub enum TopicSettingsError {
         isr_min: u32,
         /// Replicas of the topic.
         replicas: u16,
-    },
-    /// Some brokers may have a build that could not read the topic's settings.
-    #[error(
-        "`{key}` needs metadata.version {needed}, and {in_force} is in force: upgrade all brokers, then run \
-         `highwater cluster upgrade`"
-    )]
-    TooNew {
-        /// The setting.
-        key: &'static str,
-        /// The version that introduces the setting, or its value.
-        needed: MetadataVersion,
-        /// The version in force.
-        in_force: MetadataVersion,
     },
     /// A request gives an existing topic the mark of a restore.
     #[error("only a new topic can have `{RESTORE_ID}`; an existing one can only lose it")]
@@ -195,11 +181,10 @@ impl TopicSettings {
     /// Checks the settings of a new topic, and adds the defaults that must be stored with it.
     ///
     /// # Errors
-    /// The settings are invalid, or `in_force` is too old for them.
+    /// The settings are invalid.
     pub fn complete_new(
         &self,
         entries: &mut Vec<ConfigEntry>,
-        in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
         check_size(
             entries
@@ -223,31 +208,23 @@ impl TopicSettings {
                 entries.push(ConfigEntry { key, value });
             }
         }
-        if in_force < OPERATIONS {
-            // No value can be stored yet. One that repeats the default, as in a backup of this cluster, need not be.
-            let own = overrides.apply(&self.defaults).protection;
-            if (own == Protection::Off) == self.deletes_topics && own != Protection::Records {
-                overrides.change(PROTECTED, None)?;
-                entries.retain(|entry| entry.key != PROTECTED);
-            }
-        } else if !self.deletes_topics && !overrides.has(PROTECTED) {
+        if !self.deletes_topics && !overrides.has(PROTECTED) {
             // A later controller with another configuration must protect the topic too.
             let (key, value) = (PROTECTED.to_owned(), "on".to_owned());
             entries.push(ConfigEntry { key, value });
         }
-        self.check(&overrides, Tiered::Off, in_force)
+        self.check(&overrides, Tiered::Off)
     }
 
     /// Checks changes of a topic's settings. Where one resets a value whose default must be stored, it gets the
     /// current default.
     ///
     /// # Errors
-    /// The settings are invalid, or `in_force` is too old for them.
+    /// The settings are invalid.
     pub fn complete_changes(
         &self,
         own: &BTreeMap<String, String>,
         changes: &mut Vec<ConfigChange>,
-        in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
         check_size(
             changes
@@ -297,7 +274,7 @@ impl TopicSettings {
                 changes.push(ConfigChange { key, value: None });
             }
         }
-        self.check(&overrides, self.in_force(own).tiered, in_force)
+        self.check(&overrides, self.in_force(own).tiered)
     }
 
     /// `tiered` is stored in one spelling, because the controller's decisions compare the text.
@@ -321,15 +298,7 @@ impl TopicSettings {
         &self,
         overrides: &TopicOverrides,
         before: Tiered,
-        in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
-        if let Some((key, needed)) = overrides.newer_than(in_force) {
-            return Err(TopicSettingsError::TooNew {
-                key,
-                needed,
-                in_force,
-            });
-        }
         let config = overrides.resolve(&self.defaults, self.frame_bytes_max)?;
         if before == Tiered::Off && config.tiered != Tiered::Off && !self.has_store {
             return Err(TopicSettingsError::NoStore);
@@ -533,12 +502,9 @@ fn readable(own: &BTreeMap<String, String>) -> (TopicOverrides, bool) {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::metadata_version::{COMPACTION, MetadataVersions, SCHEMA_VALIDATION};
 
     use super::TopicSettingsError::{TooManyEntries, ValueTooLong};
     use super::*;
-
-    const NEWEST: MetadataVersion = MetadataVersions::KNOWN.highest;
 
     fn settings(change: impl FnOnce(&mut TopicConfig)) -> TopicSettings {
         let mut config = BrokerConfig::default();
@@ -570,48 +536,34 @@ mod tests {
         let then = settings(|config| config.durability = ConfiguredDurability::Synced);
         let now = settings(|config| config.durability = ConfiguredDurability::Replicated);
         let mut entries = Vec::new();
-        then.complete_new(&mut entries, NEWEST).unwrap();
+        then.complete_new(&mut entries).unwrap();
         let config = now.in_force(&own(&entries));
         assert_eq!(config.durability, ConfiguredDurability::Synced);
         // The topic's own value stays.
-        now.complete_new(&mut entries, NEWEST).unwrap();
+        now.complete_new(&mut entries).unwrap();
         assert_eq!(entries.len(), 1);
         // A reset value becomes the default of the broker that decides about the change.
         let mut changes = vec![change("durability", None)];
-        now.complete_changes(&own(&entries), &mut changes, NEWEST)
-            .unwrap();
+        now.complete_changes(&own(&entries), &mut changes).unwrap();
         assert_eq!(changes, [change("durability", Some("replicated"))]);
     }
 
     #[test]
-    fn protection_is_stored_only_once_every_controller_knows_it() {
-        let stored = |deletes_topics: bool, asked: Option<&str>, in_force: MetadataVersion| {
+    fn a_new_topic_stores_its_protection_while_the_brokers_delete_no_topics() {
+        let stored = |deletes_topics: bool, asked: Option<&str>| {
             let config = BrokerConfig {
                 deletes_topics,
                 ..BrokerConfig::default()
             };
             let mut entries = Vec::from_iter(asked.map(|value| entry(PROTECTED, value)));
-            let completed = TopicSettings::new(&config).complete_new(&mut entries, in_force);
-            completed.map(|_| own(&entries).remove(PROTECTED))
+            TopicSettings::new(&config)
+                .complete_new(&mut entries)
+                .unwrap();
+            own(&entries).remove(PROTECTED)
         };
-        assert_eq!(stored(true, None, OPERATIONS).unwrap(), None);
-        assert_eq!(stored(false, None, OPERATIONS).unwrap().unwrap(), "on");
-        assert_eq!(
-            stored(false, Some("off"), OPERATIONS).unwrap().unwrap(),
-            "off"
-        );
-
-        let old = SCHEMA_VALIDATION;
-        for (deletes_topics, default, other) in [(true, "off", "on"), (false, "on", "off")] {
-            assert_eq!(stored(deletes_topics, None, old).unwrap(), None);
-            assert_eq!(stored(deletes_topics, Some(default), old).unwrap(), None);
-            stored(deletes_topics, Some("records"), old).unwrap_err();
-            let refused = stored(deletes_topics, Some(other), old).unwrap_err();
-            assert!(refused.to_string().contains("metadata.version 11"));
-        }
-        let mut changes = vec![change(PROTECTED, Some("on"))];
-        let changed = settings(|_| {}).complete_changes(&BTreeMap::new(), &mut changes, old);
-        assert!(matches!(changed, Err(TopicSettingsError::TooNew { .. })));
+        assert_eq!(stored(true, None), None);
+        assert_eq!(stored(false, None).unwrap(), "on");
+        assert_eq!(stored(false, Some("off")).unwrap(), "off");
     }
 
     #[test]
@@ -620,7 +572,7 @@ mod tests {
         let existing = now.in_force(&BTreeMap::new());
         assert_eq!(existing.cleanup_policy, CleanupPolicy::Delete);
         let mut entries = Vec::new();
-        let new = now.complete_new(&mut entries, NEWEST).unwrap();
+        let new = now.complete_new(&mut entries).unwrap();
         assert_eq!(new.cleanup_policy, CleanupPolicy::Compact);
         let elsewhere = settings(|_| {}).in_force(&own(&entries));
         assert_eq!(elsewhere.cleanup_policy, CleanupPolicy::Compact);
@@ -651,39 +603,6 @@ mod tests {
         assert_eq!(unknown.retention_bytes, None);
     }
 
-    /// An older build ignores the settings of a topic that it cannot read, and would apply its retention to it.
-    #[test]
-    fn compaction_settings_are_refused_before_metadata_version_2() {
-        let settings = settings(|_| {});
-        for (key, value) in [("cleanup.policy", "compact"), ("delete.retention.ms", "1h")] {
-            let mut entries = vec![entry(key, value)];
-            let refused = settings.complete_new(&mut entries, MetadataVersion::FIRST);
-            let refused = refused.unwrap_err().to_string();
-            assert!(refused.contains("needs metadata.version 2"), "{refused}");
-            let mut changes = vec![change(key, Some(value))];
-            let own = BTreeMap::new();
-            let refused = settings.complete_changes(&own, &mut changes, MetadataVersion::FIRST);
-            assert!(refused.is_err());
-            settings.complete_new(&mut entries, COMPACTION).unwrap();
-        }
-        let mut delete = vec![entry("cleanup.policy", "delete")];
-        settings
-            .complete_new(&mut delete, MetadataVersion::FIRST)
-            .unwrap();
-    }
-
-    #[test]
-    fn setting_kafka_flush_ms_or_cleanup_policy_none_on_a_topic_requires_metadata_version_4() {
-        let settings = settings(|_| {});
-        for (key, value) in [("kafka.flush.ms", "1"), ("cleanup.policy", "none")] {
-            let mut entries = vec![entry(key, value)];
-            let refused = settings.complete_new(&mut entries, MetadataVersion::new(3));
-            let refused = refused.unwrap_err().to_string();
-            assert!(refused.contains("needs metadata.version 4"), "{refused}");
-            settings.complete_new(&mut entries, NEWEST).unwrap();
-        }
-    }
-
     #[test]
     fn changing_a_topic_setting_via_the_native_api_removes_the_value_saved_for_kafka_clients() {
         let settings = settings(|_| {});
@@ -694,9 +613,7 @@ mod tests {
         ]);
         for value in [None, Some("1ms"), Some("30d")] {
             let mut changes = vec![change("log.retention.ms", value)];
-            settings
-                .complete_changes(&stored, &mut changes, NEWEST)
-                .unwrap();
+            settings.complete_changes(&stored, &mut changes).unwrap();
             let expected = [
                 change("retention.ms", value),
                 change("kafka.retention.ms", None),
@@ -709,12 +626,10 @@ mod tests {
     fn a_setting_created_under_an_alias_can_be_changed_under_its_canonical_name() {
         let settings = settings(|_| {});
         let mut entries = vec![entry("log.cleanup.policy", "compact")];
-        settings.complete_new(&mut entries, NEWEST).unwrap();
+        settings.complete_new(&mut entries).unwrap();
         let mut stored = own(&entries);
         let mut changes = vec![change("cleanup.policy", Some("delete,compact"))];
-        settings
-            .complete_changes(&stored, &mut changes, NEWEST)
-            .unwrap();
+        settings.complete_changes(&stored, &mut changes).unwrap();
         for change in changes {
             stored.insert(change.key, change.value.unwrap());
         }
@@ -738,13 +653,13 @@ mod tests {
         let settings = settings(|_| {});
         let none = BTreeMap::new();
         let mut many = vec![change("segment.ms", Some("600000")); 120_000];
-        let refused = settings.complete_changes(&none, &mut many, NEWEST);
+        let refused = settings.complete_changes(&none, &mut many);
         assert!(matches!(refused, Err(TooManyEntries { .. })));
         let padded = format!("{:0>2000}", 600_000);
         let mut long = vec![change("segment.ms", Some(&padded))];
-        let refused = settings.complete_changes(&none, &mut long, NEWEST);
+        let refused = settings.complete_changes(&none, &mut long);
         assert!(matches!(refused, Err(ValueTooLong { bytes: 2000 })));
-        let refused = settings.complete_new(&mut vec![entry("segment.ms", &padded)], NEWEST);
+        let refused = settings.complete_new(&mut vec![entry("segment.ms", &padded)]);
         assert!(matches!(refused, Err(ValueTooLong { .. })));
     }
 
@@ -752,7 +667,7 @@ mod tests {
     fn segment_ms_below_one_second_is_accepted_but_takes_effect_as_one_second() {
         let settings = settings(|_| {});
         let mut entries = vec![entry("segment.ms", "1ms")];
-        let config = settings.complete_new(&mut entries, NEWEST).unwrap();
+        let config = settings.complete_new(&mut entries).unwrap();
         let options = settings.log_options(&settings.in_force(&own(&entries)));
         assert_eq!(options.segment_ms, 1000);
         assert!(options.retention_ms.is_some());
@@ -766,9 +681,7 @@ mod tests {
         let stored = own(&[entry("log.retention.ms", "1h"), entry("log.roll.ms", "1h")]);
         for value in [None, Some("30d")] {
             let mut changes = vec![change("retention.ms", value)];
-            settings
-                .complete_changes(&stored, &mut changes, NEWEST)
-                .unwrap();
+            settings.complete_changes(&stored, &mut changes).unwrap();
             let expected = [
                 change("retention.ms", value),
                 change("log.retention.ms", None),
@@ -786,8 +699,6 @@ mod tests {
         assert_eq!(value("flush.bytes"), "1MiB");
         assert_eq!(value("retention.ms"), "unlimited");
         let mut changes = vec![change("segment.ms", Some("1h"))];
-        settings
-            .complete_changes(&stored, &mut changes, NEWEST)
-            .unwrap();
+        settings.complete_changes(&stored, &mut changes).unwrap();
     }
 }

@@ -38,7 +38,6 @@ use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AclOperation, ResourceKind};
-use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_schemas::rest::Failure;
 use highwater_security::hosts::AllowedHosts;
 use serde::Serialize;
@@ -266,13 +265,6 @@ async fn writable_topic(
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");
         return Err(Failure::new(codes::INVALID_PAYLOAD, message));
-    }
-    // An older leader refuses a Produce request that another broker forwards.
-    if shared.metadata.image().metadata_version() < OPERATIONS {
-        let message = format!(
-            "producing over HTTP needs metadata.version {OPERATIONS}: upgrade all brokers, then run `highwater cluster upgrade`"
-        );
-        return Err(Failure::new(codes::UNAVAILABLE, message));
     }
     let exists = |image: &ClusterImage| image.topic(name).is_some();
     shared.metadata.wait_for(exists, NEW_TOPIC_WAIT).await;

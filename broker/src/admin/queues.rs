@@ -11,7 +11,6 @@ use highwater_protocol::ids::{Offset, TopicName};
 use highwater_protocol::limits::DEAD_LETTER_HEADERS_BYTES;
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, QueueAction};
-use highwater_protocol::metadata_version::QUEUES;
 use highwater_protocol::queue_settings::{QueueStart, default_dead_letters, kafka};
 use highwater_protocol::units::parse_size;
 use highwater_protocol::views::ResetOffset;
@@ -193,16 +192,13 @@ pub(super) async fn list(app: AppState, visit: Extension<Visit>) -> Reply {
     let client = client(&app, &visit)?;
     // A queue that moves between two responses is in both.
     let (mut all, mut loading) = (BTreeMap::new(), 0);
-    // Before the upgrade, some brokers may not know the request.
-    if client.image().metadata_version() >= QUEUES {
-        let request = m::ListQueuesRequest {
-            with_reserved: false,
-        };
-        for broker in client.brokers() {
-            let answer = client.ask(broker, &request).await?;
-            loading += answer.loading;
-            all.extend(answer.queues.into_iter().map(|q| (q.queue, q.members)));
-        }
+    let request = m::ListQueuesRequest {
+        with_reserved: false,
+    };
+    for broker in client.brokers() {
+        let answer = client.ask(broker, &request).await?;
+        loading += answer.loading;
+        all.extend(answer.queues.into_iter().map(|q| (q.queue, q.members)));
     }
     all.retain(|name, _| visit.may_see((Group, name)));
     let entry = |(name, members)| json!({ "name": name, "members": members });

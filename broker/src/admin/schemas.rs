@@ -127,7 +127,7 @@ impl Registry {
             is_relayed: false,
         };
         let response = api::schemas::call(&shared, Some(&origin), request.clone()).await;
-        let warning = api::schemas::warning(&shared, &request, response.status);
+        let warning = api::schemas::warning(&request, response.status);
         drop((request, reserved));
         let reserved = self.reserve(response.body.len(), 0)?;
         let text = Bytes::from_owner(Counted(response.body, reserved));

@@ -108,7 +108,7 @@ fn produce(
     reply: Reply<ProduceRequest>,
 ) -> Answer {
     let now = shared.clock.stamp();
-    let transaction = match Transaction::of(shared, peer.transactions, request) {
+    let transaction = match Transaction::of(peer.transactions, request) {
         Ok(transaction) => transaction,
         Err(refusal) => return refuse_request(shared, peer, request, reply, refusal),
     };

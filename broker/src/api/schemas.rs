@@ -27,7 +27,6 @@ use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{
     AclOperation, AllocateSchemaIdsRequest, CallRegistryRequest, CallRegistryResponse,
 };
-use highwater_protocol::metadata_version::SCHEMAS;
 use highwater_protocol::principal::Principal;
 use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
 use highwater_replica::panics::contain;
@@ -179,10 +178,6 @@ async fn before_first_use(
 ) -> Reply {
     let plan = plan(shared, origin, request, None).await;
     let reply = plan.map(Plan::without_change).transpose();
-    if shared.metadata.image().metadata_version() < SCHEMAS {
-        let reason = "schemas need metadata.version 7: run `highwater cluster upgrade`";
-        return reply.unwrap_or_else(|| Err(Failure::new(42205, reason)));
-    }
     // The controller knows whether another broker has just created it.
     let exists = allocate(shared, reply.is_none().into(), 0).await? > 0;
     reply

@@ -9,7 +9,7 @@ use highwater_coordination::controller::internal_topics::{ISR_MIN_KEY, skip_firs
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
 use highwater_coordination::placement::place_beside_filling;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId};
+use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ConfigChange, CreatePartitionsRequest,
@@ -17,7 +17,6 @@ use highwater_protocol::messages::{
     DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, RecoverTopicRequest,
     RecoverTopicResponse, TopicResult,
 };
-use highwater_protocol::metadata_version::{ASSIGNED_REPLICAS, KAFKA_SETTINGS};
 use highwater_replica::record_protection::{PINNED, guard_changes, guard_new};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
@@ -46,7 +45,7 @@ impl Controller {
         let (mut asked, this) = (request.clone(), Arc::clone(self));
         let change = self.change(move |situation| {
             let (settings, image) = (this.topic_settings(), situation.image);
-            let config = settings.accept_new(&mut asked.configs, image.metadata_version())?;
+            let config = settings.accept_new(&mut asked.configs)?;
             if lost.is_none() {
                 let entries = asked.configs.iter();
                 let entries = entries.map(|one| (one.key.as_str(), Some(one.value.as_str())));
@@ -205,8 +204,7 @@ impl Controller {
         let (asked, this) = (name.to_owned(), Arc::clone(self));
         self.change(move |situation| {
             let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
-            let in_force = situation.image.metadata_version();
-            let config = settings.accept_changes(&topic.configs, &mut changes, in_force)?;
+            let config = settings.accept_changes(&topic.configs, &mut changes)?;
             let pairs = changes.iter();
             let pairs = pairs.map(|one| (one.key.as_str(), one.value.as_deref()));
             settings.check_guards(&topic.configs, pairs, &config)?;
@@ -338,10 +336,6 @@ impl ControllerRequest for CreateTopicsRequest {
         valid.map(|count| count as usize).sum()
     }
 
-    fn since(&self) -> MetadataVersion {
-        since(self.topics.iter().map(|topic| &topic.assigned))
-    }
-
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateTopicsResponse>> {
         Some(Box::new(|response, image| {
             let mut created = response.topics.iter().filter_map(|topic| topic.topic_id);
@@ -404,10 +398,6 @@ impl ControllerRequest for CreatePartitionsRequest {
         added.sum()
     }
 
-    fn since(&self) -> MetadataVersion {
-        since(self.topics.iter().map(|topic| &topic.assigned))
-    }
-
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreatePartitionsResponse>> {
         if self.validate_only {
             return None;
@@ -443,7 +433,7 @@ impl ControllerRequest for AlterConfigsRequest {
             made(&response.topics, &wanted).all(|wanted| {
                 image.topic(&wanted.name).is_none_or(|topic| {
                     let is_so = |change: &ConfigChange| {
-                        is_stored(topic, change) || is_stored_as_kafkas(image, topic, change)
+                        is_stored(topic, change) || is_stored_as_kafkas(topic, change)
                     };
                     wanted.changes.iter().all(is_so)
                 })
@@ -467,22 +457,12 @@ fn is_stored(topic: &TopicImage, change: &ConfigChange) -> bool {
 }
 
 /// Whether a topic has a change as it would from a Kafka client.
-fn is_stored_as_kafkas(image: &ClusterImage, topic: &TopicImage, change: &ConfigChange) -> bool {
-    let drops_texts = image.metadata_version() < KAFKA_SETTINGS;
+fn is_stored_as_kafkas(topic: &TopicImage, change: &ConfigChange) -> bool {
     kafka::to_changes(&change.key, change.value.as_deref()).is_some_and(|meant| {
-        meant.iter().all(|(key, value)| {
-            topic.configs.get(key) == value.as_ref()
-                || (drops_texts && kafka::of_text_key(key).is_some())
-        })
+        meant
+            .iter()
+            .all(|(key, value)| topic.configs.get(key) == value.as_ref())
     })
-}
-
-/// The version of the metadata that a request needs, if its topics have these replicas.
-fn since<'a>(mut assigned: impl Iterator<Item = &'a Vec<Vec<NodeId>>>) -> MetadataVersion {
-    match assigned.all(Vec::is_empty) {
-        true => MetadataVersion::FIRST,
-        false => ASSIGNED_REPLICAS,
-    }
 }
 
 /// The requested changes that were made.

@@ -20,7 +20,6 @@ use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{
     AclOperation, AlterThrottlesRequest, MoveThrottle, ThrottleKind,
 };
-use highwater_protocol::metadata_version;
 
 use super::configs::{APPEND, DEFAULT, DELETE, SET, SUBTRACT};
 use super::topics::Refused;
@@ -417,15 +416,6 @@ async fn alter<R: Request>(
         Ok(request) => request,
         Err((code, message)) => return (code, Some(message)),
     };
-    // Below that version there is nothing to remove, and the controller may be a build without the API.
-    let in_force = handlers.shared.metadata.image().metadata_version();
-    let only_removes = request
-        .throttles
-        .iter()
-        .all(|one| one.bytes_per_second.is_none());
-    if only_removes && in_force < metadata_version::THROTTLES {
-        return (NONE, None);
-    }
     let Err(refusal) = handlers.ask(request).await else {
         return (NONE, None);
     };

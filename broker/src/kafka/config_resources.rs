@@ -11,7 +11,6 @@ use highwater_protocol::messages::{ListQueuesRequest, ResourceKind};
 use super::broker_loggers::BROKER_LOGGER;
 use super::cluster::{Entrance, endpoints};
 use super::configs::{BROKER, GROUP, TOPIC};
-use super::share_groups::check_upgraded;
 use super::{Deferred, Handlers};
 use crate::api::cluster_client::ClusterClient;
 
@@ -49,7 +48,7 @@ impl Deferred for ListConfigResourcesRequest {
             });
             response.config_resources.extend(topics);
         }
-        if wanted.contains(&GROUP) && check_upgraded(&handlers.shared).is_ok() {
+        if wanted.contains(&GROUP) {
             let cluster = ClusterClient::for_kafka(&handlers.shared);
             let request = ListQueuesRequest {
                 with_reserved: true,

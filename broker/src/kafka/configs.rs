@@ -15,7 +15,6 @@ use highwater_kafka::messages::{alter_configs as replace, incremental_alter_conf
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::{KAFKA_SETTINGS, TIERED};
 
 use super::broker_loggers::{self, BROKER_LOGGER};
 use super::topics::Refused;
@@ -174,9 +173,8 @@ pub(super) fn of_planned(
     replicas: u16,
 ) -> Vec<DescribeConfigsResourceResult> {
     let settings = shared.topic_settings();
-    let in_force = shared.metadata.image().metadata_version();
     // The controller has accepted them, but its defaults may differ from this broker's.
-    let Ok(config) = settings.complete_new(&mut entries, in_force) else {
+    let Ok(config) = settings.complete_new(&mut entries) else {
         return Vec::new();
     };
     let own = entries.into_iter().map(|entry| (entry.key, entry.value));
@@ -442,16 +440,10 @@ pub(super) fn changes<'a>(
             changes.extend(overrides.into_iter().map(|(key, value)| (key, Some(value))));
         }
     }
-    if image.metadata_version() < TIERED {
-        changes.retain(|key, _| !key.starts_with("local.retention."));
-    } else if may_tier && let Some(tiered) = kafka::tiered_after(now, own, &changes, replaces) {
+    if may_tier && let Some(tiered) = kafka::tiered_after(now, own, &changes, replaces) {
         changes
             .entry(TIERED_KEY.to_owned())
             .or_insert(Some(tiered.to_string()));
-    }
-    // The controller may have a build that knows no such keys.
-    if image.metadata_version() < KAFKA_SETTINGS {
-        changes.retain(|key, _| kafka::of_text_key(key).is_none());
     }
     let changes = changes.into_iter();
     Ok(changes

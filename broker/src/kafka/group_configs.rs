@@ -15,7 +15,6 @@ use highwater_replica::refusal::Refusal;
 
 use super::Handlers;
 use super::configs::{DEFAULT, DELETE, SET, entry};
-use super::share_groups::check_upgraded;
 use super::topics::Refused;
 use crate::api::cluster_client::ClusterClient;
 
@@ -70,7 +69,6 @@ fn cluster(
         let checked = rights.check(operation, resource);
         checked.map_err(|refusal| (GROUP_AUTHORIZATION_FAILED, refusal.message))?;
     }
-    check_upgraded(&handlers.shared).map_err(|message| (INVALID_REQUEST, message))?;
     if group.is_empty() {
         return Err((INVALID_REQUEST, "the group must have a name".to_owned()));
     }

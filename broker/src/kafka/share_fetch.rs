@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_coordination::groups::limits::ID_BYTES_MAX;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
-    INVALID_REQUEST, INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED, UNSUPPORTED_VERSION,
+    INVALID_REQUEST, INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED,
 };
 use highwater_kafka::messages::share_acknowledge::{
     AcknowledgementBatch, PartitionResult, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
@@ -31,7 +31,6 @@ use uuid::Uuid;
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::Topic;
-use super::share_groups::check_upgraded;
 use super::topics::Refused;
 use super::{Call, Handlers, Translate, known, offset_number, throttle_time, uuid};
 use crate::api::Answer;
@@ -136,7 +135,6 @@ struct Exchange {
 
 impl Exchange {
     fn begin(request: ShareFetchRequest, call: &mut Call<'_>) -> Result<Self, Refused> {
-        check_upgraded(call.shared).map_err(|message| (UNSUPPORTED_VERSION, message))?;
         let valid = |id: Option<String>| id.filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()));
         let Some((queue, member_id)) = valid(request.group_id).zip(valid(request.member_id)) else {
             let message =

@@ -9,7 +9,6 @@ use highwater_kafka::messages::share_group_heartbeat::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::QUEUES;
 use highwater_replica::refusal::Refusal;
 
 use super::acls::authorized_operations;
@@ -18,16 +17,6 @@ use super::groups::{RESPONSE_BYTES_MAX, distinct, state_of_queue};
 use super::{Deferred, Handlers, epoch_number, known};
 use crate::api::refusal;
 use crate::shared::Shared;
-
-/// Before the upgrade, other brokers may not know queues.
-pub(super) fn check_upgraded(shared: &Shared) -> Result<(), String> {
-    if shared.metadata.image().metadata_version() >= QUEUES {
-        return Ok(());
-    }
-    Err(format!(
-        "share groups need metadata.version {QUEUES}: run `highwater cluster upgrade`"
-    ))
-}
 
 impl Handlers {
     /// A queue that this broker coordinates. `bytes` estimates the response so far, which must not grow without bounds.

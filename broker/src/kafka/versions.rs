@@ -6,7 +6,6 @@ use highwater_kafka::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::share_groups::check_upgraded;
 use super::{Call, Recipient, Translate, cut};
 use crate::api::{Answer, Response};
 use crate::shared::Shared;
@@ -15,28 +14,24 @@ use crate::shared::Shared;
 struct Feature {
     name: &'static str,
     level: i16,
-    needs_queues: bool,
 }
 
-/// All builds of this protocol have those that need no queues, so the cluster has them as well.
+/// Every build that can be in the cluster has them.
 const FEATURES: [Feature; 3] = [
     // Consumer groups whose coordinator assigns the partitions (KIP-848).
     Feature {
         name: "group.version",
         level: 1,
-        needs_queues: false,
     },
     // Partitions join a transaction with their first records, and each transaction has an epoch of its own (KIP-890).
     Feature {
         name: "transaction.version",
         level: 2,
-        needs_queues: false,
     },
     // Share groups (KIP-932).
     Feature {
         name: "share.version",
         level: 1,
-        needs_queues: true,
     },
 ];
 
@@ -52,14 +47,7 @@ impl Translate for ApiVersionsRequest {
             }
             client.version = format!("{name} {version}");
         }
-        let has_queues = check_upgraded(call.shared).is_ok();
-        let features = FEATURES
-            .iter()
-            .filter(|feature| has_queues || !feature.needs_queues);
-        let apis = ApiKey::ALL
-            .iter()
-            .filter(|api| has_queues || !api.is_of_share_groups());
-        let api_keys = apis.map(|api| {
+        let api_keys = ApiKey::ALL.iter().map(|api| {
             let versions = api.announced();
             ApiVersion {
                 api_key: api.number(),
@@ -67,12 +55,12 @@ impl Translate for ApiVersionsRequest {
                 max_version: *versions.end(),
             }
         });
-        let supported = features.clone().map(|feature| SupportedFeatureKey {
+        let supported = FEATURES.iter().map(|feature| SupportedFeatureKey {
             name: feature.name.to_owned(),
             min_version: 0,
             max_version: feature.level,
         });
-        let finalized = features.map(|feature| FinalizedFeatureKey {
+        let finalized = FEATURES.iter().map(|feature| FinalizedFeatureKey {
             name: feature.name.to_owned(),
             max_version_level: feature.level,
             min_version_level: feature.level,

@@ -126,8 +126,7 @@ impl ClusterTasks {
         });
         let opened = opened.await?;
         let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
-        let image = Arc::clone(&shared.quorum.applied().image);
-        let damaged = doubts::to_report(&shared.engine, &image, shared.node_id, &opened);
+        let damaged = doubts::to_report(&shared.engine, &opened);
         let (joined, has_joined) = watch::channel(false);
         self.register(shared, damaged, has_joined).await?;
         self.run(floor::reach(Arc::clone(shared))).await?;

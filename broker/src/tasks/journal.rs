@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{error, warn};
@@ -27,14 +25,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let notify = Arc::clone(&demand);
     let on_demand = Box::new(move || notify.notify_one());
     shared.engine.on_journal_demand(on_demand);
+    shared.engine.allow_overlapping_commits();
     loop {
         let is_paused = failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE);
-        let version = shared.metadata.image().metadata_version();
-        if version >= metadata_version::OVERLAPPING_COMMITS {
-            shared.engine.allow_overlapping_commits();
-        }
         let limit = shared.config.storage.min_free_bytes;
-        let bytes_max = bytes_max(version, shared.disk.free_bytes(), limit, is_paused);
+        let bytes_max = bytes_max(shared.disk.free_bytes(), limit, is_paused);
         let engine = Arc::clone(&shared.engine);
         match spawn::blocking(move || engine.keep_journal(bytes_max)).await {
             Ok(Err(error)) if !is_paused => {
@@ -51,38 +46,32 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// The most disk space for a new journal. `None`: there must be no journal, because an older build must still be able to
-/// open the directory, or because producers need its space.
-fn bytes_max(version: MetadataVersion, free: u64, limit: u64, is_paused: bool) -> Option<u64> {
-    if version < metadata_version::JOURNAL {
-        return None;
-    }
+/// The most disk space for a new journal. `None`: there must be no journal, because producers need its space.
+fn bytes_max(free: u64, limit: u64, is_paused: bool) -> Option<u64> {
     let room = free.checked_sub(limit)?;
     Some(if is_paused { 0 } else { room / ROOM_PART })
 }
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::metadata_version::{JOURNAL, SECURITY};
 
     use super::*;
 
     #[test]
-    fn the_write_ahead_journal_is_disabled_until_the_metadata_version_supports_it() {
-        assert_eq!(bytes_max(SECURITY, 2600, 1000, false), None);
-        assert_eq!(bytes_max(JOURNAL, 2600, 1000, false), Some(100));
+    fn a_new_journal_takes_only_a_part_of_the_free_space() {
+        assert_eq!(bytes_max(2600, 1000, false), Some(100));
     }
 
     #[test]
     fn the_journal_is_disabled_only_when_free_disk_space_is_too_low_for_producers() {
-        assert_eq!(bytes_max(JOURNAL, 1000, 1000, false), Some(0));
-        assert_eq!(bytes_max(JOURNAL, 999, 1000, false), None);
-        assert_eq!(bytes_max(JOURNAL, 0, 0, false), Some(0));
+        assert_eq!(bytes_max(1000, 1000, false), Some(0));
+        assert_eq!(bytes_max(999, 1000, false), None);
+        assert_eq!(bytes_max(0, 0, false), Some(0));
     }
 
     #[test]
     fn low_disk_space_disables_the_write_ahead_journal_even_while_it_is_paused() {
-        assert_eq!(bytes_max(JOURNAL, 2600, 1000, true), Some(0));
-        assert_eq!(bytes_max(JOURNAL, 999, 1000, true), None);
+        assert_eq!(bytes_max(2600, 1000, true), Some(0));
+        assert_eq!(bytes_max(999, 1000, true), None);
     }
 }

@@ -9,7 +9,7 @@ impl Admin {
     /// Sets throttles of moves, and removes those without a rate, all or none. Returns how many have changed.
     ///
     /// # Errors
-    /// [`AdminError`]: a node is unknown, `metadata.version` is below 4, or the caller may not alter the settings of the
+    /// [`AdminError`]: a node is unknown, or the caller may not alter the settings of the
     /// cluster. See its `may_have_committed` if there was no response.
     ///
     /// # Cancel safety

@@ -57,7 +57,7 @@ wire_struct! {
         pub needs_no_members: bool;
         /// Whether to validate the request without making the change.
         pub validate_only: bool;
-        /// Dead letters to mark as handled, in addition to those that are marked already. This needs `metadata.version` 9.
+        /// Dead letters to mark as handled, in addition to those that are marked already.
         pub handled: Vec<HandledLetters>, since 2;
     }
 }
@@ -131,7 +131,7 @@ wire_struct! {
         pub partitions: Vec<QueuePartitionDescription>;
         /// How far its dead letters were redriven.
         pub redriven: Vec<RedrivePosition>;
-        /// The handled dead letters; `None` if they were not requested, or below `metadata.version` 9.
+        /// The handled dead letters; `None` if they were not requested.
         pub handled: Option<Vec<HandledLetters>>, since 2;
     }
 }

@@ -97,7 +97,7 @@ impl Cluster {
             let what = format!("broker {node} takes a log for incomplete");
             self.oracle.broken("S1", what);
         }
-        let damaged = doubts::to_report(&engine, &process.image, node_id(node), &opened);
+        let damaged = doubts::to_report(&engine, &opened);
         let evidence = engine.session_evidence();
         let incarnations = &mut self.nodes[node].incarnations;
         incarnations.push((engine.incarnation(), incarnation(node, life)));

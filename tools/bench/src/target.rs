@@ -6,7 +6,6 @@ use anyhow::{Context, Result, bail, ensure};
 use highwater_client::{Admin, NewTopic};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::PROTECTED;
-use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster, Observer, Undo};
 use highwater_terminal::output::note;
 use tokio::runtime::Runtime;
@@ -72,15 +71,12 @@ impl Target {
 
     /// Creates the topic if it does not exist, and waits until its replicas are in sync.
     pub(crate) fn open_topic(&self, args: &WorkloadArgs) -> Result<Topic<'_>> {
-        let mut topic = NewTopic::new(args.topic.as_str())
+        // The benchmark deletes its topic, also where the brokers protect new ones.
+        let topic = NewTopic::new(args.topic.as_str())
             .partitions(args.partitions)
             .replicas(args.replicas)
-            .config("durability", args.durability.name());
-        // The benchmark deletes its topic, also where the brokers protect new ones.
-        let cluster = self.runtime.block_on(self.admin.describe_cluster());
-        if cluster.is_ok_and(|cluster| cluster.metadata_version >= OPERATIONS) {
-            topic = topic.config(PROTECTED, "off");
-        }
+            .config("durability", args.durability.name())
+            .config(PROTECTED, "off");
         let created = match self.runtime.block_on(self.admin.create_topic(topic)) {
             Ok(_) => true,
             Err(error) if error.broker_code() == Some(ErrorCode::TopicAlreadyExists) => false,

@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{PartitionsOfTopic, ReplicaLogsResponse};
-use highwater_protocol::metadata_version::UNPROVEN_REPLICAS;
 
 use super::presence::{Contact, Standing};
 use super::{ActiveController, Situation};
@@ -130,13 +129,8 @@ pub fn log_questions(image: &ClusterImage) -> Vec<LogQuestion> {
 fn undecided(
     image: &ClusterImage,
 ) -> impl Iterator<Item = (&TopicImage, PartitionId, &PartitionImage)> {
-    let compares_logs = image.metadata_version() >= UNPROVEN_REPLICAS;
     // The controller asks this after each change of the metadata.
-    let count = if compares_logs {
-        image.undecided_count()
-    } else {
-        0
-    };
+    let count = image.undecided_count();
     let all = partitions_of(image);
     all.filter(|(_, _, partition)| partition.is_undecided())
         .take(count)

@@ -402,7 +402,7 @@ impl Review<'_> {
         let pause_ms = self.controller.timers().vacancy_pause_ms();
         let is_long_ago = |at_ms: u64| self.now.now_ms.saturating_sub(at_ms) >= pause_ms;
         let has_paused = self.before.vacated_ms.is_none_or(is_long_ago);
-        self.standings.compares_logs() && has_paused
+        has_paused
     }
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use highwater_protocol::ids::Timestamp;
-use highwater_protocol::metadata_version::AGREED_SETTINGS;
 use highwater_protocol::uptime_record::{UptimeRecord, UptimeSpan};
 
 use crate::moment::Moment;
@@ -55,9 +54,7 @@ impl Uptime {
         self.closed.push(std::mem::replace(open, begin()));
         let surplus = self.closed.len().saturating_sub(SPANS);
         self.closed.drain(..surplus);
-        // An older build could not load the shard.
-        let may_store = at.cluster.metadata_version() >= AGREED_SETTINGS;
-        may_store.then(|| UptimeRecord {
+        Some(UptimeRecord {
             spans: self.closed.clone(),
         })
     }

@@ -8,10 +8,8 @@ use highwater_protocol::messages::{
     ResourceKind,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::principal::ANONYMOUS;
 
-use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
 use crate::authorizer::Acls;
 use crate::cluster_image::ClusterImage;
@@ -94,12 +92,11 @@ fn futile_denial(acl: &Acl, holder: &str) -> Option<&'static str> {
 /// Adds the rules that do not exist yet.
 ///
 /// # Errors
-/// [`ControllerError::InvalidRule`], [`ControllerError::NotInForce`].
+/// [`ControllerError::InvalidRule`].
 pub fn create_acls(
     image: &ClusterImage,
     wanted: &[Acl],
 ) -> Result<Decision<CreateAclsResponse>, ControllerError> {
-    check_in_force(image, SECURITY, "rules")?;
     if wanted.len() > CHANGED_MAX {
         return Err(invalid(format!(
             "more than {CHANGED_MAX} rules: send several requests"
@@ -289,9 +286,6 @@ mod tests {
         assert_eq!(deleted[1].acls, [rule("a").prefixed()]);
         let left: Vec<_> = cluster.image.security().acls().iter().collect();
         assert_eq!(left, [rule("a"), rule("b")]);
-
-        let old = create_acls(&ClusterImage::default(), &rules).unwrap_err();
-        assert_eq!(old.code(), ErrorCode::Unsupported);
     }
 
     #[test]

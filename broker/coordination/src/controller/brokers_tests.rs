@@ -474,37 +474,6 @@ fn controlled_shutdown_of_the_last_isr_member_waits_until_another_replica_is_in_
 }
 
 #[test]
-fn in_a_metadata_version_without_log_comparison_the_first_eligible_replica_leads() {
-    let mut cluster = TestCluster::of(2)
-        .before_comparisons()
-        .with_topic("synced", &[1, 2], 2);
-    cluster.fence(1);
-    cluster.fence(2);
-    cluster.register(2, Unclean, &[]);
-    assert_eq!(cluster.partition("synced").unproven, []);
-    cluster.unfence(2);
-    assert_eq!(cluster.partition("synced").leader, Some(node(2)));
-}
-
-#[test]
-fn before_a_metadata_upgrade_an_elr_replica_is_elected_as_soon_as_the_last_isr_member_stops() {
-    let mut cluster = TestCluster::of(2)
-        .before_comparisons()
-        .with_topic("synced", &[1, 2], 2);
-    cluster.alter("synced", &[1]);
-    assert_eq!(cluster.partition("synced").elr, nodes(&[2]));
-    cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));
-    assert_eq!(cluster.partition("synced").isr, nodes(&[1, 2]));
-    cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
-    let partition = cluster.partition("synced");
-    assert_eq!(partition.leader, Some(node(2)));
-    assert_eq!(
-        (&partition.isr, &partition.elr),
-        (&nodes(&[2]), &nodes(&[1]))
-    );
-}
-
-#[test]
 fn a_replica_with_a_damaged_log_loses_leadership_and_is_removed_from_the_isr_and_elr() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("synced-a", &[1, 2, 3], 3);

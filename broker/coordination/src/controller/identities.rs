@@ -92,7 +92,7 @@ impl IdentityError {
 /// password revokes the user's tokens, because a thief of the old password may have created them.
 ///
 /// # Errors
-/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+/// [`ControllerError::Identity`]
 pub fn alter_user(
     image: &ClusterImage,
     request: &AlterUserRequest,
@@ -189,7 +189,7 @@ pub fn create_first_user(
 /// allow it something. Its denials stay, because they can only take access away. Returns the number of tokens.
 ///
 /// # Errors
-/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+/// [`ControllerError::Identity`]
 pub fn delete_user(
     image: &ClusterImage,
     name: &str,
@@ -285,7 +285,7 @@ pub fn check_login_remains(
 /// Stores a token, and returns it.
 ///
 /// # Errors
-/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+/// [`ControllerError::Identity`]
 pub fn create_token(
     image: &ClusterImage,
     request: &CreateTokenRequest,
@@ -319,7 +319,7 @@ pub fn create_token(
 /// Revokes a token, and returns it.
 ///
 /// # Errors
-/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+/// [`ControllerError::Identity`]
 pub fn revoke_token(image: &ClusterImage, name: &str) -> Result<Decision<Token>, ControllerError> {
     let token = identities_for(image, "token", name)?.token(name);
     let token = token.ok_or_else(|| IdentityError::NotFound("token", name.to_owned()))?;
@@ -341,7 +341,6 @@ fn identities_for<'a>(
     kind: &'static str,
     name: &str,
 ) -> Result<&'a Identities, ControllerError> {
-    check_in_force(image, SECURITY, "users and tokens")?;
     if !is_user_name(name) {
         return Err(IdentityError::Name(kind).into());
     }

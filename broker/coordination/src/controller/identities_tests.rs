@@ -117,8 +117,6 @@ fn invalid_user_names_and_scram_credentials_are_refused() {
         });
         assert_eq!(refused, Err(ErrorCode::InvalidRequest));
     }
-    let old = alter(&mut ClusterImage::default(), "a", |_| {});
-    assert_eq!(old, Err(ErrorCode::Unsupported));
 }
 
 #[test]

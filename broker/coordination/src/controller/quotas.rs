@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::{AlterQuotasResponse, Quota, QuotaEntity, QuotaLimit};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::SECURITY;
 
 use super::acls::{CHANGED_MAX, NAME_BYTES_MAX, invalid};
-use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
 use crate::cluster_image::ClusterImage;
 use crate::quotas::address_name;
@@ -67,12 +65,11 @@ pub fn checked_quota(quota: &Quota) -> Result<Quota, ControllerError> {
 /// Sets and removes quotas, all or none.
 ///
 /// # Errors
-/// [`ControllerError::InvalidRule`], [`ControllerError::NotInForce`].
+/// [`ControllerError::InvalidRule`].
 pub fn alter_quotas(
     image: &ClusterImage,
     wanted: &[Quota],
 ) -> Result<Decision<AlterQuotasResponse>, ControllerError> {
-    check_in_force(image, SECURITY, "quotas")?;
     if wanted.len() > CHANGED_MAX {
         return Err(invalid(format!(
             "more than {CHANGED_MAX} quotas: send several requests"

@@ -29,7 +29,6 @@ use crate::reassignment::Factor;
 use crate::surplus::Surplus;
 
 use super::internal_topics::{ISR_MIN_KEY, REPLICAS, has_own_minimum, replicas_for};
-use super::metadata_version::check_in_force;
 use super::moves::with_target;
 use super::room::check_room;
 use super::{ControllerError, Decision, topic};
@@ -77,7 +76,6 @@ pub fn set_replication_factor(
     } else if replicas < before {
         change.isr_min = change.minimum_for(replicas)?;
     }
-    change.check_in_force(image, replicas)?;
     change.replicas = replicas;
     change.ends_growth = true;
 
@@ -169,7 +167,8 @@ pub(crate) fn follow_moves_of(
     }
     let mut change = TopicChange::of(topic, isr_min_default);
     let factor = change.factor;
-    if change.check_in_force(image, factor).is_ok() {
+    // The upkeep runs while the cluster waits for the floor, and would fail at a record that cannot be stored yet.
+    if image.metadata_version() >= REPLICATION_FACTOR {
         change.replicas = factor;
     }
     // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
@@ -292,7 +291,6 @@ impl<'a> TopicChange<'a> {
         } else if (1..self.factor).contains(&count) && target.len() < now.target().len() {
             isr_min = isr_min.min(self.minimum_for(count)?);
             replicas = replicas.min(count);
-            self.check_in_force(image, replicas)?;
         }
         let after = with_target(image, topic, index, now, target, factor, isr_min)?;
         (self.replicas, self.isr_min) = (replicas, isr_min);
@@ -322,15 +320,6 @@ impl<'a> TopicChange<'a> {
             });
         }
         Ok(isr_min)
-    }
-
-    /// Checks that this number can be stored.
-    fn check_in_force(&self, image: &ClusterImage, replicas: u16) -> Result<(), ControllerError> {
-        if replicas == self.topic.replicas {
-            return Ok(());
-        }
-        let what = "changes of the replication factor";
-        check_in_force(image, REPLICATION_FACTOR, what)
     }
 
     /// The records, at most one for a partition. With another minimum every partition changes, as in

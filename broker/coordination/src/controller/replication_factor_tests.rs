@@ -368,8 +368,6 @@ fn a_move_cannot_lower_the_replication_factor_of_an_internal_topic() {
 fn a_lost_replica_that_a_reassignment_added_is_replaced_even_at_the_first_metadata_version() {
     let mut cluster = with_topic(4, 1, 1);
     cluster.image = cluster.image_in_first_version();
-    let refused = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap_err();
-    assert!(refused.to_string().contains("cluster upgrade"), "{refused}");
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
     settle(&mut cluster);
     remove(&mut cluster, 3);

@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::{MetadataVersions, SCHEMAS, UNPROVEN_REPLICAS};
+use highwater_protocol::metadata_version::MetadataVersions;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::partition_change::check_image;
@@ -179,17 +179,6 @@ impl TestCluster {
         replay(&log)
     }
 
-    /// The same cluster with a `metadata.version` that has no comparisons of logs.
-    pub(crate) fn before_comparisons(mut self) -> Self {
-        for record in &mut self.log {
-            if let MetadataRecord::MetadataVersionRaised { version } = record {
-                *version = SCHEMAS;
-            }
-        }
-        self.image = replay(&self.log);
-        self
-    }
-
     /// The brokers whose logs the controller would compare.
     pub(crate) fn asked_for_logs(&self) -> Vec<NodeId> {
         let questions = crate::active_controller::log_questions(&self.image);
@@ -218,8 +207,7 @@ impl TestCluster {
                 let key = (topic.id, index, partition.leader_epoch);
                 assert_eq!(*self.leaders.entry(key).or_insert(leader), leader);
             } else {
-                let needs_comparison =
-                    partition.elr.len() > 1 && self.image.metadata_version() >= UNPROVEN_REPLICAS;
+                let needs_comparison = partition.elr.len() > 1;
                 let candidates = if partition.isr.is_empty() && !needs_comparison {
                     &partition.elr
                 } else {

@@ -2,18 +2,16 @@
 
 use highwater_protocol::messages::{AlterThrottlesRequest, AlterThrottlesResponse};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::THROTTLES;
 
 use super::acls::{CHANGED_MAX, invalid};
-use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
 use crate::cluster_image::{BrokerImage, ClusterImage};
 
-/// Sets and removes throttles, all or none. Removing one that is not set succeeds in every `metadata.version` and for every
-/// node: Kafka's tools remove all of them after each move.
+/// Sets and removes throttles, all or none. Removing one that is not set succeeds for every node:
+/// Kafka's tools remove all of them after each move.
 ///
 /// # Errors
-/// [`ControllerError::InvalidRule`], [`ControllerError::NotInForce`], [`ControllerError::UnknownNode`].
+/// [`ControllerError::InvalidRule`], [`ControllerError::UnknownNode`].
 pub fn alter_throttles(
     image: &ClusterImage,
     request: &AlterThrottlesRequest,
@@ -29,7 +27,6 @@ pub fn alter_throttles(
         if throttles.stored(throttle.node_id, throttle.kind) == throttle.bytes_per_second {
             continue;
         }
-        check_in_force(image, THROTTLES, "throttles of moves")?;
         // The id of a node that has never registered may go to another one.
         if let Some(node_id) = throttle.node_id
             && image.broker(node_id).and_then(BrokerImage::epoch).is_none()
@@ -102,14 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn removing_a_reassignment_throttle_is_a_no_op_for_an_unknown_node_or_old_metadata_version() {
+    fn removing_a_reassignment_throttle_is_a_no_op_for_an_unknown_node() {
         let cluster = TestCluster::of(1);
-        let old = cluster.image_in_first_version();
-        for (image, id) in [(&old, 1), (&cluster.image, 9)] {
-            assert!(alter_throttles(image, &change(Some(id), Leader, Some(1))).is_err());
-            let removed = alter_throttles(image, &change(Some(id), Leader, None));
-            assert!(removed.unwrap().records.is_empty());
-        }
+        let image = &cluster.image;
+        assert!(alter_throttles(image, &change(Some(9), Leader, Some(1))).is_err());
+        let removed = alter_throttles(image, &change(Some(9), Leader, None));
+        assert!(removed.unwrap().records.is_empty());
     }
 
     #[test]

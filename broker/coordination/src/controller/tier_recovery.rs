@@ -4,7 +4,6 @@
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId};
 use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID, RecoverTopicRequest};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::TIERED;
 
 use super::quorum_recovery::{EPOCHS_SKIPPED, IDS_SKIPPED};
 use super::{ControllerError, CreateTopic, Decision, create_topic};
@@ -34,10 +33,6 @@ pub fn recover_topic(
             problem: format!("topic {name} cannot be recovered: {why}"),
         }),
     };
-    require(
-        image.metadata_version() >= TIERED,
-        "run `highwater cluster upgrade` first",
-    )?;
     let same = image.topic_by_id(topic_id);
     if same
         .is_some_and(|topic| topic.name.as_str() == name && topic.configs.contains_key(RESTORE_ID))

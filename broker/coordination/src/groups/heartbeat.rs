@@ -81,9 +81,6 @@ pub(super) fn heartbeat(
     let mut draft = Draft::new(group_id, stored);
     let is_upgrade = stored.engine() == Some(GroupEngine::Classic)
         || classic::state(stored, live) == ClassicState::Preparing;
-    if is_upgrade {
-        migration::check_enabled(turn.at.cluster)?;
-    }
     if draft.member(&request.member_id).is_some_and(is_classic) {
         return Err(refusal(
             ErrorCode::InconsistentGroupProtocol,

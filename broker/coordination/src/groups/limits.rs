@@ -5,7 +5,6 @@ use highwater_protocol::group_record::{GroupRecord, MemberValue, OffsetValue, Pe
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REQUEST_ELEMENTS_MAX};
 
 use super::turn::refusal;
-use crate::cluster_image::ClusterImage;
 use crate::long_ids;
 use crate::shard::{DECISION_BYTES_MAX, ShardRefusal};
 
@@ -157,8 +156,8 @@ pub(super) fn profile_bytes(member_id: &str, member: &MemberValue) -> usize {
 }
 
 /// Checks the id of a group.
-pub(super) fn check_group_id(group_id: &str, cluster: &ClusterImage) -> Result<(), ShardRefusal> {
-    long_ids::check("group id", group_id, cluster)
+pub(super) fn check_group_id(group_id: &str) -> Result<(), ShardRefusal> {
+    long_ids::check("group id", group_id)
         .map_err(|message| refusal(ErrorCode::InvalidGroupId, message))
 }
 

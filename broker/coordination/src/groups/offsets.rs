@@ -12,7 +12,6 @@ use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchPartition, OffsetFetchTopic,
 };
-use highwater_protocol::metadata_version::NEGATIVE_OFFSETS;
 
 use super::classic::{self, Classic, ClassicState};
 use super::draft::Draft;
@@ -83,7 +82,7 @@ pub(super) fn commit(
     dialect: Dialect,
     turn: &mut Turn<'_>,
 ) -> Result<OffsetCommitResponse, ShardRefusal> {
-    let removed = to_delete(&request, removed, turn.at.cluster);
+    let removed = to_delete(&request, removed);
     if request.transaction.is_some() && !removed.is_empty() {
         return Err(refusal(
             ErrorCode::InvalidRequest,
@@ -231,25 +230,22 @@ pub(super) fn commit(
     Ok(OffsetCommitResponse { topics })
 }
 
-/// Those of the partitions without a position for which no negative number can be stored.
+/// Those of the partitions without a position for which no negative number is committed.
 fn to_delete(
     request: &OffsetCommitRequest,
     removed: &BTreeSet<TopicPartition>,
-    cluster: &ClusterImage,
 ) -> BTreeSet<TopicPartition> {
     let mut deleted = removed.clone();
-    if cluster.metadata_version() >= NEGATIVE_OFFSETS {
-        for topic in &request.topics {
-            for negative in topic
-                .partitions
-                .iter()
-                .filter(|one| one.offset > Offset::MAX)
-            {
-                deleted.remove(&TopicPartition {
-                    topic_id: topic.topic_id,
-                    partition: negative.partition,
-                });
-            }
+    for topic in &request.topics {
+        for negative in topic
+            .partitions
+            .iter()
+            .filter(|one| one.offset > Offset::MAX)
+        {
+            deleted.remove(&TopicPartition {
+                topic_id: topic.topic_id,
+                partition: negative.partition,
+            });
         }
     }
     deleted

@@ -88,7 +88,7 @@ pub enum GroupRequest {
         /// The offsets. The epoch of a classic member is its generation.
         request: OffsetCommitRequest,
         /// Partitions in which the client has no position. Their committed offsets are removed, unless the request has a
-        /// negative number for them, in two's complement, and the cluster's metadata version allows storing it.
+        /// negative number for them, in two's complement.
         removed: BTreeSet<TopicPartition>,
         /// Name of a static member.
         instance_id: Option<String>,

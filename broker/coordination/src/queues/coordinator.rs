@@ -13,7 +13,6 @@ use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{self as m, QueueKind, QueueReport};
-use highwater_protocol::metadata_version::QUEUES;
 use highwater_protocol::queue_record::{
     QueueMemberValue, QueuePageKey, QueuePartitionValue, QueueRecord, QueueValue,
 };
@@ -239,7 +238,7 @@ impl Queues {
         at: &At<'_>,
     ) -> Result<(Vec<QueueRecord>, QueueReply), ShardRefusal> {
         if let Some(name) = request.queue() {
-            check_name(name, at)?;
+            check_name(name)?;
         }
         // Every broker asks for the holds regularly, also of queues that nobody uses.
         if request != QueueRequest::Holds {
@@ -462,14 +461,7 @@ fn queue_weight(value: &QueueValue) -> usize {
     QUEUE_BYTES + value.topics.len() * TOPIC_BYTES + size_of_val(&value.redriven[..])
 }
 
-fn check_name(name: &str, at: &At<'_>) -> Result<(), ShardRefusal> {
-    let in_force = at.cluster.metadata_version();
-    if in_force < QUEUES {
-        let message = format!(
-            "queues need metadata.version {QUEUES}, and the cluster has {in_force}: run `highwater cluster upgrade`"
-        );
-        return Err(refusal(ErrorCode::Unsupported, message));
-    }
+fn check_name(name: &str) -> Result<(), ShardRefusal> {
     if !(1..=ID_BYTES_MAX).contains(&name.len()) {
         let message = format!(
             "the name of a queue must have 1 to {ID_BYTES_MAX} bytes, not {}",

@@ -10,7 +10,7 @@
 //! u16, UTF-8      0x20  the record is dead, for this reason
 //! ```
 //!
-//! From `metadata.version` 9 on, the last `failures` of the records may follow the runs.
+//! The last `failures` of the records may follow the runs.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -114,7 +114,6 @@ pub struct QueuePartition {
     reasons: BTreeMap<Offset, Arc<str>>,
     reason_bytes: usize,
     failures: page::Failures,
-    stores_failures: bool,
     /// The member ids of the workers with leases.
     workers: BTreeMap<Holder, Arc<str>>,
     dead_total: u64,

@@ -10,7 +10,6 @@ use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::{QUEUE_HISTORY, QUEUES};
 use highwater_protocol::queue_record::{OffsetsRecord, QueueRecord};
 
 use super::*;
@@ -48,9 +47,6 @@ impl Coordinator {
     /// With the queue `q`, whose settings are `key=value`, separated by spaces.
     fn new(settings: &str) -> Self {
         let mut cluster = ClusterImage::default();
-        cluster
-            .apply(&MetadataRecord::MetadataVersionRaised { version: QUEUES })
-            .unwrap();
         let (id, name) = (AT.topic_id, TopicName::new("t").unwrap());
         cluster
             .apply(&MetadataRecord::TopicCreated {
@@ -137,14 +133,6 @@ impl Coordinator {
             self.queues.apply(record);
         }
         self.queues.begin_sessions(self.time.now);
-    }
-
-    /// Raises `metadata.version` to the one that stores handled letters and members.
-    fn upgraded(mut self) -> Self {
-        let version = QUEUE_HISTORY;
-        let raised = MetadataRecord::MetadataVersionRaised { version };
-        self.cluster.apply(&raised).unwrap();
-        self
     }
 
     /// The queue with its pages and its handled letters.

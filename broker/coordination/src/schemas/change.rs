@@ -39,7 +39,6 @@ pub enum Change {
         subject: String,
         /// Its level.
         level: Option<Level>,
-        /// The sender must have checked that the cluster's `metadata.version` allows this record.
         normalize: Option<bool>,
     },
     /// Removes the level and `normalize` of a subject.

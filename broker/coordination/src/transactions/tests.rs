@@ -6,8 +6,6 @@ use highwater_protocol::error_code::ErrorCode::{
 };
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::limits::LONG_ID_BYTES_MAX;
-use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::LONG_IDS;
 use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
@@ -543,8 +541,6 @@ fn a_full_coordinator_does_not_evict_a_just_reinitialized_transactional_id() {
 #[test]
 fn long_transactional_ids_need_no_more_memory_than_short_ones() {
     let mut coordinator = Coordinator::new();
-    let raised = MetadataRecord::MetadataVersionRaised { version: LONG_IDS };
-    coordinator.cluster.apply(&raised).unwrap();
     let initialize = |coordinator: &mut Coordinator, id: &str| {
         let ticket = coordinator.send(id, start(1));
         coordinator.reply_to(ticket)

@@ -14,7 +14,6 @@ use highwater_protocol::messages::{
     Acks, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Isolation,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::OPERATIONS;
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
@@ -97,7 +96,6 @@ impl Scene {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
-            can_forget: true,
         });
         let Next::Fetch(request, sent) = next else {
             panic!("the follower does not fetch");
@@ -335,7 +333,7 @@ fn a_commit_ends_the_wait_of_a_follower_only_if_it_has_consumers() {
 }
 
 #[test]
-fn consumers_are_sent_to_their_rack_only_once_every_broker_can_serve_them() {
+fn consumers_are_sent_only_to_brokers_of_their_rack_that_can_serve_them() {
     let [leader, follower] = [1, 2].map(NodeId::new);
     let directory = DirectoryId::from_bytes([2; 16]);
     let incarnation = IncarnationId::from_bytes([2; 16]);
@@ -346,12 +344,6 @@ fn consumers_are_sent_to_their_rack_only_once_every_broker_can_serve_them() {
     let mut image = ClusterImage::default();
     image.apply(&registered).unwrap();
     let nowhere = Locality::OtherRack(Vec::new());
-    assert_eq!(Locality::of(&image, leader, "west", |_| true), nowhere);
-
-    let raised = MetadataRecord::MetadataVersionRaised {
-        version: OPERATIONS,
-    };
-    image.apply(&raised).unwrap();
     let seen_by = |node, rack| Locality::of(&image, node, rack, |_| true);
     assert_eq!(seen_by(leader, "west"), Locality::OtherRack(vec![follower]));
     assert_eq!(seen_by(follower, "west"), Locality::SameRack);

@@ -36,7 +36,6 @@ struct Pair {
     /// By [`Lane`].
     fetchers: [Fetcher; 2],
     rounds: u64,
-    can_forget: bool,
 }
 
 impl Pair {
@@ -57,7 +56,6 @@ impl Pair {
             fetchers: Lane::ALL.map(|lane| Fetcher::new(Arc::clone(&source), lane)),
             source,
             rounds: 0,
-            can_forget: true,
         }
     }
 
@@ -88,7 +86,6 @@ impl Pair {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
-            can_forget: self.can_forget,
         }
     }
 

@@ -83,15 +83,11 @@ impl Session {
         draft: &mut Draft,
         due: &BTreeSet<Key>,
         followed: &[(Key, Followed)],
-        can_forget: bool,
     ) -> Option<Self> {
         self.round = self.round.checked_add(1)?;
         let named = draft.take_asked();
         for key in due.iter().filter(|key| !named.contains_key(key)) {
             self.forget(*key);
-        }
-        if !can_forget && !self.forgotten.is_empty() {
-            return None;
         }
         self.take_over(draft, named, followed);
         let fits = self.asked.len().max(followed.len()) <= PARTITIONS_MAX;

@@ -507,7 +507,7 @@ impl Served {
     }
 
     /// Begins a write, if one is due. That of an idle state is its last.
-    pub(super) fn write(&self, time: Time, stores_failures: bool) -> Option<QueueWrite> {
+    pub(super) fn write(&self, time: Time) -> Option<QueueWrite> {
         let state = &mut *self.state.lock();
         let Phase::Serving(machine) = &mut state.phase else {
             return None;
@@ -517,7 +517,6 @@ impl Served {
             return None;
         }
         state.freshness.on_request(time.now);
-        machine.store_failures(stores_failures);
         let is_last = time.now.millis_since(state.used_at) >= IDLE_MS && machine.is_idle();
         let mut write = machine.write(at(self.key()), epochs, is_last, time);
         write.report.dead_letter_error = state

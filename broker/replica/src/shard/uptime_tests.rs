@@ -4,9 +4,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::groups::{GroupRecord, GroupSettings, Groups, OffsetsRecord};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::{OffsetValue, TopicPartition};
-use highwater_protocol::ids::{MetadataVersion, TopicId};
-use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::OPERATIONS;
+use highwater_protocol::ids::TopicId;
 
 use super::*;
 use crate::test_replica::Replica;
@@ -50,11 +48,9 @@ fn at(cluster: &ClusterImage, now_ms: u64) -> At<'_> {
 }
 
 /// On each of four days, a new coordinator serves for 20 minutes. The retention is 70 minutes. Returns the number of groups with
-/// offsets after each day, and the log end.
-fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
-    let mut cluster = ClusterImage::default();
-    let raised = MetadataRecord::MetadataVersionRaised { version };
-    cluster.apply(&raised).unwrap();
+/// offsets after each day.
+fn four_days() -> [usize; 4] {
+    let cluster = ClusterImage::default();
     let [leader, follower] = Replica::two();
     leader.lead_over(&[&follower], 5, &[1, 2], 2);
     follower.catch_up(&leader);
@@ -69,7 +65,7 @@ fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
     let time = Timestamp::from_millis(1);
     let committed = new_shard().append(&[commit()], Offset::ZERO, time, time);
     assert!(committed.is_ok());
-    let groups = [DAY, 2 * DAY, 3 * DAY, 4 * DAY].map(|start| {
+    [DAY, 2 * DAY, 3 * DAY, 4 * DAY].map(|start| {
         let shard = new_shard();
         while shard.load_step(1 << 20, &at(&cluster, start)) == LoadStep::More {}
         let trimmed = (commit_at(), Offset::new(6));
@@ -78,19 +74,10 @@ fn four_days(version: MetadataVersion) -> ([usize; 4], Offset) {
             shard.tick(&at(&cluster, now_ms));
         }
         shard.look(|groups| groups.uses().count()).unwrap()
-    });
-    (groups, leader.partition.log().end())
+    })
 }
 
 #[test]
 fn offsets_expire_by_the_uptime_of_all_their_coordinators_together() {
-    assert_eq!(
-        four_days(highwater_protocol::metadata_version::AGREED_SETTINGS).0,
-        [1, 1, 1, 0]
-    );
-}
-
-#[test]
-fn no_uptime_is_stored_while_a_broker_might_not_read_it() {
-    assert_eq!(four_days(OPERATIONS), ([1; 4], Offset::new(1)));
+    assert_eq!(four_days(), [1, 1, 1, 0]);
 }

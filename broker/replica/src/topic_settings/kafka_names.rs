@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_config::{Tiered, TopicConfig, kafka};
-use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry};
-use highwater_protocol::metadata_version::{self, KAFKA_SETTINGS};
 
 use super::TopicSettingsError::{self, Config, ValueTooLong};
 use super::{TIERED, TopicSettings};
@@ -14,42 +12,40 @@ impl TopicSettings {
     /// Like [`Self::complete_new`], for settings that may be Kafka's.
     ///
     /// # Errors
-    /// The settings are invalid in both readings, or `in_force` is too old for them.
+    /// The settings are invalid in both readings.
     pub fn accept_new(
         &self,
         entries: &mut Vec<ConfigEntry>,
-        in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
         let asked = entries.clone();
-        let native = self.complete_new(entries, in_force);
+        let native = self.complete_new(entries);
         if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
             return native;
         }
         let asked = asked.into_iter().map(|one| (one.key, Some(one.value)));
-        let changes = self.read_as_kafkas(asked, &BTreeMap::new(), self.tiered, in_force);
+        let changes = self.read_as_kafkas(asked, &BTreeMap::new(), self.tiered);
         let entry = |ConfigChange { key, value }| Some(ConfigEntry { key, value: value? });
         *entries = changes.into_iter().filter_map(entry).collect();
-        self.complete_new(entries, in_force)
+        self.complete_new(entries)
     }
 
     /// Like [`Self::complete_changes`], for settings that may be Kafka's.
     ///
     /// # Errors
-    /// The settings are invalid in both readings, or `in_force` is too old for them.
+    /// The settings are invalid in both readings.
     pub fn accept_changes(
         &self,
         own: &BTreeMap<String, String>,
         changes: &mut Vec<ConfigChange>,
-        in_force: MetadataVersion,
     ) -> Result<TopicConfig, TopicSettingsError> {
         let asked = changes.clone();
-        let native = self.complete_changes(own, changes, in_force);
+        let native = self.complete_changes(own, changes);
         if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
             return native;
         }
         let asked = asked.into_iter().map(|one| (one.key, one.value));
-        *changes = self.read_as_kafkas(asked, own, self.in_force(own).tiered, in_force);
-        self.complete_changes(own, changes, in_force)
+        *changes = self.read_as_kafkas(asked, own, self.in_force(own).tiered);
+        self.complete_changes(own, changes)
     }
 
     /// Refuses accepted changes that set one of Kafka's guards without effect, or take the effect from one in `own`. `config`
@@ -86,24 +82,20 @@ impl TopicSettings {
         asked: impl Iterator<Item = (String, Option<String>)>,
         own: &BTreeMap<String, String>,
         now: Tiered,
-        in_force: MetadataVersion,
     ) -> Vec<ConfigChange> {
         // A text that the request has under its stored key is a copy, and asks for nothing.
         let (mut changes, mut translated) = (Vec::new(), BTreeMap::new());
         for (name, text) in asked {
-            let Some(mut meant) = kafka::to_changes(&name, text.as_deref()) else {
+            let Some(meant) = kafka::to_changes(&name, text.as_deref()) else {
                 changes.push((name, text));
                 continue;
             };
-            meant
-                .retain(|(key, _)| in_force >= KAFKA_SETTINGS || kafka::of_text_key(key).is_none());
             translated.extend(meant.iter().cloned());
             changes.extend(meant);
         }
         // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
         let may_tier = (self.has_store && !self.has_private_store) || now != Tiered::Off;
         if may_tier
-            && in_force >= metadata_version::TIERED
             && !translated.contains_key(TIERED)
             && let Some(tiered) = kafka::tiered_after(now, own, &translated, false)
         {
@@ -117,7 +109,6 @@ impl TopicSettings {
 #[cfg(test)]
 mod tests {
     use highwater_config::BrokerConfig;
-    use highwater_protocol::metadata_version::MetadataVersions;
 
     use super::*;
 
@@ -126,8 +117,8 @@ mod tests {
             key: (*key).to_owned(),
             value: (*value).to_owned(),
         });
-        let (settings, newest) = (TopicSettings::new(config), MetadataVersions::KNOWN.highest);
-        let created = settings.accept_new(&mut entries.collect(), newest);
+        let settings = TopicSettings::new(config);
+        let created = settings.accept_new(&mut entries.collect());
         created.map_err(|error| error.to_string())
     }
 

@@ -20,7 +20,6 @@ use bytes::Bytes;
 use highwater_config::SecurityMode;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{Acks, CommitInTransaction, ProduceRequest};
-use highwater_protocol::metadata_version::TRANSACTIONS;
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::partition::{Partition, TransactionalWrite};
@@ -93,23 +92,14 @@ impl Transaction {
     /// The transaction of a request, if it names one.
     ///
     /// # Errors
-    /// `Unsupported` if the cluster has no transactions yet; `InvalidRequest` without `acks=all`, because the result of a
-    /// transaction must hold for all of its records.
+    /// `InvalidRequest` without `acks=all`, because the result of a transaction must hold for all of its records.
     pub(super) fn of(
-        shared: &Shared,
         version: TransactionVersion,
         request: &ProduceRequest,
     ) -> Result<Option<Self>, Refusal> {
         let Some(transactional_id) = &request.transactional_id else {
             return Ok(None);
         };
-        let in_force = shared.metadata.image().metadata_version();
-        if in_force < TRANSACTIONS {
-            let message = format!(
-                "transactions need metadata.version {TRANSACTIONS}, and the cluster uses {in_force}"
-            );
-            return Err(refusal(ErrorCode::Unsupported, message));
-        }
         if request.acks != Acks::All {
             let message = "transactions need acks=all";
             return Err(refusal(ErrorCode::InvalidRequest, message));

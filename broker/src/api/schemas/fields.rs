@@ -9,8 +9,6 @@ use highwater_schemas::rest::{Entry, Failure, escape};
 use serde_json::{Map, Value};
 
 use super::routes::{Asked, pairs, split, unsupported};
-use super::settings::can_store_normalize;
-use crate::shared::Shared;
 
 /// The property in which Confluent repeats the number of a version.
 const VERSION_PROPERTY: &str = "confluent:version";
@@ -186,12 +184,10 @@ impl Fields {
     }
 
     /// The fields of a body that have had no effect.
-    fn ignored_in(&self, shared: &Shared, body: &Map<String, Value>) -> Vec<String> {
+    fn ignored_in(&self, body: &Map<String, Value>) -> Vec<String> {
         let mut names = Vec::new();
         for (name, value) in body {
-            let is_unstored =
-                name == "normalize" && !value.is_null() && !can_store_normalize(shared);
-            if is_unstored || self.field(name, value, body) == Treatment::Warned {
+            if self.field(name, value, body) == Treatment::Warned {
                 names.push(name.clone());
             }
         }
@@ -252,11 +248,7 @@ pub(super) fn check_body(fields: &Fields, body: &Map<String, Value>) -> Result<(
 }
 
 /// The HTTP header `Warning` for a request that was answered with `status`, if some of it was ignored.
-pub(crate) fn warning(
-    shared: &Shared,
-    request: &CallRegistryRequest,
-    status: u16,
-) -> Option<String> {
+pub(crate) fn warning(request: &CallRegistryRequest, status: u16) -> Option<String> {
     let (path, query) = split(&request.target).ok()?;
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let fields = Fields::of(&request.method, &path);
@@ -275,7 +267,7 @@ pub(crate) fn warning(
     } else if status == 200 && !highwater_protocol::reserved_json::has_reserved_key(&request.body) {
         // Only a body that its route has taken is known to fit into memory when parsed.
         let body: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
-        names.extend(fields.ignored_in(shared, &body));
+        names.extend(fields.ignored_in(&body));
     }
     let mut shown = Vec::new();
     for name in names.iter().take(WARNED_NAMES_MAX) {

@@ -2,7 +2,6 @@
 
 use highwater_coordination::schemas::{Change, Schemas};
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Describe};
-use highwater_protocol::metadata_version::SCHEMA_VALIDATION;
 use highwater_protocol::schema_record::{Level, Mode};
 use highwater_schemas::rest::Failure;
 use serde_json::{Map, Value, json};
@@ -10,12 +9,6 @@ use serde_json::{Map, Value, json};
 use super::fields::check_body;
 use super::json;
 use super::routes::{Asked, Plan};
-use crate::shared::Shared;
-
-/// Whether every broker can read the record of `normalize`.
-pub(super) fn can_store_normalize(shared: &Shared) -> bool {
-    shared.metadata.image().metadata_version() >= SCHEMA_VALIDATION
-}
 
 /// A string without its quotes, and any other value as JSON.
 fn text_of(value: &Value) -> String {
@@ -122,11 +115,8 @@ impl Asked<'_> {
             let value = text_of(value).to_ascii_lowercase().parse::<bool>();
             let value =
                 value.map_err(|_| Failure::new(400, "`normalize` must be true or false"))?;
-            // It changes no verdict, so a cluster that cannot store it only warns.
-            if can_store_normalize(self.shared) {
-                normalize = Some(value);
-                shown["normalize"] = Value::Bool(value);
-            }
+            normalize = Some(value);
+            shown["normalize"] = Value::Bool(value);
         }
         let change = match (level, normalize) {
             (None, None) => Change::Confirm,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
-use highwater_protocol::metadata_version;
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
 use highwater_replica::following::{Lane, Source, Standing};
 use highwater_replica::partition::Partition;
@@ -103,7 +102,6 @@ impl Task<'_> {
         let now = Situation {
             move_bytes,
             move_wait_ms,
-            can_forget: self.image.metadata_version() >= metadata_version::FORGETTING_FOLLOWERS,
             ..self.shared.situation(broker_epoch)
         };
         let next = self.fetcher.next(&now);
@@ -298,7 +296,6 @@ impl Shared {
             catchup_wait_ms,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
-            can_forget: false,
         }
     }
 }

@@ -13,7 +13,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
-use highwater_protocol::metadata_version::{QUEUE_HISTORY, QUEUES};
 use highwater_replica::refusal::Refusal;
 use highwater_tier::TierError;
 use highwater_tier::catalog::{self, Catalog, Listed, Writer};
@@ -316,9 +315,6 @@ async fn queues(
     shared: &Shared,
     client: &ClusterClient,
 ) -> (Vec<SavedQueue>, Vec<SavedLetters>, bool) {
-    if client.image().metadata_version() < QUEUES {
-        return (Vec::new(), Vec::new(), true);
-    }
     let leaders = coordinators(&client.image());
     let nodes: BTreeSet<_> = leaders.iter().flatten().copied().collect();
     let (mut found, mut bytes_left) = (BTreeMap::new(), PAGE_BYTES_MAX);
@@ -370,18 +366,15 @@ async fn handled_letters(
     queue: &str,
     pages_max: usize,
 ) -> Result<SavedLetters, Refusal> {
-    let mut pages = Vec::new();
-    if shared.metadata.image().metadata_version() >= QUEUE_HISTORY {
-        let request = m::DescribeQueueRequest {
-            queue: queue.to_owned(),
-            pages_of: Vec::new(),
-            with_handled: true,
-        };
-        match ask_broker(shared, node, &request).await {
-            Err(refusal) if refusal.code == ErrorCode::GroupNotFound => {}
-            described => pages = described?.handled.unwrap_or_default(),
-        }
-    }
+    let request = m::DescribeQueueRequest {
+        queue: queue.to_owned(),
+        pages_of: Vec::new(),
+        with_handled: true,
+    };
+    let mut pages = match ask_broker(shared, node, &request).await {
+        Err(refusal) if refusal.code == ErrorCode::GroupNotFound => Vec::new(),
+        described => described?.handled.unwrap_or_default(),
+    };
     if pages.len() > pages_max {
         warn!(
             queue,

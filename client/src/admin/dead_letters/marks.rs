@@ -7,7 +7,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, TopicName};
 use highwater_protocol::messages::{self as m, HandledLetters, QueueAction};
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 
 use crate::admin::Admin;
 use crate::admin::queues::{Call, about, refused, settings_of};
@@ -164,11 +163,10 @@ fn marking(queue: &str, handled: &[HandledLetters]) -> m::AlterQueueRequest {
     request
 }
 
+/// Only a cluster of release 0.4.0 can have so low a version.
 pub(super) fn too_old(queue: &str) -> AdminError {
-    let message = format!(
-        "redriving or discarding a selection of dead letters needs metadata.version {QUEUE_HISTORY}: upgrade all brokers, then run `highwater cluster upgrade`"
-    );
-    refused(queue, ErrorCode::Unsupported, &message)
+    let message = "redriving or discarding a selection of dead letters needs metadata.version 9: run `highwater cluster upgrade`";
+    refused(queue, ErrorCode::Unsupported, message)
 }
 
 /// A name that has only settings counts as having no such topic, because joining it would make it a share group.

@@ -1,10 +1,10 @@
 //! The frames and records of rules, quotas and throttles.
 
 use bytes::Bytes;
-use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::{SECURITY, THROTTLES};
+use highwater_protocol::metadata_version::SECURITY;
 
 use super::messages::check;
 use super::metadata_records::check_since;
@@ -97,5 +97,8 @@ fn throttle_messages_and_metadata_records_match_their_vectors() {
     let throttles = request.throttles;
     let all = DescribeThrottlesRequest { reserved: false };
     check(97, &all, &DescribeThrottlesResponse { throttles });
-    check_since(THROTTLES, &MetadataRecord::ThrottleChanged { throttle });
+    check_since(
+        MetadataVersion::new(4),
+        &MetadataRecord::ThrottleChanged { throttle },
+    );
 }

@@ -1,9 +1,10 @@
 //! The frames and records of the schema registry.
 
 use bytes::Bytes;
+use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::{QUEUES, SCHEMAS};
+use highwater_protocol::metadata_version::SCHEMAS;
 use highwater_protocol::schema_record::*;
 
 use super::messages::check;
@@ -34,7 +35,7 @@ fn allocate_schema_ids_request_and_response_match_their_vectors() {
     check(120, &request, &AllocateSchemaIdsResponse { first: 101 });
     let record = MetadataRecord::SchemaIdsAllocated { next: 201 };
     check_since(SCHEMAS, &record);
-    assert!(record.encode(QUEUES).is_err());
+    assert!(record.encode(MetadataVersion::new(6)).is_err());
 }
 
 fn bytes(hex: &str) -> Bytes {

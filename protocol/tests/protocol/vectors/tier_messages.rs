@@ -3,10 +3,10 @@
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::ids::*;
 use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::TIERED;
 
 use super::messages::{check, check_in};
 use super::metadata_records::check_since;
@@ -198,10 +198,10 @@ fn tier_metadata_records_match_their_vectors() {
         partition: PartitionId::new(2),
         pointer: pointer(),
     };
-    check_since(TIERED, &record);
+    check_since(MetadataVersion::new(5), &record);
     let record = MetadataRecord::TierPurged {
         topic_id: TopicId::from_bytes([7; 16]),
         is_done: false,
     };
-    check_since(TIERED, &record);
+    check_since(MetadataVersion::new(5), &record);
 }

@@ -26,7 +26,7 @@ pub(super) fn demand_followers(verdict: &mut Verdict, read_from_followers: u64) 
     if read_from_followers > 0 {
         return;
     }
-    let reason = "no follower served a record; that needs follower.reads=on, metadata.version 11 and several replicas";
+    let reason = "no follower served a record; that needs follower.reads=on and several replicas";
     verdict.insufficient.push(reason.to_owned());
     if verdict.outcome == Outcome::Valid {
         verdict.outcome = Outcome::Insufficient;

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use highwater_client::{Admin, AdminError, ErrorCode, NewTopic};
 use highwater_protocol::messages::PROTECTED;
-use highwater_protocol::metadata_version::{OPERATIONS, QUEUES};
 use highwater_verify::QueuesPlan;
 
 use super::run::{Part, RunArgs};
@@ -95,21 +94,14 @@ async fn create_all(
     created: &mut Vec<String>,
 ) -> Result<Topics, Failure> {
     let cluster = admin.describe_cluster().await?;
-    let (brokers, version) = (cluster.brokers.len(), cluster.metadata_version);
-    let has_queues = version >= QUEUES;
-    if args.has(Part::Queue) && !has_queues {
-        let reason =
-            format!("queues need metadata.version {QUEUES}, but the cluster has {version}");
-        leave_out_queues(args, reason)?;
-    }
+    let brokers = cluster.brokers.len();
     let most = args.spawn.unwrap_or(brokers.try_into().unwrap_or(u16::MAX));
     let replicas = args.replicas.unwrap_or_else(|| most.clamp(1, 3));
     let mut new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
         let chosen = args.configs.iter();
         let chosen = chosen.map(|(key, value)| (key.as_str(), value.as_str()));
         // The run deletes its topics, also where the brokers protect new ones.
-        let unprotected = (version >= OPERATIONS).then_some((PROTECTED, "off"));
-        let chosen = unprotected.into_iter().chain(chosen);
+        let chosen = std::iter::once((PROTECTED, "off")).chain(chosen);
         let mut topic = NewTopic::new(&name).partitions(partitions);
         for (key, value) in BTreeMap::from_iter(chosen.chain(own.iter().copied())) {
             topic = topic.config(key, value);
@@ -132,7 +124,7 @@ async fn create_all(
         accounts = Some(new(format!("{name}-accounts"), ACCOUNT_PARTITIONS, &[]).await?);
     }
     let mut queues = None;
-    if args.has(Part::Queue) && has_queues {
+    if args.has(Part::Queue) {
         let partitions = 2;
         let plan = QueuesPlan {
             topic: new(format!("{name}-jobs"), partitions, &JOB_SETTINGS).await?,

@@ -145,7 +145,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         code: "upgrade-unfinished",
         title: "The cluster still uses the formats of an earlier release",
-        meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off: below version 12, one broker with a wrong retention deletes records on all replicas.",
+        meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off.",
         remedy: "When you want to keep this build, run `highwater cluster upgrade`. There is no way back afterwards.",
         see: Some("operating/UPGRADING.md#versions-and-upgrades"),
         judge: Judge::Survey(unfinished_upgrade),

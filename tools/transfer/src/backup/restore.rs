@@ -18,7 +18,6 @@ use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{RESTORE_ID, TopicOverrides, kafka};
 use highwater_objects::Store;
 use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::metadata_version::KAFKA_SETTINGS;
 use highwater_registry::Registry;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
@@ -121,8 +120,6 @@ struct Restore<'a> {
     /// The settings of the command line, with canonical names.
     overrides: BTreeMap<String, String>,
     has_groups: bool,
-    /// Whether the backup has texts of Kafka's settings that the cluster cannot store.
-    drops_texts: bool,
     /// Those that are restored.
     queues: Vec<&'a Queue>,
 }
@@ -141,18 +138,9 @@ pub(super) async fn run(
     let overrides = overrides.iter().map(|(key, value)| (key.to_owned(), value));
     let client = connect(connect_args).await?;
     let admin = client.admin();
-    let topics = &archive.manifest.topics;
-    let mut keys = topics.iter().flat_map(|one| one.settings.keys());
-    // If the version is not known, the creation of a topic says what is wrong.
-    let drops_texts = keys.any(|key| kafka::of_text_key(key).is_some())
-        && admin
-            .describe_cluster()
-            .await
-            .is_ok_and(|cluster| cluster.metadata_version < KAFKA_SETTINGS);
     let mut restore = Restore {
         args,
         admin,
-        drops_texts,
         queues: Vec::new(),
         patience: connect_args.timeout,
         archive: &archive,
@@ -162,11 +150,6 @@ pub(super) async fn run(
         has_groups: args.with_groups || !args.no_groups && !is_in_time,
     };
     let mut warnings = archive.manifest.warnings.clone();
-    if drops_texts {
-        warnings.push(format!(
-            "Kafka's clients will read the settings in force, not the texts that they have set: those need metadata.version {KAFKA_SETTINGS}"
-        ));
-    }
     let mut targets = restore.sort_out(restore.select()?, &mut warnings).await?;
     restore.verify(&mut targets, &mut warnings).await?;
     if is_in_time
@@ -375,7 +358,7 @@ impl<'a> Restore<'a> {
 
     fn new_topic(&self, target: &Target<'_>) -> NewTopic {
         let mut settings = target.entry.settings.clone();
-        let is_dropped = |name: &str| self.drops_texts || self.overrides.contains_key(name);
+        let is_dropped = |name: &str| self.overrides.contains_key(name);
         settings.retain(|key, _| kafka::of_text_key(key).is_none_or(|of| !is_dropped(of.name)));
         settings.retain(|key, _| !(target.is_untiered && TIER_SETTINGS.contains(&key.as_str())));
         settings.extend(self.overrides.clone());

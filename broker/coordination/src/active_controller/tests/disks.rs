@@ -201,14 +201,6 @@ fn a_disk_that_is_above_the_threshold_only_briefly_keeps_its_replicas() {
 }
 
 #[test]
-fn no_replica_leaves_a_filling_disk_before_the_metadata_version_is_raised() {
-    let mut site = Site::with_topic(&[1], Some(80));
-    site.bed.cluster = site.bed.cluster.before_comparisons();
-    site.fill(1, 700);
-    assert_eq!(moves_in(&site.pass(3 * SESSION)), 0);
-}
-
-#[test]
 fn no_replica_leaves_a_filling_disk_in_safe_mode() {
     let mut site = Site::with_topic(&[1], Some(80));
     site.bed.policy.memory.safe_mode = SafeMode::at_activation(site.bed.now_ms, 4 * SESSION);

@@ -8,7 +8,7 @@ use highwater_protocol::group_record::MemberValue;
 use super::rebalance::{choose, protocol_names, supports};
 use super::{
     Classic, ClassicJoin, ClassicJoined, ClassicMember, ClassicState, Joining, generation, holder,
-    is_classic, migration,
+    is_classic,
 };
 use crate::groups::GroupReply;
 use crate::groups::draft::{Draft, new_member};
@@ -35,10 +35,6 @@ impl Classic<'_, '_> {
         request: ClassicJoin,
     ) -> Result<(), ShardRefusal> {
         check(&request)?;
-        // A group that has classic members shows that the version was raised, even if this broker has not seen that yet.
-        if self.is_mixed() && !self.stored.all_members().any(|(_, one)| is_classic(one)) {
-            migration::check_enabled(self.turn.at.cluster)?;
-        }
         let instance = request.instance_id.as_deref();
         let holder = instance.and_then(|instance| holder(self.stored, self.live, instance));
         let holder = holder.map(Arc::clone);

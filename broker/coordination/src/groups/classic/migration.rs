@@ -8,7 +8,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{MemberValue, OwnedPartition, TopicPartition};
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::{GroupEngine, GroupState};
-use highwater_protocol::metadata_version::MIXED_GROUPS;
 
 use super::consumer_protocol::{self, PROTOCOL_TYPE, Subscription};
 use super::rebalance::choose;
@@ -25,17 +24,6 @@ use crate::groups::rebalances::RebalanceReason;
 use crate::groups::stored::{StoredGroup, owned_by};
 use crate::groups::turn::{GroupId, Turn, refusal};
 use crate::shard::ShardRefusal;
-
-/// Checks that the cluster allows members of both protocols in one group.
-pub(in crate::groups) fn check_enabled(cluster: &ClusterImage) -> Result<(), ShardRefusal> {
-    if cluster.metadata_version() >= MIXED_GROUPS {
-        return Ok(());
-    }
-    let message = format!(
-        "the members of the group use the other group protocol: stop them first, or raise metadata.version to {MIXED_GROUPS}"
-    );
-    Err(refusal(ErrorCode::InconsistentGroupProtocol, message))
-}
 
 fn not_upgradable(reason: &str) -> ShardRefusal {
     let message = format!("the group cannot leave the classic protocol while it runs: {reason}");

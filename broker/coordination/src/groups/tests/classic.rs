@@ -11,7 +11,7 @@ use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, seeds};
 use super::offsets::deletion;
-use super::readers::{GROUP, commit, joining, member, request};
+use super::readers::{GROUP, commit, member, request};
 use crate::groups::classic::*;
 use crate::groups::deletion::EMPTY_KEPT_MAX;
 use crate::groups::{GroupReply, GroupRequest, limits};
@@ -471,13 +471,9 @@ fn offsets_are_deleted_only_in_topics_that_no_member_reads() {
     }
 }
 
-/// Below the metadata version that allows both.
 #[test]
 fn a_group_refuses_a_member_whose_protocol_differs_from_that_of_the_current_members() {
     let mut host = two_members();
-    let modern = || request(joining("m", &["a"]));
-    let refused = host.code(modern());
-    assert_eq!(refused, ErrorCode::InconsistentGroupProtocol);
     for other in [
         ClassicJoin {
             protocol_type: "connect".to_owned(),
@@ -503,12 +499,6 @@ fn a_group_refuses_a_member_whose_protocol_differs_from_that_of_the_current_memb
         ErrorCode::None,
         "a refused member disturbs nobody"
     );
-    host.pass(u64::from(SESSION_MS) + 1000);
-    host.pass(u64::from(REBALANCE_MS) + 1000);
-    assert_eq!(host.state(GROUP), GroupState::Empty);
-    assert_eq!(host.code(modern()), ErrorCode::None);
-    let refused = host.refused_join(join("z"));
-    assert_eq!(refused, ErrorCode::InconsistentGroupProtocol);
     host.check(&mut Random::new(1));
 }
 

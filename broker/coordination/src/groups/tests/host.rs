@@ -6,9 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{
-    LeaderEpoch, MetadataVersion, Offset, PartitionId, Timestamp, TopicId, TopicName,
-};
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::{
     GroupDescription, GroupState, OffsetFetchGroup, OffsetFetchGroupResult, PartitionsOfTopic,
 };
@@ -116,11 +114,6 @@ impl Host {
     pub(super) fn change(&mut self, record: &MetadataRecord) {
         self.cluster.apply(record).unwrap();
         self.cluster_index += 1;
-    }
-
-    /// Raises the metadata version, which begins as the first.
-    pub(super) fn raise_version(&mut self, version: MetadataVersion) {
-        self.change(&MetadataRecord::MetadataVersionRaised { version });
     }
 
     /// The metadata of a broker that has missed everything.

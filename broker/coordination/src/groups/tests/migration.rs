@@ -4,7 +4,6 @@ use bytes::{BufMut, Bytes};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::ClassicProtocol;
 use highwater_protocol::messages::{GroupEngine, GroupHeartbeatRequest, GroupIntent, GroupState};
-use highwater_protocol::metadata_version::MIXED_GROUPS;
 use highwater_protocol::random::Random;
 
 use super::classic::{join, sender};
@@ -68,7 +67,6 @@ fn sync(id: &str, generation: u32, assignments: Vec<(String, Bytes)>) -> GroupRe
 /// A classic group in generation 1, whose only member has this assignment.
 fn classic_group(first: ClassicJoin, assigned: Bytes) -> Host {
     let mut host = Host::new(&[("a", 4)]);
-    host.raise_version(MIXED_GROUPS);
     let ticket = host.join(first);
     host.pass(600);
     let id = host.joined(ticket).member_id;
@@ -312,7 +310,6 @@ fn migrating_a_group_to_kip_848_returns_coordinator_loading_until_topic_metadata
     for (owned, assigned) in [(&[][..], &[0, 1, 2, 3][..]), (&[0, 1, 2, 3][..], &[][..])] {
         let mut host = classic_group(consumer("x", owned), assignment(assigned));
         host.forget_topics();
-        host.raise_version(MIXED_GROUPS);
         assert_eq!(host.code(request(modern())), ErrorCode::CoordinatorLoading);
         host.create_topic("a", 4);
         assert_eq!(host.code(request(modern())), ErrorCode::None);
@@ -489,7 +486,6 @@ fn mixed_history(seed: u64) -> usize {
     const ROUNDS_WITH_FAULTS: usize = 400;
     let mut source = Random::new(seed);
     let mut host = Host::new(&[("a", PARTITIONS)]);
-    host.raise_version(MIXED_GROUPS);
     let mut consumers: Vec<Consumer> = Vec::new();
     let (mut downgrades, mut was_mixed) = (0, false);
     for round in 0..ROUNDS_WITH_FAULTS + 1000 {

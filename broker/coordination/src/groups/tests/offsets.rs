@@ -10,7 +10,6 @@ use highwater_protocol::messages::{
     OffsetFetchGroup,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::NEGATIVE_OFFSETS;
 use highwater_protocol::random::Random;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
@@ -214,10 +213,7 @@ fn a_negative_committed_offset_is_returned_to_kafka_clients_but_not_to_native_cl
     };
     let reset = || without(commit(partition, earliest, None), &[partition]);
     host.commit_offsets(commit(partition, 5, None));
-    assert_eq!(host.code(reset()), ErrorCode::None);
-    assert_eq!(read(&mut host), None, "older builds could not read it");
 
-    host.raise_version(NEGATIVE_OFFSETS);
     assert_eq!(host.code(reset()), ErrorCode::None);
     host.fail_over(&mut Random::new(1));
     assert_eq!(read(&mut host), Some(-2));

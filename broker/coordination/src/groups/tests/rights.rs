@@ -4,7 +4,6 @@ use highwater_protocol::messages::{
     Acl, AclOperation, GroupIntent, GroupSubscription, ResourceKind,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, topic};
@@ -61,7 +60,6 @@ fn with_members() -> Host {
         ..GroupSettings::default()
     };
     let mut host = Host::with(settings, &[("eu", 2), ("hr", 6), ("secret", 3)]);
-    host.raise_version(SECURITY);
     for (user, topic) in [("ann", "eu"), ("bob", "eu"), ("bob", "hr")] {
         let acl = may_read(user, topic);
         host.change(&MetadataRecord::AclAdded { acl });

@@ -4,7 +4,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::limits::LONG_ID_BYTES_MAX;
 use highwater_protocol::messages::{GroupHeartbeatRequest, GroupIntent, OffsetCommitRequest};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::LONG_IDS;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, topic};
@@ -188,8 +187,6 @@ fn groups_with_very_long_ids_reach_the_coordinators_size_limits_sooner() {
             ..joining(&format!("m-{number}"), &["a"])
         })
     };
-    assert_eq!(host.code(join(long(0), 0)), ErrorCode::InvalidGroupId);
-    host.raise_version(LONG_IDS);
     let too_long = "x".repeat(LONG_ID_BYTES_MAX + 1);
     assert_eq!(host.code(join(too_long, 0)), ErrorCode::InvalidGroupId);
     for number in 0..30 {

@@ -10,7 +10,6 @@ use highwater_protocol::messages::{
     AlterQueueRequest, AlterQueueResponse, ConfigChange, ConfigEntry, QueueAction, QueueDefinition,
     QueueKind, QueuePosition, RedrivePosition,
 };
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::{QueuePageKey, QueueRecord, QueueTopic, QueueValue};
 use highwater_protocol::queue_settings::{UNFINISHED_MAX, check_key};
 
@@ -106,7 +105,7 @@ impl Queues {
         }
         Ok(AlterQueueResponse {
             definition,
-            stores_handled: cluster.metadata_version() >= QUEUE_HISTORY,
+            stores_handled: true,
         })
     }
 
@@ -178,7 +177,7 @@ impl Queues {
             let decoded = page::decode(stored.number, &stored.runs, time, |_, _| {
                 value.progress.unfinished += 1;
             });
-            // The cluster may have a version whose leaders cannot read failures.
+            // A copy brings no failures along.
             let runs = page::without_failures(&stored.runs);
             if !is_sorted
                 || bytes > RUNS_BYTES_MAX

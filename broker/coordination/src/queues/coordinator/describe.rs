@@ -9,7 +9,6 @@ use highwater_protocol::messages::{
     DescribeQueueRequest, DescribeQueueResponse, ListedQueue, QueueKind, QueuePartitionDescription,
     QueueReport,
 };
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::QueuePartitionValue;
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
 
@@ -106,8 +105,6 @@ impl Queues {
             }));
         }
         partitions.sort_by_key(|one| one.at);
-        // A new coordinator may have loaded pages before its metadata includes the upgrade.
-        let is_known = at.cluster.metadata_version() >= QUEUE_HISTORY || !queue.handled.is_empty();
         Ok(DescribeQueueResponse {
             definition: value.definition.clone(),
             topics: value
@@ -122,7 +119,9 @@ impl Queues {
                 .collect(),
             partitions,
             redriven: value.redriven.clone(),
-            handled: (request.with_handled && is_known).then(|| queue.handled_letters(at.cluster)),
+            handled: request
+                .with_handled
+                .then(|| queue.handled_letters(at.cluster)),
         })
     }
 

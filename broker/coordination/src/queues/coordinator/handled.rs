@@ -7,7 +7,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{HandledLetters, QueueKind, RedrivePosition};
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::{HandledLettersKey, QueueRecord};
 
 use super::{PAGE_BYTES, Queue, Turn, not_found};
@@ -106,13 +105,6 @@ pub(super) fn check(
 ) -> Result<(), ShardRefusal> {
     if letters.is_empty() {
         return Ok(());
-    }
-    let in_force = cluster.metadata_version();
-    if in_force < QUEUE_HISTORY {
-        let message = format!(
-            "a selection of dead letters needs metadata.version {QUEUE_HISTORY}, and the cluster has {in_force}: run `highwater cluster upgrade`"
-        );
-        return Err(refusal(ErrorCode::Unsupported, message));
     }
     if kind == QueueKind::Reserved {
         return Err(not_found());

@@ -12,7 +12,6 @@ use highwater_protocol::messages::{
     AlterQueueRequest, ConfigChange, PartitionsOfTopic, QueueAction, QueueHeartbeatRequest,
     QueueHeartbeatResponse, QueueKind, QueueMember,
 };
-use highwater_protocol::metadata_version::QUEUE_HISTORY;
 use highwater_protocol::queue_record::{QueueMemberKey, QueueMemberValue, QueueRecord};
 use highwater_protocol::queue_settings::share_group_dead_letters;
 
@@ -278,9 +277,7 @@ impl Queues {
         self.member_bytes += growth;
         member.until = turn.at.now.plus_millis(settings.session_ms.into());
         let epoch = member.shown.epoch;
-        if cluster.metadata_version() >= QUEUE_HISTORY {
-            turn.records.extend(queue.unstored(&name, &member));
-        }
+        turn.records.extend(queue.unstored(&name, &member));
         queue.insert_member(id, member);
         let topics = topics.iter().map(|topic| topic.name.clone()).collect();
         Ok(QueueHeartbeatResponse {

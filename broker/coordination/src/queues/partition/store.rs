@@ -77,7 +77,6 @@ impl QueuePartition {
             reasons: BTreeMap::new(),
             reason_bytes: 0,
             failures: page::Failures::default(),
-            stores_failures: false,
             workers: BTreeMap::new(),
             dead_total: progress.dead_total,
             expired_total: progress.expired_total,
@@ -124,11 +123,6 @@ impl QueuePartition {
                 .hold_keys(time.now.millis() + u64::from(this.settings.lease_ms));
         }
         Ok(this)
-    }
-
-    /// Says whether the cluster's `metadata.version` lets pages have the last failures of their records.
-    pub const fn store_failures(&mut self, is_allowed: bool) {
-        self.stores_failures = is_allowed;
     }
 
     /// Asks for a write. Once it is confirmed, the present state is committed and the settings are current.
@@ -186,9 +180,7 @@ impl QueuePartition {
                 time.now,
                 self.calendar,
             );
-            if self.stores_failures {
-                self.failures.encode(number, self.room, &mut runs);
-            }
+            self.failures.encode(number, self.room, &mut runs);
             QueuePage {
                 number,
                 runs: runs.into(),

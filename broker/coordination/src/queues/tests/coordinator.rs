@@ -294,7 +294,7 @@ fn pages_lose_their_failures_when_they_are_described_or_restored() {
         let mut values = coordinator.log.values();
         values.any(|value| value.ends_with(&page(5).runs))
     };
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 1);
     let mut write = leader.write(AT, Vec::new(), false, coordinator.time);

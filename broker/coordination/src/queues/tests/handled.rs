@@ -41,7 +41,7 @@ fn stored(coordinator: &mut Coordinator) -> Vec<u64> {
 
 #[test]
 fn handled_letters_add_up_and_outlast_their_coordinator() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     assert_eq!(send(&mut coordinator, request(&[], &[3, 100])), Ok(true));
     let mut second = request(&[], &[4, PAGE]);
     second.handled.extend(letters(AT, &[PAGE - 1]));
@@ -53,19 +53,8 @@ fn handled_letters_add_up_and_outlast_their_coordinator() {
 }
 
 #[test]
-fn handled_letters_are_refused_before_the_upgrade() {
-    let mut coordinator = Coordinator::new("");
-    assert_eq!(send(&mut coordinator, request(&[1], &[])), Ok(false));
-    let before = coordinator.log.clone();
-    let refused = send(&mut coordinator, request(&[2], &[3]));
-    assert_eq!(refused, Err(ErrorCode::Unsupported));
-    assert_eq!(coordinator.log, before);
-    assert_eq!(coordinator.described().handled, None);
-}
-
-#[test]
 fn a_page_of_handled_letters_is_dropped_when_the_position_has_passed_all_of_it() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     send(&mut coordinator, request(&[], &[PAGE - 1, PAGE + 1])).unwrap();
     send(&mut coordinator, request(&[PAGE - 1], &[])).unwrap();
     assert_eq!(stored(&mut coordinator), [PAGE - 1, PAGE + 1]);
@@ -77,7 +66,7 @@ fn a_page_of_handled_letters_is_dropped_when_the_position_has_passed_all_of_it()
 
 #[test]
 fn a_position_that_moves_backwards_replaces_the_handled_letters_of_its_partition() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     let mut first = request(&[10], &[12, PAGE]);
     first.handled.extend(letters(OTHER, &[77]));
     send(&mut coordinator, first).unwrap();
@@ -91,7 +80,7 @@ fn a_position_that_moves_backwards_replaces_the_handled_letters_of_its_partition
 #[test]
 fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_room_is_short() {
     for is_room_short in [false, true] {
-        let mut coordinator = Coordinator::new("").upgraded();
+        let mut coordinator = Coordinator::new("");
         send(&mut coordinator, request(&[2], &[3])).unwrap();
         let delete = change(QueueAction::Delete, "");
         coordinator.alter(delete.clone()).unwrap();
@@ -119,7 +108,7 @@ fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_room_is_shor
 
 #[test]
 fn handled_letters_are_deleted_with_their_topic() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     let blank = coordinator.log.clone();
     send(&mut coordinator, request(&[], &[4])).unwrap();
     assert_eq!(stored(&mut coordinator), [4]);
@@ -133,7 +122,7 @@ fn handled_letters_are_deleted_with_their_topic() {
 
 #[test]
 fn a_request_with_an_invalid_page_of_handled_letters_changes_nothing() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     let before = coordinator.log.clone();
     for (partition, number, bytes, code) in [
         (0, 0, 1025, ErrorCode::InvalidRequest),
@@ -163,7 +152,7 @@ fn a_request_with_an_invalid_page_of_handled_letters_changes_nothing() {
 #[test]
 fn at_the_limit_of_pages_or_of_memory_only_a_further_page_of_handled_letters_is_refused() {
     for (budget, pages) in [(1 << 30, 4096), (14_000, 10)] {
-        let mut coordinator = Coordinator::new("").upgraded();
+        let mut coordinator = Coordinator::new("");
         coordinator.budget = budget;
         coordinator.fail_over();
         let offsets: Vec<u64> = (0..pages).map(|number: u64| number * PAGE).collect();

@@ -48,39 +48,35 @@ fn losses(leader: &mut QueuePartition) -> Vec<(u64, Option<Loss>)> {
 }
 
 #[test]
-fn the_last_failure_of_a_job_is_stored_only_if_the_cluster_has_that_format() {
+fn the_last_failure_of_a_job_is_stored_until_the_job_is_done() {
     let runs = b"\x44\0\x01";
-    for (is_stored, failures) in [(false, &b""[..]), (true, b"\x80\0\x01w\0\x02no\0\x01\0\0")] {
-        let mut coordinator = Coordinator::new("backoff=none");
-        let mut leader = coordinator.load();
-        leader.store_failures(is_stored);
-        coordinator.admit(&mut leader, 1);
-        coordinator.lease(&mut leader, 0, 1);
-        settle(&mut leader, Verdict::Retry, 0, "no");
-        assert_eq!(peek(&leader, 0)[0].reason.as_deref(), Some("no"));
-        let write = leader.write(AT, Vec::new(), false, coordinator.time);
-        assert_eq!(write.pages[0].runs, [runs, failures].concat());
-        assert_eq!(page::without_failures(&write.pages[0].runs), runs[..]);
-        coordinator.confirm(&mut leader, write).unwrap();
+    let failures = b"\x80\0\x01w\0\x02no\0\x01\0\0";
+    let mut coordinator = Coordinator::new("backoff=none");
+    let mut leader = coordinator.load();
+    coordinator.admit(&mut leader, 1);
+    coordinator.lease(&mut leader, 0, 1);
+    settle(&mut leader, Verdict::Retry, 0, "no");
+    assert_eq!(peek(&leader, 0)[0].reason.as_deref(), Some("no"));
+    let write = leader.write(AT, Vec::new(), false, coordinator.time);
+    assert_eq!(write.pages[0].runs, [&runs[..], failures].concat());
+    assert_eq!(page::without_failures(&write.pages[0].runs), runs[..]);
+    coordinator.confirm(&mut leader, write).unwrap();
 
-        coordinator.fail_over();
-        let mut leader = coordinator.load();
-        leader.store_failures(is_stored);
-        let job = &peek(&leader, 0)[0];
-        let told = job.worker.as_deref().zip(job.reason.as_deref());
-        assert_eq!(told, is_stored.then_some(("w", "no")));
-        coordinator.lease(&mut leader, 0, 1);
-        settle(&mut leader, Verdict::Accept, 0, "");
-        let write = leader.write(AT, Vec::new(), false, coordinator.time);
-        assert!(write.pages[0].runs.is_empty());
-    }
+    coordinator.fail_over();
+    let mut leader = coordinator.load();
+    let job = &peek(&leader, 0)[0];
+    let told = job.worker.as_deref().zip(job.reason.as_deref());
+    assert_eq!(told, Some(("w", "no")));
+    coordinator.lease(&mut leader, 0, 1);
+    settle(&mut leader, Verdict::Accept, 0, "");
+    let write = leader.write(AT, Vec::new(), false, coordinator.time);
+    assert!(write.pages[0].runs.is_empty());
 }
 
 #[test]
 fn failures_beyond_the_limits_are_left_out_and_their_jobs_are_kept() {
     let mut coordinator = Coordinator::new("backoff=none leased.max=50000");
     let mut leader = coordinator.load();
-    leader.store_failures(true);
     let records = (0..3000).map(|n| record(n * 10, None));
     leader.admit(records, Offset::new(30_000), coordinator.time.now);
     for (offset, _) in coordinator.lease(&mut leader, 0, 3000) {

@@ -42,7 +42,7 @@ fn ids(coordinator: &mut Coordinator) -> Vec<String> {
 
 #[test]
 fn a_second_redrive_sees_the_first_after_a_change_of_coordinator() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     send(&mut coordinator, heartbeat("redrive-1", 0, Some(""))).unwrap();
     send(&mut coordinator, heartbeat("worker", 0, None)).unwrap();
     coordinator.pass(44_000);
@@ -56,7 +56,7 @@ fn a_second_redrive_sees_the_first_after_a_change_of_coordinator() {
 
 #[test]
 fn a_share_consumer_goes_on_at_a_new_coordinator_with_its_epoch_and_its_last_subscription() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     let mut join = heartbeat("m", 0, Some("missing"));
     join.rack = Some("north".to_owned());
     send(&mut coordinator, join).unwrap();
@@ -82,13 +82,10 @@ fn a_share_consumer_goes_on_at_a_new_coordinator_with_its_epoch_and_its_last_sub
 }
 
 #[test]
-fn a_heartbeat_writes_only_after_the_upgrade_and_until_the_log_has_its_member() {
+fn a_heartbeat_writes_until_the_log_has_its_member() {
     let mut coordinator = Coordinator::new("");
-    assert_eq!(
-        refused_writes(&mut coordinator, heartbeat("m", 0, Some("t"))),
-        0
-    );
-    let mut coordinator = coordinator.upgraded();
+    let joining = heartbeat("m", 0, Some("t"));
+    assert_eq!(refused_writes(&mut coordinator, joining), 1);
     for _ in 0..2 {
         assert_eq!(refused_writes(&mut coordinator, heartbeat("m", 1, None)), 1);
     }
@@ -103,7 +100,7 @@ fn a_heartbeat_writes_only_after_the_upgrade_and_until_the_log_has_its_member() 
 
 #[test]
 fn a_stored_member_is_removed_when_it_leaves_or_is_silent_or_its_queue_is_deleted() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     for id in ["leaving", "silent", "staying"] {
         send(&mut coordinator, heartbeat(id, 0, Some("t"))).unwrap();
     }
@@ -131,7 +128,7 @@ fn a_stored_member_is_removed_when_it_leaves_or_is_silent_or_its_queue_is_delete
 
 #[test]
 fn restored_members_count_against_the_memory_of_members() {
-    let mut coordinator = Coordinator::new("").upgraded();
+    let mut coordinator = Coordinator::new("");
     send(&mut coordinator, heartbeat("first", 0, Some(""))).unwrap();
     coordinator.budget = 8000;
     coordinator.fail_over();

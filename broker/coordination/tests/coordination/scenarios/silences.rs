@@ -15,7 +15,6 @@ use highwater_protocol::messages::{
     BrokerHeartbeatRequest, RegisterBrokerRequest, ReportDeathRequest,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::WITNESSES;
 
 use super::{POLICY, applied, joined, registered, registration};
 
@@ -64,7 +63,6 @@ impl Scene {
             brokers: BTreeMap::new(),
             cut: BTreeSet::new(),
         };
-        scene.commit(&[MetadataRecord::MetadataVersionRaised { version: WITNESSES }]);
         for number in 1..=brokers {
             scene.commit(&[joined(id(number), number)]);
             scene.start(number);

@@ -137,28 +137,6 @@ fn a_partition_that_is_no_longer_followed_leaves_the_session_and_the_others_stay
 }
 
 #[test]
-fn a_session_ends_when_a_partition_leaves_it_and_the_leader_may_be_too_old_to_forget_it() {
-    let (mut pair, [_, followed]) = in_session();
-    pair.can_forget = false;
-    create(&pair, 3);
-    assert_eq!(changes_at(&mut pair, 2), (1, 1, 0));
-    pair.following.unfollow(followed.key());
-    assert_eq!(changes_at(&mut pair, 3), (0, 3, 0));
-}
-
-#[test]
-fn the_fetch_after_a_session_that_could_not_forget_waits_for_the_whole_time() {
-    let (mut pair, [_, followed]) = in_session();
-    pair.can_forget = false;
-    for number in 3..260 {
-        create(&pair, number);
-    }
-    assert_eq!(fetch_at(&mut pair, 2).wait_ms, 10);
-    pair.following.unfollow(followed.key());
-    assert_eq!(fetch_at(&mut pair, 3).wait_ms, 500);
-}
-
-#[test]
 fn a_partition_in_a_new_leader_epoch_joins_the_session_anew() {
     let (mut pair, _) = in_session();
     pair.leader.lead_over(&[&pair.follower], 2, &[1, 2], 2);

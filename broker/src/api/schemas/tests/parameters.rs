@@ -8,7 +8,7 @@ async fn ignored(at: &At, line: &str, body: &Value) -> String {
     let request = request(line, body);
     let response = call(shared, Some(origin), request.clone()).await;
     assert_eq!(response.status, 200, "{line}: {response:?}");
-    let header = warning(shared, &request, response.status).unwrap_or_default();
+    let header = warning(&request, response.status).unwrap_or_default();
     header
         .trim_start_matches("299 highwater \"ignored: ")
         .trim_end_matches('"')
