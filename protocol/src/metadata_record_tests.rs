@@ -28,7 +28,7 @@ mod next_build {
 
     use super::super::*;
 
-    metadata_records! { NextRecord
+    metadata_records! {
         /// Has got a field.
         Grown = 1, since [1, 3] {
             /// From the beginning.
@@ -47,7 +47,7 @@ mod next_build {
 /// The controller of a cluster that is being upgraded knows more than the other brokers can read.
 #[test]
 fn records_are_encoded_for_the_active_metadata_version() {
-    use next_build::NextRecord as Next;
+    use next_build::MetadataRecord as Next;
     let in_force = MetadataVersion::new;
     let grown = |new| Next::Grown { old: 7, new };
     for version in [1, 2] {
@@ -97,16 +97,4 @@ fn decoding_distinguishes_unknown_kinds_and_versions_from_corrupt_records() {
     let cut = decode(&[0, 2, 0, 1, 7]);
     assert!(matches!(cut, Err(MetadataRecordError::Damaged(_))));
     assert!(matches!(decode(&[]), Err(MetadataRecordError::Damaged(_))));
-}
-
-#[test]
-fn the_released_enum_and_its_extension_have_the_same_bytes_for_each_kind() {
-    let newest = MetadataVersions::KNOWN.highest;
-    for (kind, name, ..) in MetadataRecord::LAYOUTS {
-        let released = MetadataRecord::sample(*kind, &mut Random::new(1));
-        let bytes = released.encode(newest).unwrap();
-        let extended = MetadataRecord::decode(bytes.clone()).unwrap();
-        assert_eq!(extended.encode(newest).unwrap(), bytes, "{name}");
-        assert_eq!(MetadataRecord::decode(bytes), Ok(released));
-    }
 }

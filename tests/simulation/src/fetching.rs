@@ -219,7 +219,7 @@ impl Cluster {
         self.link(node, leader).reporting = Some(Reporting {
             call,
             keys,
-            request: request,
+            request,
         });
     }
 
@@ -416,7 +416,7 @@ impl Cluster {
                 let poll = Poll {
                     from,
                     until: self.now + u64::from(request.wait_ms_max),
-                    request: request,
+                    request,
                     fetch,
                 };
                 // A fetch of a session applies to all partitions of the session, whether it names them or not.

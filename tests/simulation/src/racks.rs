@@ -163,7 +163,7 @@ impl Cluster {
         let image = replicas.published.load_full();
         let locality = Locality::of(&image, node_id(node), &rack_of(read.neighbour), |_| true);
         let fetches = replicas.fetches(&self.plan, node);
-        let fetch = fetches.answer_from(request.into(), locality, self.moment(node));
+        let fetch = fetches.answer_from(request, locality, self.moment(node));
         let mut fetch = fetch.expect("only a fetch in a session is refused as a whole");
         fetch.bring_in();
         let mut answer = fetch.finish(fetches.sessions);

@@ -156,7 +156,7 @@ mod tests {
 
     fn decide(cluster: &mut TestCluster, request: &JoinClusterRequest) -> Decided {
         let epoch = cluster.new_epoch();
-        replace_directory(&cluster.image, &request, epoch, &|_| false)
+        replace_directory(&cluster.image, request, epoch, &|_| false)
     }
 
     fn replace(cluster: &mut TestCluster, request: &JoinClusterRequest) {

@@ -226,7 +226,7 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
             let Next::Fetch(request, sent) = pair.fetcher().next(&situation) else {
                 break;
             };
-            let response = pair.answer(request).unwrap();
+            let response = pair.answer(*request).unwrap();
             let received = pair.fetcher().on_answer(sent, response).unwrap();
             let stamp = Timestamp::from_millis(2);
             let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
@@ -277,7 +277,7 @@ fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_b
         let Next::Fetch(look, sent) = pair.fetcher().next(&used_up) else {
             panic!("the replica does not ask for the high watermark");
         };
-        let response = pair.answer(look).unwrap();
+        let response = pair.answer(*look).unwrap();
         let received = pair.fetcher().on_answer(sent, response).unwrap();
         let applied = [received[0].apply(Timestamp::from_millis(2))];
         pair.fetcher().on_applied(&applied, used_up.now, 0);
@@ -513,7 +513,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
     let Next::Fetch(report, _) = pair.fetcher().next(&full_disk) else {
         panic!("a follower reports while its disk is full");
     };
-    pair.answer(report).unwrap();
+    pair.answer(*report).unwrap();
     assert_eq!(pair.known_end(), Some(Offset::ZERO));
     assert!(pair.leader.partition.take_proposal().is_none());
 }

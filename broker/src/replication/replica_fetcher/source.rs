@@ -319,7 +319,7 @@ pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
         tokio::select! {
             () = shared.stop.cancelled() => return,
             answer = call => {
-                source.on_reported(&keys, answer.as_deref().ok());
+                source.on_reported(&keys, answer.as_ref().ok());
                 if let Err(error) = answer {
                     debug!(leader = %source.leader(), %error, "report to leader failed");
                     tokio::time::sleep(REPORT_PAUSE).await;
