@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use highwater_protocol::properties::{self, Property};
+use highwater_protocol::properties::Property;
 use highwater_protocol::text;
 use highwater_protocol::variable::meant;
 
