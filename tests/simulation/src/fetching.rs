@@ -156,7 +156,6 @@ impl Cluster {
             move_bytes: u64::MAX,
             move_wait_ms: 0,
             // Sometimes as during an upgrade.
-            can_forget: !self.dice.one_in(10),
         })
     }
 

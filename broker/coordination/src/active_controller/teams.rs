@@ -401,8 +401,7 @@ impl Review<'_> {
     fn may_vacate(&self) -> bool {
         let pause_ms = self.controller.timers().vacancy_pause_ms();
         let is_long_ago = |at_ms: u64| self.now.now_ms.saturating_sub(at_ms) >= pause_ms;
-        let has_paused = self.before.vacated_ms.is_none_or(is_long_ago);
-        has_paused
+        self.before.vacated_ms.is_none_or(is_long_ago)
     }
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.

@@ -39,6 +39,7 @@ pub enum Change {
         subject: String,
         /// Its level.
         level: Option<Level>,
+        /// Its setting `normalize`.
         normalize: Option<bool>,
     },
     /// Removes the level and `normalize` of a subject.

@@ -11,7 +11,7 @@ use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, seeds};
 use super::offsets::deletion;
-use super::readers::{GROUP, commit, member, request};
+use super::readers::{GROUP, commit, member};
 use crate::groups::classic::*;
 use crate::groups::deletion::EMPTY_KEPT_MAX;
 use crate::groups::{GroupReply, GroupRequest, limits};
