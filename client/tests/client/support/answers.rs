@@ -331,7 +331,7 @@ fn led_log<'a>(
 fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
     let topics = shared.world.topics.lock();
     let as_follower = shared.as_follower.lock().filter(|_| request.rack.is_some());
-    let mut reading = responses::fetch(&request, |id, asked| match as_follower {
+    let mut reading = responses::fetch(request, |id, asked| match as_follower {
         None => led_log(shared, &topics, id, asked.partition),
         Some(ErrorCode::None) => {
             let topic = topics.values().find(|topic| topic.id == id).unwrap();
