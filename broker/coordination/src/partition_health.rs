@@ -3,6 +3,7 @@
 use highwater_protocol::ids::NodeId;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::partition_change::UNCLEAN_EPOCH_STEP;
 
 /// Number of partitions in each state. A partition can be in several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -93,7 +94,10 @@ impl LeaderEvents {
         let left = kept.any(|node| !is.isr.contains(node));
         let joined = is.isr.iter().any(|node| !was.isr.contains(node));
         self.elected += u64::from(elected);
-        self.elected_unclean += u64::from(is.recovering && was.leader_epoch != is.leader_epoch);
+        // A recovery lasts until a follower returns, and its leader may restart meanwhile.
+        let step = is.leader_epoch.get().saturating_sub(was.leader_epoch.get());
+        let is_new = !was.recovering || step >= UNCLEAN_EPOCH_STEP;
+        self.elected_unclean += u64::from(is.recovering && is_new);
         self.isr_shrinks += u64::from(left);
         self.isr_expands += u64::from(joined);
     }
@@ -217,5 +221,14 @@ mod tests {
         let unclean = with(&back, 0, &unclean);
         let events = LeaderEvents::between(&back, &unclean, one);
         assert_eq!((events.elected, events.elected_unclean), (1, 1));
+
+        for (epoch, expected) in [(6, 0), (4 + UNCLEAN_EPOCH_STEP, 1)] {
+            let again = PartitionImage {
+                recovering: true,
+                ..state(epoch, Some(1), &[1])
+            };
+            let events = LeaderEvents::between(&unclean, &with(&unclean, 0, &again), one);
+            assert_eq!(events.elected_unclean, expected, "epoch {epoch}");
+        }
     }
 }
