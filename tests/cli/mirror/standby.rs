@@ -1,6 +1,6 @@
 //! A standby has all that its applications need, or says what it lacks.
 
-use highwater_tests::command_line::wait;
+use highwater_tests::command_line::{Broker, wait};
 use highwater_tests::waiting::until;
 use serde_json::json;
 
@@ -106,6 +106,32 @@ async fn a_standby_follows_the_settings_and_positions_of_queues_and_runs_the_wai
     assert!(wait(&mut following).success());
     to.ok("queue work mail -n 2 -- /bin/cat");
     assert_eq!(queue_starts(to, "mail"), json!([3]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_with_another_default_retention_lets_no_jobs_or_letters_expire() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut stage = Stage::new("t plain -p 1").await;
+    stage.to = Broker::start_in(&dir.path().join("data"), &["--set", "retention.ms=3d"]);
+    let (source, to) = (&stage.source, &stage.to);
+    source.ok("queue create mail --topic t");
+    source.feed("produce t", "a\n");
+    let assert_keeps = |topic: &str, time: &str| {
+        to.ok(&format!("topic config {topic} get retention.ms"))
+            .assert_has(time);
+    };
+    stage
+        .mirror("run * --once")
+        .stderr
+        .assert_has("to keep its jobs");
+    // A later run must not set the source's value again, not even until it has looked at the queues.
+    stage.copy("* --no-groups");
+    assert_keeps("t", "unlimited");
+    assert_keeps("mail.dead", "unlimited");
+    assert_keeps("plain", "7d");
+
+    stage.copy("* -c retention.ms=7d");
+    assert_keeps("t", "7d");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ use super::ends::POLL;
 use super::patiently;
 
 pub(crate) const RETENTION: &str = "retention.ms";
-const UNLIMITED: &str = "unlimited";
+pub(crate) const UNLIMITED: &str = "unlimited";
 
 /// Whether the dead letters of a queue go to this topic.
 pub(crate) fn has_letters_in(queue: &QueueDefinition, topic: &str) -> bool {

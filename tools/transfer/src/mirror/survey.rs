@@ -322,7 +322,7 @@ impl Survey<'_> {
         let mut replaced = Vec::new();
         let present = job.admin.describe_configs(name, None).await?;
         keep_protection(&present, &kept, &mut changes);
-        settings.keep_pins(&present, &mut changes);
+        settings.keep_pins(&topic.settings.borrow(), &present, &mut changes);
         if job.plan.is_final && !changes.is_empty() {
             if !is_known {
                 let warnings = differences(&present, &changes).into_iter().map(|change| {

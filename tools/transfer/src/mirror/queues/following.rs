@@ -3,10 +3,11 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use highwater_client::PartitionName;
+use highwater_client::{AdminError, ConfigSource, PartitionName};
 
 use super::{Move, not_copied};
-use crate::backup::queues::Locked;
+use crate::backup::queues::{Locked, Queue};
+use crate::backup::retention::{self, RETENTION};
 use crate::exit::{Exit, Failure};
 use crate::mirror::checkpoint::Stop;
 use crate::mirror::job::Job;
@@ -55,6 +56,34 @@ pub(in crate::mirror) async fn follow(job: &Job<'_>, has_all: bool) -> Result<()
     Ok(())
 }
 
+/// Lifts the retention of the queue's mirrors that have set what their sources inherit. Only an inherited one waits for jobs.
+async fn spare_jobs(job: &Job<'_>, queue: &Queue) -> Result<(), AdminError> {
+    let (definition, topics) = (queue.definition(), job.topics.borrow().clone());
+    let letters = definition.parse().ok().and_then(|it| it.dead_letters);
+    for (name, topic) in &topics {
+        if !queue.uses(name) && letters.as_ref().is_none_or(|one| one.as_str() != name) {
+            continue;
+        }
+        let inherited = topic.settings.borrow().retention_sparing_jobs();
+        let applied = topic.applied.borrow().clone();
+        let is_chosen = applied.is_some_and(|it| it.kept.contains(RETENTION));
+        let Some(inherited) = inherited.filter(|_| !is_chosen) else {
+            continue;
+        };
+        let present = job.admin.describe_configs(name, Some(&[RETENTION])).await?;
+        let mut own = present
+            .iter()
+            .filter(|one| one.source == ConfigSource::Topic);
+        if own.any(|one| one.value == inherited)
+            && let (value, Some(warning)) = retention::choose(name, &inherited, None, true)
+        {
+            job.admin.alter_configs(name, [(RETENTION, value)]).await?;
+            job.note_once(&warning);
+        }
+    }
+    Ok(())
+}
+
 impl Move<'_> {
     async fn follow(&self, job: &Job<'_>, name: &str) -> Result<(), Failure> {
         let starts = self.progress(name).await?.starts.into_iter();
@@ -67,6 +96,7 @@ impl Move<'_> {
             return Ok(());
         }
         let mut queue = self.read(name, &starts).await?;
+        Box::pin(spare_jobs(job, &queue)).await?;
         let state = serde_json::to_string(&queue).unwrap_or_default();
         let now = Written { state, starts };
         let last = job.queues.borrow().get(name).cloned();

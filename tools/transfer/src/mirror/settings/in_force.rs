@@ -9,6 +9,7 @@ use highwater_config::{MIRROR_ID, RESTORE_ID};
 use super::{
     ALWAYS, BUILT_IN, INHERITED, NEVER_RESET, OF_TOPIC, SCHEMA_VALIDATION, SourceSettings,
 };
+use crate::backup::retention::{RETENTION, UNLIMITED};
 
 const TIMESTAMP_LIMITS: [&str; 2] = [
     "message.timestamp.after.max.ms",
@@ -79,16 +80,31 @@ impl SourceSettings {
         pins
     }
 
-    /// Leaves out the resets that would undo [`Self::pins`].
+    /// The `retention.ms`, if it waits for unfinished jobs.
+    pub(in crate::mirror) fn retention_sparing_jobs(&self) -> Option<String> {
+        let value = self.native(RETENTION)?;
+        (self.spares_jobs_by(RETENTION) && !self.sets(RETENTION)).then_some(value)
+    }
+
+    fn sets(&self, name: &str) -> bool {
+        let found = self.0.get(name);
+        found.is_some_and(|(_, origin)| *origin == OF_TOPIC)
+    }
+
+    /// Leaves out the resets that would undo [`Self::pins`], or the unlimited retention of a topic with jobs. The copy has got
+    /// the settings `last`.
     pub(in crate::mirror) fn keep_pins(
         &self,
+        last: &Self,
         present: &[ConfigDescription],
         changes: &mut BTreeMap<String, Option<String>>,
     ) {
         for one in present.iter().filter(|one| is_own(one)) {
+            let keeps_jobs =
+                self.spares_jobs_by(&one.key) && one.value == UNLIMITED && !last.sets(&one.key);
             if observed().any(|name| name == one.key)
                 && changes.get(&one.key) == Some(&None)
-                && self.native(&one.key).as_ref() == Some(&one.value)
+                && (keeps_jobs || self.native(&one.key).as_ref() == Some(&one.value))
             {
                 for key in native_keys(&one.key).unwrap_or_default() {
                     changes.remove(key);
@@ -142,10 +158,7 @@ impl SourceSettings {
             .filter_map(|name| {
                 let text = self.text(name)?;
                 let Some(there) = self.native(name) else {
-                    let is_of_topic = self
-                        .0
-                        .get(name)
-                        .is_some_and(|(_, origin)| *origin == OF_TOPIC);
+                    let is_of_topic = self.sets(name);
                     let matters =
                         kafka::find(name).map_or(is_of_topic, |known| known.default != Some(text));
                     return matters
