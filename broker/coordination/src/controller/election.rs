@@ -197,16 +197,16 @@ pub fn replicas_to_ask(
 }
 
 /// For each of these partitions, the replica with the longest log: the highest epoch of the last batch, then the
-/// highest log end, then the first in replica order. All active replicas must have reported their logs, because
-/// records that only the missing one has would be lost. A report of an earlier incarnation of a broker does not
-/// count. Partitions without an active replica whose log is usable are left out.
+/// highest log end. Of equal logs it is the first in replica order, but suspect ones come last. All active replicas must have
+/// reported their logs, because records that only the missing one has would be lost. A report of an earlier incarnation of a
+/// broker does not count. Partitions without an active replica whose log is usable are left out.
 #[must_use]
 pub fn choose_winners(
     image: &ClusterImage,
     partitions: &[TopicPartition],
     answers: &BTreeMap<NodeId, ReplicaLogsResponse>,
 ) -> BTreeMap<(TopicId, PartitionId), LongestLog> {
-    type Length = (Option<LeaderEpoch>, Offset);
+    type Length = (Option<LeaderEpoch>, Offset, bool);
     // `None`: the replica has no usable log.
     let mut logs: BTreeMap<(TopicId, PartitionId, NodeId), Option<Length>> = BTreeMap::new();
     for (node, answer) in answers {
@@ -214,7 +214,9 @@ pub fn choose_winners(
             continue;
         }
         for log in &answer.logs {
-            let length = (log.error == ErrorCode::None).then_some((log.last_epoch, log.end));
+            // A suspect log knows no high watermark. As the leader it would pass its wrong start on to the intact logs.
+            let length = (log.last_epoch, log.end, log.high_watermark > Offset::ZERO);
+            let length = (log.error == ErrorCode::None).then_some(length);
             logs.insert((log.topic_id, log.partition, *node), length);
         }
     }

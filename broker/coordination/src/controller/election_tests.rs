@@ -179,6 +179,21 @@ fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log()
 }
 
 #[test]
+fn an_unclean_election_picks_a_suspect_log_only_if_it_is_longer_than_the_intact_ones() {
+    let mut cluster = TestCluster::of(2);
+    let id = cluster.topic("a", &[1, 2], 1);
+    let mut intact = answer(&cluster, 2, id, Some(2), 10);
+    intact.logs[0].high_watermark = Offset::new(7);
+    for (end, winner) in [(10, 2), (11, 1)] {
+        let suspect = answer(&cluster, 1, id, Some(2), end);
+        let answers = BTreeMap::from([(node(1), suspect), (node(2), intact.clone())]);
+        let winners = choose_winners(&cluster.image, &[named("a")], &answers);
+        let expected = LongestLog::Of(node(winner));
+        assert_eq!(winners[&(id, PartitionId::ZERO)], expected, "{end}");
+    }
+}
+
+#[test]
 fn electing_the_replica_with_the_longest_log_does_not_wait_for_fenced_brokers() {
     let mut cluster = TestCluster::of(2);
     let id = cluster.topic("a", &[1, 2], 1);
