@@ -17,7 +17,7 @@ use crate::partition_change::UNCLEAN_EPOCH_STEP;
 /// An election that may have lost committed records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UncleanElection {
-    /// The leader epoch that it began.
+    /// A leader epoch above all those before the election, and below or equal to the one that it began.
     pub epoch: LeaderEpoch,
     /// When this broker saw it; `None` if it was not up to date then, so that the election may be much older.
     pub seen_at: Option<Timestamp>,
@@ -39,9 +39,8 @@ impl UncleanElection {
             let old = before.topic_by_id(topic.id).map(|old| &**old);
             for (partition, is) in topic.changed_since(old) {
                 let was = old.and_then(|old| old.partition(partition));
-                if is.leader.is_some() && is_unclean(was, is) {
-                    let (topic_id, epoch) = (topic.id, is.leader_epoch);
-                    let seen_at = was.and(seen_at);
+                if let Some(epoch) = unclean_epoch(was, is) {
+                    let (topic_id, seen_at) = (topic.id, was.and(seen_at));
                     found.push((
                         TopicPartition {
                             topic_id,
@@ -65,17 +64,22 @@ impl UncleanElection {
     }
 }
 
-fn is_unclean(was: Option<&PartitionImage>, is: &PartitionImage) -> bool {
+/// The [epoch](UncleanElection::epoch) of an unclean election between two states. A later epoch of the same recovery is none:
+/// it begins after new records, so its cut would replace the right one.
+fn unclean_epoch(was: Option<&PartitionImage>, is: &PartitionImage) -> Option<LeaderEpoch> {
     let Some(was) = was else {
-        return is.recovering;
+        return is.recovering.then_some(is.leader_epoch);
     };
-    // A follower can end the recovery before this broker has seen it.
-    let step = is.leader_epoch.get().checked_sub(was.leader_epoch.get());
-    // A controller of an earlier release takes a single step.
-    let is_next = matches!(step, Some(1 | UNCLEAN_EPOCH_STEP));
+    let step = is.leader_epoch.get().saturating_sub(was.leader_epoch.get());
+    if step >= UNCLEAN_EPOCH_STEP {
+        let earliest = was.leader_epoch.get() + UNCLEAN_EPOCH_STEP;
+        return Some(LeaderEpoch::new(earliest));
+    }
+    // A controller of an earlier release takes a single step. A follower can end the recovery before this broker has seen it.
     let is_stranger = |leader| !was.isr.contains(&leader) && !was.elr.contains(&leader);
-    (is.recovering && is.leader_epoch != was.leader_epoch)
-        || (is_next && was.leader.is_none() && is.leader.is_some_and(is_stranger))
+    let is_unclean = (is.recovering && !was.recovering)
+        || (step == 1 && was.leader.is_none() && is.leader.is_some_and(is_stranger));
+    is_unclean.then_some(is.leader_epoch)
 }
 
 /// Lowers the offsets above the cuts, as far as the decision has room. Returns their number.

@@ -57,39 +57,58 @@ fn an_offset_in_an_open_transaction_is_lowered_too() {
     host.check(&mut Random::new(1));
 }
 
+/// A state of `a/0`. Without a leader, broker 1 is eligible.
+fn state(epoch: u32, leader: Option<u32>, isr: &[u32], recovering: bool) -> MetadataRecord {
+    MetadataRecord::PartitionChanged {
+        topic_id: topic("a"),
+        partition: PartitionId::ZERO,
+        partition_epoch: epoch,
+        leader: leader.map(NodeId::new),
+        leader_epoch: LeaderEpoch::new(epoch),
+        recovering,
+        replicas: [1, 2, 3].map(NodeId::new).into(),
+        isr: isr.iter().copied().map(NodeId::new).collect(),
+        elr: if leader.is_none() {
+            vec![NodeId::new(1)]
+        } else {
+            Vec::new()
+        },
+        last_known_elr: Vec::new(),
+        adding: Vec::new(),
+        removing: Vec::new(),
+    }
+}
+
+/// The epoch of the unclean election that a broker finds between two states.
+fn election_between(was: &MetadataRecord, is: &MetadataRecord) -> Option<u32> {
+    let mut host = Host::new(&[("a", 1)]);
+    host.change(was);
+    let before = host.cluster.clone();
+    host.change(is);
+    let found = UncleanElection::between(&before, &host.cluster, None);
+    found.first().map(|(_, election)| election.epoch.get())
+}
+
 #[test]
 fn an_unclean_election_is_noticed_even_if_its_recovery_has_ended() {
-    let state =
-        |epoch, leader: Option<u32>, isr: &[u32], recovering| MetadataRecord::PartitionChanged {
-            topic_id: topic("a"),
-            partition: PartitionId::ZERO,
-            partition_epoch: epoch,
-            leader: leader.map(NodeId::new),
-            leader_epoch: LeaderEpoch::new(epoch),
-            recovering,
-            replicas: [1, 2, 3].map(NodeId::new).into(),
-            isr: isr.iter().copied().map(NodeId::new).collect(),
-            elr: if leader.is_none() {
-                vec![NodeId::new(1)]
-            } else {
-                Vec::new()
-            },
-            last_known_elr: Vec::new(),
-            adding: Vec::new(),
-            removing: Vec::new(),
-        };
-    for (next, is_unclean) in [
-        (state(5, Some(2), &[2], true), true),
-        (state(5, Some(2), &[2, 3], false), true),
-        (state(1004, Some(2), &[2, 3], false), true),
-        (state(5, Some(1), &[1], false), false),
-        (state(6, Some(2), &[1, 2], false), false),
+    let leaderless = state(4, None, &[], false);
+    for (next, expected) in [
+        (state(5, Some(2), &[2], true), Some(5)),
+        (state(5, Some(2), &[2, 3], false), Some(5)),
+        (state(1004, Some(2), &[2, 3], false), Some(1004)),
+        (state(1005, Some(3), &[2, 3], false), Some(1004)),
+        (state(5, Some(1), &[1], false), None),
+        (state(6, Some(2), &[1, 2], false), None),
     ] {
-        let mut host = Host::new(&[("a", 1)]);
-        host.change(&state(4, None, &[], false));
-        let before = host.cluster.clone();
-        host.change(&next);
-        let found = UncleanElection::between(&before, &host.cluster, None);
-        assert_eq!(found.len(), usize::from(is_unclean), "{next:?}");
+        assert_eq!(election_between(&leaderless, &next), expected, "{next:?}");
     }
+}
+
+#[test]
+fn a_later_leader_epoch_of_the_same_recovery_does_not_move_the_cut() {
+    let renewed = state(1005, Some(2), &[2], true);
+    let leaderless = state(4, None, &[], false);
+    assert_eq!(election_between(&leaderless, &renewed), Some(1004));
+    let elected = state(1004, Some(2), &[2], true);
+    assert_eq!(election_between(&elected, &renewed), None);
 }
