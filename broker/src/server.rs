@@ -491,6 +491,8 @@ impl Control {
             }
         };
         let shared = Arc::clone(&joined.shared);
+        // Before the other brokers bring it up to date.
+        let last_known = Arc::clone(&shared.quorum.applied().image);
         backend.attach(&shared);
         let machine = shared.limits.machine;
         drop(spawn::blocking(move || machine.grow_descriptor_table()));
@@ -524,7 +526,8 @@ impl Control {
         native.open()?;
         control.cluster.join_cluster(&shared).await?;
         first_user::wait(&shared).await?;
-        let coordinators = CoordinatorTasks::start(&shared).map_err(StartError::Thread)?;
+        let coordinators =
+            CoordinatorTasks::start(&shared, last_known).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
         control.chores = start_chores(&shared, control.cluster.failed.clone());
         shared.readiness.set(Phase::Serving);

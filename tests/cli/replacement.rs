@@ -269,6 +269,43 @@ fn records_that_an_unclean_election_gave_up_are_set_aside_when_their_replica_ret
 }
 
 #[test]
+fn a_coordinator_that_has_missed_an_unclean_election_lowers_offsets_when_it_returns() {
+    let settings = ["cluster.voters=1", "groups.partitions=1"];
+    let mut cluster = ClusterProcess::start(4, &[QUICK, &settings].concat());
+    until_healthy(&cluster);
+    ok(&cluster, "topic create t -r 3", "");
+    ok(&cluster, "produce t", "kept\n");
+    ok(&cluster, "consume t -g readers -e", "");
+    for topic in ["t", "__offsets"] {
+        let config = format!("topic config {topic} set min.insync.replicas=1");
+        ok(&cluster, &config, "");
+        let moving = format!("partition move {topic}/0=2,3,4 --wait");
+        ok(&cluster, &moving, "");
+    }
+    until_healthy(&cluster);
+    cluster.terminate(2);
+    cluster.terminate(3);
+    ok(&cluster, "produce t", "given up\n");
+    assert_eq!(ok(&cluster, "consume t -g readers -e", ""), "given up\n");
+    cluster.terminate(1);
+    cluster.restart(2);
+    cluster.restart(3);
+    let is = |condition| ok(&cluster, "partition list t", "").contains(condition);
+    until("the stopped leader is fenced", || is("offline"));
+    let elect = "partition elect t/0 --unclean --accept-data-loss";
+    ok(&cluster, elect, "");
+    until("the recovery has ended", || is("under-replicated"));
+    ok(&cluster, "produce t", "new\n");
+
+    cluster.restart(1);
+    until_healthy(&cluster);
+    until("the offset is lowered", || {
+        ok(&cluster, "group describe readers -o json", "").contains("\"committed_offset\": 1,")
+    });
+    assert_eq!(ok(&cluster, "consume t -g readers -e", ""), "new\n");
+}
+
+#[test]
 fn two_empty_disks_of_three_neither_form_a_cluster_nor_outvote_the_last_copy() {
     let mut cluster = ClusterProcess::start(3, QUICK);
     until_healthy(&cluster);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use highwater_config::machine_scale;
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::shard::{Machine, Retentions};
 use highwater_replica::shard::{LoadStep, Shard};
 use highwater_replica::shards::Shards;
@@ -49,7 +50,8 @@ pub(crate) struct CoordinatorTasks {
 }
 
 impl CoordinatorTasks {
-    pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
+    /// `last_known` is the metadata with which the broker has started.
+    pub(crate) fn start(shared: &Arc<Shared>, last_known: Arc<ClusterImage>) -> io::Result<Self> {
         let scale = shared.limits.machine.scale_within_memory(machine_scale());
         let threads = Threads::start("hw-coordinate", 1, BLOCKING_THREADS * scale)?;
         let runtime = threads.handle();
@@ -68,7 +70,8 @@ impl CoordinatorTasks {
             runtime,
             committed_offsets::follow_log_starts(Arc::clone(shared)),
         );
-        spawn::on(runtime, unclean_elections::run(Arc::clone(shared)));
+        let elections = unclean_elections::run(Arc::clone(shared), last_known);
+        spawn::on(runtime, elections);
         spawn::on(runtime, idle_queues::run(Arc::clone(shared)));
         Ok(Self { threads })
     }

@@ -33,23 +33,33 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Elections = BTreeMap<TopicPartition, UncleanElection>;
 
-/// Runs until its runtime ends.
-pub(crate) async fn run(shared: Arc<Shared>) {
+/// Runs until its runtime ends. `last_known` is the metadata with which the broker has started.
+pub(crate) async fn run(shared: Arc<Shared>, last_known: Arc<ClusterImage>) {
     let (seen, changed) = (Mutex::new(Elections::new()), Notify::new());
     tokio::join!(
-        watch(&shared, &seen, &changed),
+        watch(&shared, last_known, &seen, &changed),
         lower_all(&shared, &seen, &changed)
     );
 }
 
 /// Waits for nothing but the metadata, which shows an election only for a short time.
-async fn watch(shared: &Shared, seen: &Mutex<Elections>, changed: &Notify) {
+async fn watch(
+    shared: &Shared,
+    last_known: Arc<ClusterImage>,
+    seen: &Mutex<Elections>,
+    changed: &Notify,
+) {
     let mut published = shared.metadata.watch();
-    let mut before = Arc::<ClusterImage>::default();
+    let mut before = shared.metadata.image();
+    // The recoveries that go on, and the elections while this broker was away. Its groups may have had no coordinator since.
+    for earlier in [Arc::default(), last_known] {
+        let found = UncleanElection::between(&earlier, &before, shared.clock.stamp(), false);
+        seen.lock().extend(found);
+    }
     loop {
         let image = shared.metadata.image();
-        let seen_at = shared.lease.is_valid().then(|| shared.clock.stamp());
-        let found = UncleanElection::between(&before, &image, seen_at);
+        let (now, is_recent) = (shared.clock.stamp(), shared.lease.is_valid());
+        let found = UncleanElection::between(&before, &image, now, is_recent);
         seen.lock().extend(found);
         changed.notify_one();
         before = image;

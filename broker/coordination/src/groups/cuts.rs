@@ -19,20 +19,23 @@ use crate::partition_change::UNCLEAN_EPOCH_STEP;
 pub struct UncleanElection {
     /// A leader epoch above all those before the election, and below or equal to the one that it began.
     pub epoch: LeaderEpoch,
-    /// When this broker saw it; `None` if it was not up to date then, so that the election may be much older.
-    pub seen_at: Option<Timestamp>,
+    /// When this broker saw it.
+    pub seen_at: Timestamp,
+    /// Whether the broker was up to date then. Otherwise the election may be much older.
+    pub is_recent: bool,
 }
 
 /// For each partition an election, and the offset at which its epoch begins.
 pub type Cuts = BTreeMap<TopicPartition, (UncleanElection, Offset)>;
 
 impl UncleanElection {
-    /// The elections that lie between two images.
+    /// The elections that lie between two images. `is_recent`: the broker has been up to date from one to the other.
     #[must_use]
     pub fn between(
         before: &ClusterImage,
         after: &ClusterImage,
-        seen_at: Option<Timestamp>,
+        seen_at: Timestamp,
+        is_recent: bool,
     ) -> Vec<(TopicPartition, Self)> {
         let mut found = Vec::new();
         for topic in after.topics_changed_since(before) {
@@ -40,14 +43,16 @@ impl UncleanElection {
             for (partition, is) in topic.changed_since(old) {
                 let was = old.and_then(|old| old.partition(partition));
                 if let Some(epoch) = unclean_epoch(was, is) {
-                    let (topic_id, seen_at) = (topic.id, was.and(seen_at));
-                    found.push((
-                        TopicPartition {
-                            topic_id,
-                            partition,
-                        },
-                        Self { epoch, seen_at },
-                    ));
+                    let at = TopicPartition {
+                        topic_id: topic.id,
+                        partition,
+                    };
+                    let election = Self {
+                        epoch,
+                        seen_at,
+                        is_recent: is_recent && was.is_some(),
+                    };
+                    found.push((at, election));
                 }
             }
         }
@@ -56,11 +61,8 @@ impl UncleanElection {
 
     /// Whether a commit follows records from before the election.
     fn follows(self, commit: &OffsetValue) -> bool {
-        let is_earlier = self.seen_at.map(|seen_at| commit.committed_at <= seen_at);
-        match commit.leader_epoch {
-            Some(epoch) => epoch < self.epoch && is_earlier != Some(false),
-            None => is_earlier == Some(true),
-        }
+        let named = commit.leader_epoch;
+        commit.committed_at <= self.seen_at && named.map_or(self.is_recent, |it| it < self.epoch)
     }
 }
 

@@ -9,24 +9,29 @@ use super::readers::{GROUP, commit, transactional};
 use crate::groups::{GroupReply, GroupRequest, UncleanElection};
 
 /// Lowers the offsets in `a/0` to 100, where epoch 5 begins.
-fn lower(host: &mut Host, seen_at: Option<Timestamp>) -> GroupReply {
-    let epoch = LeaderEpoch::new(5);
-    let cut = (UncleanElection { epoch, seen_at }, Offset::new(100));
+fn lower(host: &mut Host, seen_ms: i64, is_recent: bool) -> GroupReply {
+    let election = UncleanElection {
+        epoch: LeaderEpoch::new(5),
+        seen_at: Timestamp::from_millis(seen_ms),
+        is_recent,
+    };
+    let cut = (election, Offset::new(100));
     host.ask_now(GroupRequest::Lower([(at("a", 0), cut)].into()))
 }
 
 #[test]
 fn only_commits_above_the_cut_from_before_an_unclean_election_are_lowered() {
-    let [long_ago, later] = [1, i64::MAX].map(|ms| Some(Timestamp::from_millis(ms)));
-    for (offset, epoch, seen_at, expected) in [
-        (200, Some(4), None, 100),
-        (200, Some(4), later, 100),
-        (200, Some(4), long_ago, 200),
-        (200, None, later, 100),
-        (200, None, long_ago, 200),
-        (200, None, None, 200),
-        (200, Some(5), later, 200),
-        (99, Some(4), later, 99),
+    let (long_ago, later) = (1, i64::MAX);
+    for (offset, epoch, seen_ms, is_recent, expected) in [
+        (200, Some(4), later, false, 100),
+        (200, Some(4), later, true, 100),
+        (200, Some(4), long_ago, true, 200),
+        (200, Some(4), long_ago, false, 200),
+        (200, None, later, true, 100),
+        (200, None, long_ago, true, 200),
+        (200, None, later, false, 200),
+        (200, Some(5), later, true, 200),
+        (99, Some(4), later, true, 99),
     ] {
         let mut host = Host::new(&[("a", 2)]);
         for partition in 0..2 {
@@ -35,8 +40,11 @@ fn only_commits_above_the_cut_from_before_an_unclean_election_are_lowered() {
             host.ask_now(GroupRequest::Commit(request));
         }
         let count = usize::from(expected != offset);
-        assert_eq!(lower(&mut host, seen_at), GroupReply::Lower(count));
-        assert_eq!(lower(&mut host, seen_at), GroupReply::Lower(0));
+        assert_eq!(
+            lower(&mut host, seen_ms, is_recent),
+            GroupReply::Lower(count)
+        );
+        assert_eq!(lower(&mut host, seen_ms, is_recent), GroupReply::Lower(0));
         host.fail_over(&mut Random::new(1));
         assert_eq!(host.fetch(GROUP, at("a", 0)), Some(expected));
         assert_eq!(host.fetch(GROUP, at("a", 1)), Some(offset));
@@ -48,7 +56,7 @@ fn an_offset_in_an_open_transaction_is_lowered_too() {
     let mut host = Host::new(&[("a", 1)]);
     let request = transactional("shop", 1, commit(at("a", 0), 200, None));
     host.ask_now(GroupRequest::Commit(request));
-    lower(&mut host, Some(Timestamp::from_millis(i64::MAX)));
+    lower(&mut host, i64::MAX, true);
     let pending = host.groups.groups[GROUP].stored.pending.values();
     assert_eq!(
         Vec::from_iter(pending.map(|it| it.committed.offset.get())),
@@ -85,7 +93,7 @@ fn election_between(was: &MetadataRecord, is: &MetadataRecord) -> Option<u32> {
     host.change(was);
     let before = host.cluster.clone();
     host.change(is);
-    let found = UncleanElection::between(&before, &host.cluster, None);
+    let found = UncleanElection::between(&before, &host.cluster, Timestamp::default(), true);
     found.first().map(|(_, election)| election.epoch.get())
 }
 
