@@ -12,7 +12,7 @@ use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_request_header, encode_response};
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
-use highwater_protocol::messages::{ApiRange, DiscoverResponse, HelloResponse};
+use highwater_protocol::messages::{ApiRange, BrokerEndpoint, DiscoverResponse, HelloResponse};
 use highwater_protocol::metadata_version::FLOOR;
 use highwater_rig::{Cleanup, Cluster, Launch};
 use highwater_tests::broker_process::refused;
@@ -40,7 +40,12 @@ fn answer_as_older_broker(mut socket: TcpStream, cluster_id: ClusterId) -> std::
             directory: DirectoryId::from_bytes([2; 16]),
             cluster_id: Some(cluster_id),
             node_id: Some(node_id),
-            controller: Some(node_id),
+            controller: Some(BrokerEndpoint {
+                node_id,
+                host: "127.0.0.1".to_owned(),
+                port: socket.local_addr()?.port(),
+                rack: None,
+            }),
             quorum: QuorumGeneration::ZERO,
         };
         encode_response(&found, header.version, header.correlation)

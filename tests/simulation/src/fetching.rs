@@ -155,7 +155,6 @@ impl Cluster {
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
             move_wait_ms: 0,
-            // Sometimes as during an upgrade.
         })
     }
 
