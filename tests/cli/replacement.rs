@@ -317,6 +317,12 @@ fn two_empty_disks_of_three_neither_form_a_cluster_nor_outvote_the_last_copy() {
     }
     let _other = Starting(cluster.spawn(1));
     until_it_waits(&cluster, 0, "to have a controller");
+    let admin = cluster.broker(2).admin_address();
+    retry("the last copy names the cause", || {
+        let text = run(&format!("health --url http://{admin}/readyz")).stderr;
+        let is_named = text.contains("if its volume is missing, mount it");
+        is_named.then_some(()).ok_or(text)
+    });
     for index in [0, 1] {
         assert!(!cluster.data_dir(index).join("identity").exists());
     }

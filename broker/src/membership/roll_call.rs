@@ -11,6 +11,7 @@ use highwater_protocol::ids::{DirectoryId, NodeId};
 use highwater_protocol::messages::DiscoverRequest;
 use highwater_transport::{ConnectError, RequestError};
 
+use crate::membership::formation::NOT_A_MEMBER;
 use crate::membership::self_repair::WAS_REPLACED;
 use crate::shared::Shared;
 
@@ -98,6 +99,13 @@ async fn who_is_at(shared: &Shared, node: NodeId, expected: DirectoryId) -> Foun
         {
             Found::Stranger(format!(
                 "node {node} runs on a data directory that {expected} has replaced"
+            ))
+        }
+        Err(RequestError::Connect(ConnectError::Refused { message, .. }))
+            if message == NOT_A_MEMBER =>
+        {
+            Found::Stranger(format!(
+                "node {node} runs without the metadata of this cluster: if its volume is missing, mount it"
             ))
         }
         _ => Found::Other,
