@@ -349,7 +349,7 @@ fn transaction_protocol_v1_has_distinct_errors_for_wrong_producer_id_and_stale_e
 #[test]
 fn invalid_transaction_requests_are_refused_with_their_error_codes() {
     let mut coordinator = Coordinator::new();
-    for id in [String::new(), "x".repeat(256)] {
+    for id in [String::new(), "x".repeat(LONG_ID_BYTES_MAX + 1)] {
         let ticket = coordinator.send(&id, start(1));
         assert_eq!(
             code(coordinator.reply_to(ticket)),

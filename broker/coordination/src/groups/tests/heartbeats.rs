@@ -490,7 +490,7 @@ fn invalid_heartbeats_are_refused_and_leave_no_state() {
     };
     let invalid = [
         (damaged(|h| h.group_id.clear()), InvalidGroupId),
-        (damaged(|h| h.group_id = "g".repeat(256)), InvalidGroupId),
+        (damaged(|h| h.group_id = "g".repeat(32_768)), InvalidGroupId),
         (join(""), InvalidRequest),
         (join(&"x".repeat(256)), InvalidRequest),
         (damaged(|h| h.subscription = None), InvalidRequest),
