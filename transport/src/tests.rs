@@ -94,8 +94,8 @@ async fn connect_offering(dialer: &Dialer, apis: &[Api]) -> (Arc<Connection>, Br
         assert_eq!(header.api, Api::Hello.code());
         let apis = apis.iter().map(|api| ApiRange {
             api: api.code(),
-            version_min: 1,
-            version_max: 1,
+            version_min: api.versions().0.0,
+            version_max: api.versions().1.0,
         });
         let hello = HelloResponse {
             cluster_id: ClusterId::random(),

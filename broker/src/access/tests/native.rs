@@ -48,8 +48,9 @@ pub(super) fn vector<R: Request>() -> R {
         .flat_map(|c| c.is_uppercase().then_some('_').into_iter().chain([c]));
     let name = words.skip(1).collect::<String>().to_lowercase();
     let path = format!(
-        "{}/../protocol/vectors/{name}_request_v1.hex",
-        env!("CARGO_MANIFEST_DIR")
+        "{}/../protocol/vectors/{name}_request_v{}.hex",
+        env!("CARGO_MANIFEST_DIR"),
+        R::API.versions().0.0
     );
     let text = std::fs::read_to_string(path).unwrap();
     let digits = text
