@@ -58,7 +58,8 @@ pub(super) async fn settings(visit: Extension<Visit>) -> Reply {
         reserved: false,
         also_reserved: Reserved,
     };
-    Ok(Json(visit.ask(request).await?).into_response())
+    let settings = visit.ask(request).await?.settings;
+    Ok(Json(serde_json::json!({ "settings": settings })).into_response())
 }
 
 pub(super) async fn tier(app: AppState, visit: Extension<Visit>) -> Reply {

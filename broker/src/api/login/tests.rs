@@ -145,7 +145,8 @@ async fn a_secured_broker_accepts_only_hello_and_authenticate_before_a_login() {
         for node_id in [None, Some(broker.running().node_id())] {
             let mut stranger = Visitor::new(&broker, 1);
             stranger.peer.client.as_mut().unwrap().node_id = node_id;
-            let header = [api.code().to_be_bytes(), [0, 1], [0, 0], [0, 1]].concat();
+            let version = api.versions().0.0.to_be_bytes();
+            let header = [api.code().to_be_bytes(), version, [0, 0], [0, 1]].concat();
             let refused = stranger.exchange(header.into()).await.err();
             assert_eq!(refused, Some(ErrorCode::AuthenticationRequired), "{api}");
             assert!(stranger.is_closed, "{api}");
