@@ -120,7 +120,7 @@ where
 fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Refusal> {
     let in_force = image.metadata_version();
     if in_force < since {
-        let what = "requests that name replicas";
+        let what = "requests of this kind";
         let refused = ControllerError::NotInForce {
             what,
             since,

@@ -25,8 +25,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for one attempt to raise the version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between two attempts.
-const RAISE_PAUSE: Duration = Duration::from_millis(500);
+/// First pause between two attempts. It doubles up to [`RAISE_TIMEOUT`], because each attempt has a line in the audit log.
+const RAISE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Returns the refusal if a broker of release 0.3.0 or earlier runs in the cluster of the data directory. It writes nothing,
 /// so that the directory still suits that release.
@@ -105,7 +105,7 @@ async fn keep_asking(shared: &Shared) {
         }),
         ..Origin::default()
     };
-    let mut reported = String::new();
+    let (mut reported, mut pause) = (String::new(), RAISE_PAUSE);
     loop {
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
@@ -118,6 +118,7 @@ async fn keep_asking(shared: &Shared) {
                 reported = reason;
             }
         }
-        tokio::time::sleep(RAISE_PAUSE).await;
+        tokio::time::sleep(pause).await;
+        pause = RAISE_TIMEOUT.min(2 * pause);
     }
 }

@@ -16,8 +16,8 @@ use super::{ControllerError, Decision};
 /// otherwise, and if it is a voter, the quorum would lack it for good.
 ///
 /// The step to [`FLOOR`] differs, because no broker serves before it, and so no operator could remove an obstacle. Fenced
-/// members do not count. If a user's topic has the name of an internal one, the step goes on to [`RENAMED_TOPICS`], once no
-/// running member is too old for that.
+/// members that do not know it do not count. If a user's topic has the name of an internal one, the step goes on to
+/// [`RENAMED_TOPICS`], once all other members know that. Fenced ones count there, because every broker is fenced while it starts.
 ///
 /// # Errors
 /// [`ControllerError::MembersTooOld`], [`ControllerError::MetadataVersionInForce`],
@@ -41,10 +41,13 @@ pub fn raise_metadata_version(
         return Ok(Decision::nothing(reply(before)));
     }
     let is_floor = wanted == FLOOR;
+    let is_left_behind = |broker: &BrokerImage| {
+        is_floor && broker.fenced && broker.metadata_versions.highest < FLOOR
+    };
     let too_old_for = |version: MetadataVersion| -> Vec<NodeId> {
         image
             .brokers()
-            .filter(|(_, broker)| !(is_floor && broker.fenced))
+            .filter(|(_, broker)| !is_left_behind(broker))
             .filter(|(_, broker)| broker.metadata_versions.check(version).is_err())
             .map(|(node_id, _)| node_id)
             .collect()
@@ -180,9 +183,9 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_a_reserved_name_is_renamed_once_no_running_broker_would_miss_that() {
+    fn a_topic_with_a_reserved_name_is_renamed_once_no_broker_of_the_last_release_is_left() {
         let (floor, name) = (FLOOR.get(), "__offsets");
-        let mut image = old_cluster(floor).image;
+        let mut cluster = old_cluster(floor);
         let id = |byte| TopicId::from_bytes([byte; 16]);
         for (byte, name) in [(1, name), (2, "__offsets.old-1")] {
             let created = MetadataRecord::TopicCreated {
@@ -193,16 +196,18 @@ mod tests {
                 isr_min: 1,
                 configs: Vec::new(),
             };
-            image.apply(&created).unwrap();
+            cluster.image.apply(&created).unwrap();
         }
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
-        let refused = raise_metadata_version(&image, &request).unwrap_err();
-        assert_eq!(refused, ControllerError::NameOfInternalTopic { name });
+        let refusal = |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
+        let taken = Some(ControllerError::NameOfInternalTopic { name });
+        assert_eq!(refusal(&cluster), taken);
+        cluster.fence(2);
+        assert_eq!(refusal(&cluster), taken, "it may only be restarting");
 
-        for record in fence_brokers(&image, &[NodeId::new(2)].into()) {
-            image.apply(&record).unwrap();
-        }
+        start(&mut cluster, 2, RENAMED_TOPICS.get()).unwrap();
+        let mut image = cluster.image;
         let raised = raise_metadata_version(&image, &request).unwrap();
         assert_eq!(raised.reply.now, RENAMED_TOPICS);
         image.apply(&raised.records[0]).unwrap();
