@@ -271,7 +271,8 @@ impl PartitionFollower {
 
     /// Whether the log has records from this offset on that are older than an unclean election. They may have been committed
     /// although they are above the high watermark, which lags, and this log may be their last copy.
-    fn may_be_given_up(&self, from: Offset, now: LogPosition) -> bool {
+    #[must_use]
+    pub fn may_be_given_up(&self, from: Offset, now: LogPosition) -> bool {
         let missed = |last: LeaderEpoch| self.epoch.get().saturating_sub(last.get());
         let is_older = self.is_unclean || now.last_epoch.map_or(0, missed) >= UNCLEAN_EPOCH_STEP;
         is_older && from.max(now.log_start) < now.log_end

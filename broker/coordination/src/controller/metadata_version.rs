@@ -200,7 +200,8 @@ mod tests {
         }
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
-        let refusal = |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
+        let refusal =
+            |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
         let taken = Some(ControllerError::NameOfInternalTopic { name });
         assert_eq!(refusal(&cluster), taken);
         cluster.fence(2);

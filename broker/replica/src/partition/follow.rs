@@ -214,7 +214,7 @@ impl Partition {
         Followed::Quarantined
     }
 
-    fn stop_following(&self, why: &Quarantine) -> Followed {
+    pub(super) fn stop_following(&self, why: &Quarantine) -> Followed {
         self.quarantine(Arc::from(why.to_string()));
         Followed::Quarantined
     }

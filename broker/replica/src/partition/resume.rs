@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use highwater_config::Tiered;
-use highwater_coordination::partition_follower::Ask;
+use highwater_coordination::partition_follower::{Ask, Quarantine};
 use highwater_coordination::partition_leader::{
     FetchAnswer, FetchRefusal, FollowerFetch, PartitionLeader, TieredLog,
 };
@@ -102,6 +102,12 @@ impl Partition {
         };
         let producers = ProducersAt::decode(snapshot)?;
         let at = producers.offset();
+        let from = own.log_start.max(result.log_start);
+        // The tier has what the new leader wrote at these offsets, which need not be what this log has.
+        if matches!(&self.state.lock().role, Role::Follower(follower) if follower.may_be_given_up(from, own))
+        {
+            return Ok(self.stop_following(&Quarantine::GivenUp { at: from }));
+        }
         let _removal = self.tier.removal.write();
         let waits = Ok(Followed::Refused(ErrorCode::OffsetTiered));
         let is_allowed = is_paused || self.config().tiered == Tiered::On;
@@ -109,8 +115,7 @@ impl Partition {
             return waits;
         }
         // If the store is not shared, this log and the leader's store may be the only two copies.
-        let has_records = own.log_end > own.log_start.max(result.log_start);
-        if has_records && self.tier_verified_end() < own.log_end {
+        if own.log_end > from && self.tier_verified_end() < own.log_end {
             if self.tier.wanted.swap(own.log_end.get(), Ordering::AcqRel) != own.log_end.get() {
                 tracing::info!(
                     topic = %self.topic, partition = %self.partition, end = %own.log_end,

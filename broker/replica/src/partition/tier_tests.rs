@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_config::{BrokerConfig, Tiered, TopicConfig};
 use highwater_coordination::moment::Moment;
+use highwater_coordination::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
@@ -304,6 +305,21 @@ fn a_lagging_follower_discards_its_log_only_after_reading_the_remote_manifest() 
     b.partition.on_tier_verified(Offset::new(2));
     assert!(!b.partition.wants_tier_verified());
     assert_eq!((b.catch_up(&a), local(&b)), (1, [6, 8]));
+}
+
+#[test]
+fn records_that_an_unclean_election_gave_up_are_kept_when_the_leader_has_evicted_past_them() {
+    let [a, b] = pair();
+    b.lead(2, &[2], 1);
+    fill(&b, 1);
+    let epoch = 2 + UNCLEAN_EPOCH_STEP;
+    a.lead_over(&[&b], epoch, &[1], 1);
+    fill(&a, 4);
+    point(&[&a, &b], 0, 6, epoch);
+    evict(&a);
+    b.partition.on_tier_verified(Offset::MAX);
+    assert!(matches!(b.pull(&a), Followed::Quarantined));
+    assert_eq!(local(&b), [0, 2]);
 }
 
 #[test]
