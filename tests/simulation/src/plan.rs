@@ -266,6 +266,8 @@ pub enum Focus {
     Queues,
     /// A broker with a wrong disk and a wrong clock, while all machines often lose power.
     WrongBroker,
+    /// The same, while the volume of that broker fails to mount and comes back.
+    Volumes,
     /// Default timings, and faults outside a healthy core that last or keep returning.
     Liveness,
     /// Readers that read from the followers in their racks, while leaders change, replicas move and logs are trimmed.
@@ -389,7 +391,7 @@ impl Plan {
         plan.failover = None;
         if !matches!(
             focus,
-            Focus::Exiles | Focus::NoWitnesses | Focus::WrongBroker
+            Focus::Exiles | Focus::NoWitnesses | Focus::WrongBroker | Focus::Volumes
         ) {
             plan.coordinated = match focus {
                 Focus::Counters => Coordinated::Counters,
@@ -454,8 +456,9 @@ impl Plan {
             Focus::NoWitnesses => {}
             Focus::Racks => plan.add_racks(&mut dice),
             Focus::Liveness => return Self::of_trial(seed, Trial::drawn(&mut dice)),
-            Focus::WrongBroker => {
+            Focus::WrongBroker | Focus::Volumes => {
                 plan.add_wrong_broker(seed);
+                plan.wrong.swaps_volumes |= matches!(focus, Focus::Volumes);
                 plan.add_wrong_disk(&mut dice);
                 plan.faults.outage_every = 500;
                 plan.faults.down_ms = plan.session_ms;

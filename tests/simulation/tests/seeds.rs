@@ -115,8 +115,23 @@ fn a_simulated_cluster_violates_no_invariant_for_any_seed() {
     println!("{short_handed} topics created with replicas on brokers that were away");
     assert!(short_handed > 0);
     assert!(damages > count / 4 && overruled > 0);
-    assert!(sum(|one| one.replacements) > 0);
     assert!(excused <= count / 25);
+}
+
+/// Too few of the other plans swap volumes to be sure of a replacement.
+#[test]
+fn a_data_directory_that_replaces_another_violates_no_invariant() {
+    let seeds = seeds();
+    let count = ((seeds.end - seeds.start) / SEEDS_PER_FOCUSED).max(12);
+    let plan_of = |seed| Plan::with(seed, Focus::Volumes);
+    let outcomes = run_all(
+        seeds.start..seeds.start + count,
+        plan_of,
+        " --focus volumes",
+    );
+    let replacements: usize = outcomes.iter().map(|one| one.replacements).sum();
+    println!("{count} seeds with swapped volumes: {replacements} replacements");
+    assert!(replacements > 0);
 }
 
 fn assert_early_fencings(plan_of: fn(u64) -> Plan, flags: &str) {
