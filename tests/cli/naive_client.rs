@@ -17,6 +17,8 @@ use crate::wire::{
 
 /// Number of attempts before the client silently gives up.
 const ATTEMPTS: usize = 300;
+/// The repetitions that it sends at once to a busy broker.
+const BURST: usize = 60;
 const PATIENCE: Duration = Duration::from_secs(6);
 /// Time limit for each response.
 const IMPATIENCE: Duration = Duration::from_millis(300);
@@ -79,11 +81,19 @@ pub(crate) fn produce(addresses: &[String]) {
         let sent = requests
             .iter()
             .try_for_each(|request| connection.send(request));
-        let mut failed = Vec::new();
+        let (mut failed, mut is_busy) = (Vec::new(), false);
         for batch in waiting {
-            match connection.receive::<m::ProduceRequest>() {
-                Ok(response) if is_success(&response) => {}
-                _ => failed.push(batch),
+            let answer = connection.receive::<m::ProduceRequest>();
+            is_busy |= matches!(answer, Err(Failed(Some(ErrorCode::Busy))));
+            if !answer.is_ok_and(|response| is_success(&response)) {
+                failed.push(batch);
+            }
+        }
+        if is_busy {
+            // On a slow machine, round trips would pass for pauses.
+            let sent = (0..BURST).take_while(|_| connection.send(&requests[0]).is_ok());
+            for _ in 0..sent.count() {
+                let _ = connection.receive::<m::ProduceRequest>();
             }
         }
         waiting = failed;
