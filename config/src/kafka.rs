@@ -4,8 +4,8 @@
 //! value that is valid in Kafka is stored twice: its text under `kafka.NAME`, and the nearest value of the native setting, if
 //! there is one. Only the native value takes effect.
 //!
-//! The texts of `local.retention.*` can be stored at a `metadata.version` that lacks the native settings, so they stand alone and
-//! imply their values. So does `message.timestamp.difference.max.ms`, which stands for two native settings. A stored
+//! The texts of `local.retention.*` may have been stored at a `metadata.version` without the native settings, so they stand alone
+//! and imply their values. So does `message.timestamp.difference.max.ms`, which stands for two native settings. A stored
 //! `remote.storage.enable` implies nothing: see [`tiered_after`] and [`unmet`].
 
 use std::collections::BTreeMap;

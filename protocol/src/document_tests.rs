@@ -82,7 +82,6 @@ fn the_code_the_schema_and_the_docs_have_the_same_number_of_message_structs() {
     for entry in std::fs::read_dir(protocol().join("src/messages")).unwrap() {
         let source = std::fs::read_to_string(entry.unwrap().path()).unwrap();
         declared += source.matches("wire_struct! {").count();
-        declared += source.matches("extended_struct! {").count();
     }
     let schema = Schema::of_messages();
     let used = schema.structs().count();

@@ -396,8 +396,7 @@ impl Engine {
     }
 
     /// Allows the engine to write the formats of compaction and of transactions. Builds that do not know them refuse the directory from then
-    /// on, so the cluster must have decided that it needs no such build any more (`metadata.version` 2). Cheap if the
-    /// directory has these formats already.
+    /// on. Cheap if the directory has these formats already.
     ///
     /// # Errors
     /// The disk is full or failing: the engine goes on with the old formats.

@@ -7,7 +7,7 @@ use highwater_config::{BROKER_PORT, LoadOptions, SETTINGS, SecurityMode, load};
 use highwater_tests::command_line::run;
 use highwater_tests::{is_in_docker_context, read, workspace_root};
 
-/// CI rarely compiles the image. The compiler's list of the files that it has read includes those of `include_str!`.
+/// The gate does not compile the image. The compiler's list of the files that it has read includes those of `include_str!`.
 #[test]
 fn the_image_gets_every_file_that_the_binary_is_compiled_from() {
     let this = std::env::current_exe().unwrap();

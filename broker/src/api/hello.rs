@@ -141,7 +141,7 @@ fn greet(
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,
-        // Older clients give up at any mechanism, so there are none for those who need not log in.
+        // A client that need not log in is offered no mechanism.
         auth_mechanisms: match login::is_required(shared, peer) {
             true => login::mechanism_names(shared, peer),
             false => Vec::new(),

@@ -173,7 +173,6 @@ impl Admin {
 
     /// The value of a topic's setting, if the broker has the setting and the caller may see it.
     async fn visible_setting(&self, name: &str, key: &str) -> Result<Option<String>, AdminError> {
-        // All settings are requested, because an older broker refuses a name that it does not know.
         let settings = match self.describe_configs(name, None).await {
             Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => return Ok(None),
             described => described?,

@@ -168,12 +168,3 @@ async fn a_reader_with_a_rack_is_told_that_its_records_were_trimmed() {
     let error = fails(reader.next_batch()).await;
     assert_matches!(error, ReadError::OffsetOutOfRange { start, .. } if start.get() == 1);
 }
-
-#[tokio::test]
-async fn a_reader_with_a_rack_reads_from_a_leader_that_is_too_old_to_know_racks() {
-    let (leader, follower) = leader_and_follower().await;
-    leader.limit_version(Api::Fetch, 2);
-    let mut scene = Scene::of(leader, follower).await;
-    assert_eq!(scene.pass_record().await, LEADER);
-    assert_eq!(scene.follower.requests(Api::Fetch), 0);
-}

@@ -39,7 +39,6 @@ pub(crate) fn start_kafka(
     let listeners = free_addresses(count)?;
     let launches = launches(program, count, settings, scratch)?.into_iter();
     let launches = launches
-        .map(|launch| launch.of_release(program.is_some()))
         .zip(&listeners)
         .map(|(launch, listener)| launch.settings([format!("kafka.listeners={listener}")]));
     let cluster = Cluster::start(launches.collect(), cleanup)?;

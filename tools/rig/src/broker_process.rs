@@ -35,7 +35,6 @@ pub struct Launch {
     arguments: Vec<OsString>,
     log: Option<PathBuf>,
     own_process_group: bool,
-    is_release: bool,
 }
 
 /// A broker process is not in the expected state.
@@ -61,7 +60,6 @@ impl Launch {
             arguments: Vec::new(),
             log: None,
             own_process_group: false,
-            is_release: false,
         }
     }
 
@@ -73,12 +71,6 @@ impl Launch {
             self.arguments.push(setting.as_ref().into());
         }
         self
-    }
-
-    /// Whether the program may be an earlier release, which refuses `schemas.listen`.
-    #[must_use]
-    pub fn of_release(self, is_release: bool) -> Self {
-        Self { is_release, ..self }
     }
 
     /// Adds arguments to the command line.
@@ -144,7 +136,7 @@ impl Launch {
             .args(["broker", "--listen", &self.listen])
             // As a setting, so that `--console` among the arguments overrides it.
             .args(["--set", "console.listen=off"])
-            .args((!self.is_release).then_some("--set=schemas.listen=127.0.0.1:0"))
+            .args(["--set", "schemas.listen=127.0.0.1:0"])
             .args(["--admin", "127.0.0.1:0", "--data-dir"])
             .arg(&self.data_dir)
             .args(&self.arguments)

@@ -156,7 +156,7 @@ pub fn alter_user(
     })
 }
 
-/// Whether the cluster can have users and has never had one.
+/// Whether the cluster can have users and has never had one. A controller also runs while its cluster waits for the floor.
 #[must_use]
 pub fn lacks_first_user(image: &ClusterImage) -> bool {
     image.metadata_version() >= SECURITY && image.security().identities().secret().is_none()

@@ -68,7 +68,7 @@ pub(super) struct Found {
     /// The answer must not wait: it has an error, a redirect, an announcement, a diverging log or a slice that cannot grow, or no
     /// partition will bring more.
     pub(super) is_final: bool,
-    /// A high watermark waits for this answer, and so for all of its records. Older brokers fetch backlogs in the same request.
+    /// A high watermark waits for this answer, and so for all of its records.
     is_awaited: bool,
 }
 

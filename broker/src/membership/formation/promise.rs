@@ -5,7 +5,7 @@
 //!
 //! A claim is a Discover request with a special `incarnation`: its first half is the complement of that of the receiver, and its
 //! second half is that of the founder. Discover precedes the choice of a version, so it cannot get a field without shutting out
-//! older brokers. They answer a claim like any other request, which grants it.
+//! brokers of the previous release.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ use crate::admin::queues::{refused, settings_of};
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
 
-/// Begins the member id. A discard uses it too, so that the redrives of older clients give way to it.
+/// Begins the member id of a redrive or a discard.
 const MEMBER: &str = "redrive-";
 
 pub(super) struct Claim<'a> {

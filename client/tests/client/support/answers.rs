@@ -94,11 +94,7 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: &Reply) {
     }
     let node = NodeId::new(shared.node);
     let frame_limit = shared.frame_limit.lock().unwrap_or(64 << 20);
-    let mut answer = responses::hello(cluster_id, node, &shared.apis.lock(), frame_limit);
-    if let Some((api, highest)) = *shared.version_limit.lock() {
-        let range = answer.apis.iter_mut().find(|range| range.api == api.code());
-        range.unwrap().version_max = highest;
-    }
+    let answer = responses::hello(cluster_id, node, &shared.apis.lock(), frame_limit);
     reply.send(&answer);
 }
 

@@ -79,8 +79,6 @@ pub(super) struct Shared {
     pub(super) redirects_to: Mutex<Option<u32>>,
     /// What it answers readers with a rack, if it acts as their follower.
     pub(super) as_follower: Mutex<Option<ErrorCode>>,
-    /// An API of which it lacks the later versions, and its highest one.
-    pub(super) version_limit: Mutex<Option<(Api, u16)>>,
     /// The size of the largest request that it announces, if that is not the default.
     pub(super) frame_limit: Mutex<Option<u32>>,
     /// Requests are neither read nor answered.
@@ -324,11 +322,6 @@ impl FakeBroker {
     /// Removes an API from the supported ones.
     pub fn drop_api(&self, api: Api) {
         self.shared.apis.lock().retain(|offered| *offered != api);
-    }
-
-    /// Offers an API only up to this version, like an older broker.
-    pub fn limit_version(&self, api: Api, highest: u16) {
-        *self.shared.version_limit.lock() = Some((api, highest));
     }
 
     /// Tells new connections that requests may have at most this size.

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::queues::QueueEdit;
 use super::state::{Topic, quota_name, quota_value};
-use super::topic_settings::key_of_reset;
 use crate::exit::Failure;
 
 /// ACLs, quotas or deleted users in one request, within the limits of the brokers.
@@ -252,8 +251,7 @@ fn new_topic(name: &str, topic: &Topic) -> NewTopic {
 }
 
 fn pairs(settings: &[Setting]) -> impl Iterator<Item = (&str, Option<&String>)> {
-    settings.iter().map(|one| match &one.to {
-        Some(to) => (one.key.as_str(), Some(to)),
-        None => (key_of_reset(&one.key), None),
-    })
+    settings
+        .iter()
+        .map(|one| (one.key.as_str(), one.to.as_ref()))
 }

@@ -49,9 +49,3 @@ pub(super) async fn of_cluster(
     }
     Ok(settings)
 }
-
-/// The key that resets a setting. Brokers of earlier releases know some of Kafka's settings only by the keys of their texts.
-pub(super) fn key_of_reset(name: &str) -> &str {
-    let only_kafkas = kafka::find(name).filter(|_| highwater_config::find(name).is_none());
-    only_kafkas.map_or(name, |setting| setting.text_key)
-}

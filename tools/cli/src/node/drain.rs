@@ -19,8 +19,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// For this long, a node without its mark may only be the view of a broker whose metadata lags.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(3);
 
-/// How long a node without replicas is given to hand over a vote that the quorum can do without. Its successor may be down,
-/// and a controller of an earlier release never takes the vote.
+/// How long a node without replicas is given to hand over a vote that the quorum can do without. Its successor may be down.
 const HANDOVER_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
@@ -88,7 +87,7 @@ impl Left {
         }
     }
 
-    /// Whether the node may stop. A spare vote is no obstacle, and a controller of an earlier release never takes it.
+    /// Whether the node may stop. A spare vote is no obstacle.
     fn is_done(self) -> bool {
         matches!(self, Self::SpareVote | Self::Nothing)
     }

@@ -49,7 +49,7 @@ const COUNTS_FROM_ARRIVAL: MetadataVersion = MetadataVersion::new(13);
 
 const TIERED: &str = "tiered";
 
-/// A cluster without a store refuses the first, and one with an earlier `metadata.version` all of them.
+/// A cluster without a store refuses the first.
 const TIER_SETTINGS: [&str; 4] = [
     TIERED,
     "tier.upload.interval",
