@@ -25,12 +25,16 @@ struct Checker<'a> {
     work: &'a Workdir,
     topic: &'a str,
     reach: &'a str,
+    has_transactions: bool,
     child: Child,
 }
 
 impl<'a> Checker<'a> {
-    fn start(work: &'a Workdir, topic: &'a str, reach: &'a str) -> Self {
-        let line = format!("verify run -d 1h --rate {RATE} --topic {topic} {reach}");
+    fn start(work: &'a Workdir, topic: &'a str, reach: &'a str, has_transactions: bool) -> Self {
+        let mut line = format!("verify run -d 1h --rate {RATE} --topic {topic} {reach}");
+        if !has_transactions {
+            line += " --with nothing";
+        }
         let report = std::fs::File::create(work.path().join("report")).unwrap();
         let mut command = work.command(&line);
         command.stderr(report.try_clone().unwrap()).stdout(report);
@@ -38,6 +42,7 @@ impl<'a> Checker<'a> {
             work,
             topic,
             reach,
+            has_transactions,
             child: command.spawn().unwrap(),
         }
     }
@@ -88,6 +93,9 @@ fn await_growth(checkers: &mut [Checker<'_>]) {
     let mut goals = Vec::new();
     for (at, checker) in checkers.iter_mut().enumerate() {
         for (suffix, records) in [("-accounts", 20), ("-copy", 100), ("", 200)] {
+            if !checker.has_transactions && !suffix.is_empty() {
+                continue;
+            }
             until(&format!("{}{suffix} can be read", checker.topic), || {
                 let end = checker.end(suffix);
                 goals.extend(end.map(|end| (at, suffix, end + records)));
@@ -118,11 +126,13 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
     roll_under_load(None);
 }
 
-/// Version 2 is the first with the checker's groups and transactions.
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
-fn a_rolling_upgrade_raises_an_old_metadata_version_to_the_floor_under_load() {
-    roll_under_load(Some(2));
+fn a_rolling_upgrade_raises_every_old_metadata_version_to_the_floor_under_load() {
+    for stored in 1..FLOOR.get() {
+        println!("from metadata.version {stored}");
+        roll_under_load(Some(stored));
+    }
 }
 
 /// With `stored`, the cluster has the data of the first release, and this `metadata.version`.
@@ -164,9 +174,10 @@ fn roll_under_load(stored: Option<u16>) {
     match stored {
         Some(version) => drop(old.ok(&format!("cluster upgrade -y --to {version} {reach}"))),
         // The clients of both builds meet the brokers of both.
-        None => checkers.push(Checker::start(&new, "new", &reach)),
+        None => checkers.push(Checker::start(&new, "new", &reach, true)),
     }
-    checkers.push(Checker::start(&old, "old", &reach));
+    // Groups and transactions begin with version 2.
+    checkers.push(Checker::start(&old, "old", &reach, stored != Some(1)));
     let mut await_progress = || await_growth(&mut checkers);
     await_progress();
     // Before `cluster upgrade` a broker can go back.
