@@ -20,6 +20,18 @@ use super::{items, releases_dir};
 /// cannot finish their queues in the end.
 const RATE: u32 = 30;
 
+const ALL_PARTS: &str = "group,table,copy,transfers,queue";
+
+/// What the checker of the previous release can use at a stored version. Its table is left to this build's checker, because it
+/// takes two readers of a table for one, and then reports a new leader's lower bound as a high watermark that went back.
+fn old_parts(stored: Option<u16>) -> &'static str {
+    match stored {
+        Some(1) => "nothing",
+        Some(2..=5) => "group,copy,transfers",
+        _ => "group,copy,transfers,queue",
+    }
+}
+
 /// `highwater verify run`: producers with `acks=all`, a group, a compacted table and transactions. Killed when dropped.
 struct Checker<'a> {
     work: &'a Workdir,
@@ -30,11 +42,8 @@ struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    fn start(work: &'a Workdir, topic: &'a str, reach: &'a str, has_transactions: bool) -> Self {
-        let mut line = format!("verify run -d 1h --rate {RATE} --topic {topic} {reach}");
-        if !has_transactions {
-            line += " --with nothing";
-        }
+    fn start(work: &'a Workdir, topic: &'a str, reach: &'a str, parts: &str) -> Self {
+        let line = format!("verify run -d 1h --rate {RATE} --topic {topic} --with {parts} {reach}");
         let report = std::fs::File::create(work.path().join("report")).unwrap();
         let mut command = work.command(&line);
         command.stderr(report.try_clone().unwrap()).stdout(report);
@@ -42,7 +51,7 @@ impl<'a> Checker<'a> {
             work,
             topic,
             reach,
-            has_transactions,
+            has_transactions: parts.contains("transfers"),
             child: command.spawn().unwrap(),
         }
     }
@@ -174,25 +183,27 @@ fn roll_under_load(stored: Option<u16>) {
     match stored {
         Some(version) => drop(old.ok(&format!("cluster upgrade -y --to {version} {reach}"))),
         // The clients of both builds meet the brokers of both.
-        None => checkers.push(Checker::start(&new, "new", &reach, true)),
+        None => checkers.push(Checker::start(&new, "new", &reach, ALL_PARTS)),
     }
-    // Groups and transactions begin with version 2.
-    checkers.push(Checker::start(&old, "old", &reach, stored != Some(1)));
-    let mut await_progress = || await_growth(&mut checkers);
-    await_progress();
+    checkers.push(Checker::start(&old, "old", &reach, old_parts(stored)));
+    await_growth(&mut checkers);
     // Before `cluster upgrade` a broker can go back.
     for (at, is_new) in [(0, true), (1, true), (0, false), (2, true), (0, true)] {
         brokers.remove(at).stop().unwrap();
-        await_progress();
+        await_growth(&mut checkers);
         brokers.insert(at, start(&launch(at, is_new)));
         await_health();
-        await_progress();
+        // This build's checker needs the floor, which the first new broker has brought.
+        if checkers.len() == 1 {
+            checkers.push(Checker::start(&new, "new", &reach, "table"));
+        }
+        await_growth(&mut checkers);
     }
     let raised = new.json(&format!("cluster upgrade -y {reach}"));
     let highest = MetadataVersions::KNOWN.highest.get();
     assert_eq!(raised["before"], FLOOR.get(), "{raised}");
     assert_eq!(raised["now"], highest, "{raised}");
-    await_progress();
+    await_growth(&mut checkers);
     // The workers of one checker must not compete with the load of the other while they finish.
     checkers.iter().for_each(Checker::end_load);
     for checker in checkers {

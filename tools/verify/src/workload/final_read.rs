@@ -135,6 +135,8 @@ async fn read_until(
         .build()
         .await
         .map_err(failed)?;
+    // This reader knows nothing of the ends that its predecessor was told, and a new leader may report a lower one.
+    *place = Place::chosen(place.position());
     while place.position() < end {
         let invoke = recorder.now();
         let batch = match timeout(PATIENCE * 2, reader.next_batch()).await {
