@@ -62,7 +62,10 @@ impl Cluster {
             Fitness::Doubtful => 1,
             Fitness::Unfit => 2,
         };
-        let is_able = |node: &usize| self.can_lead(*node) && !self.ailments.is_hung(*node);
+        // No voter talks to a directory that the metadata does not have for its node.
+        let is_able = |node: &usize| {
+            self.can_lead(*node) && !self.ailments.is_hung(*node) && !self.is_on_other_volume(*node)
+        };
         let mut able: Vec<usize> = (0..self.nodes.len()).filter(is_able).collect();
         let best = able.iter().map(|node| rank(*node)).min();
         able.retain(|node| Some(rank(*node)) == best);

@@ -66,7 +66,7 @@ impl Cluster {
         request: &RegisterBrokerRequest,
     ) -> Result<Option<Vec<MetadataRecord>>, ErrorCode> {
         let known = image.broker(request.node_id);
-        // The product asks in a request of its own, which does not outlive its process.
+        // The product asks in a request of its own. One that outlives its process is not simulated.
         let is_present = request.directory == self.directory_of(number_of(request.node_id));
         if !is_present || known.is_none_or(|known| known.directory == request.directory) {
             return Ok(None);

@@ -211,7 +211,9 @@ impl ActiveController {
     ) -> Result<Decision<Option<JoinClusterResponse>>, ControllerError> {
         self.take_turn(now)?;
         let (registry, session_ms) = (&self.memory.registry, self.settings.session_ms);
-        let has_session = |node| registry.is_alive(node, now.now_ms, session_ms);
+        // A relayed request can outlive its sender, and arrive while the node's own directory is the controller and has not
+        // registered yet. If that is the only voter, nothing could undo its replacement.
+        let has_session = |node| node == self.me || registry.is_alive(node, now.now_ms, session_ms);
         replace_directory(now.image, request, now.next_epoch(), &has_session)
     }
 

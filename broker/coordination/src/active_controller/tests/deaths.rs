@@ -1,8 +1,9 @@
 //! Reports of deaths.
 
-use highwater_protocol::messages::ReportDeathRequest;
+use highwater_protocol::messages::{JoinClusterRequest, ReportDeathRequest};
 
 use super::*;
+use crate::controller::test_cluster::join;
 
 impl Bed {
     fn death_of(&self, id: u32) -> ReportDeathRequest {
@@ -40,6 +41,23 @@ fn a_reported_death_fences_that_broker_at_once_and_no_other() {
     let index = bed.index();
     assert!(bed.report(&report));
     assert_eq!(bed.index(), index, "a repetition writes nothing");
+}
+
+#[test]
+fn a_late_request_replaces_the_directory_of_a_dead_broker_but_never_that_of_the_controller() {
+    let mut bed = Bed::running();
+    let replaced = [1, 2].map(|id| {
+        assert!(bed.report(&bed.death_of(id)));
+        assert_eq!(bed.standing(id), (true, false));
+        let request = JoinClusterRequest {
+            directory: directory(77),
+            ..join(id, Some(id))
+        };
+        let decision = bed.ask(|policy, now| policy.decide_replacement(now, &request));
+        decision.map(|decision| decision.reply.map(|reply| reply.node_id))
+    });
+    let active = ControllerError::FormerDirectoryActive { node_id: node(1) };
+    assert_eq!(replaced, [Err(active), Ok(Some(node(2)))]);
 }
 
 #[test]
