@@ -13,7 +13,7 @@
 ARG PROFILE=dist
 
 # The manifests, and an empty source for each of their targets. This changes far less often than the sources do.
-FROM rust:1.95-bookworm AS outline
+FROM rust:1.100-bookworm AS outline
 LABEL org.opencontainers.image.title=highwater
 WORKDIR /src
 COPY . .
@@ -25,7 +25,7 @@ RUN cargo metadata --no-deps --offline --format-version 1 >/targets.json \
     && find . -type d -empty -delete
 
 # The dependencies alone, so that a change of our own sources does not compile them again.
-FROM rust:1.95-bookworm AS dependencies
+FROM rust:1.100-bookworm AS dependencies
 ARG PROFILE
 # Releases have fat LTO, which saves a tenth of the CPU time of small requests, but needs 4 GB and ten minutes of one core.
 ARG LTO=thin

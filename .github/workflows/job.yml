@@ -31,7 +31,7 @@ jobs:
     timeout-minutes: ${{ inputs.minutes }}
     container:
       # The image that the Dockerfile compiles in.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests create network namespaces, mount loop devices and start containers.
       options: --privileged --init --cgroupns host --volume /dev:/dev --volume /var/lib/docker
     env:

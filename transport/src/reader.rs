@@ -45,7 +45,7 @@ pub(crate) fn spawn(inner: &Arc<Inner>, incoming: Incoming, receiver: Receiver, 
         let reason = tokio::select! {
             biased;
             reason = run(&guard.0, incoming, receiver, spins.then_some(&activity)) => reason,
-            never = activity.spin(SPIN), if spins => match never {},
+            never = activity.spin(SPIN), if spins => never,
         };
         debug!(address = %guard.0.address(), reason, "connection ended");
         guard.0.end(&reason);

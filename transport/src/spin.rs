@@ -4,7 +4,6 @@
 //! wastes a core if the next message comes late, and harms if another thread needs the core. So the thread learns from
 //! each spin whether it paid, and after a failure it sleeps at once for a growing number of times.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -45,7 +44,7 @@ impl Activity {
     }
 
     /// Spins for up to `window` after the turns of connections. Never returns.
-    pub async fn spin(&self, window: Duration) -> Infallible {
+    pub async fn spin(&self, window: Duration) -> ! {
         let mut backoff = Backoff::default();
         loop {
             self.began.notified().await;

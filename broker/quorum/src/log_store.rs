@@ -332,6 +332,7 @@ impl LogStore {
         self.writer.close().await;
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft requires its own error")]
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let mut wait = self.patience().for_operation("reading the metadata log");
         loop {

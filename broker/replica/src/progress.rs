@@ -61,7 +61,7 @@ pub struct Reached {
 }
 
 /// Waiters that are about to be woken.
-type Due = SmallVec<[Waiter; 8]>;
+type Due = SmallVec<Waiter, 8>;
 
 #[derive(Debug, Clone)]
 enum Waiter {

@@ -86,7 +86,7 @@ impl Opened {
         (visitor, admitted): (Visitor, Result<(), AdminError>),
         has_slot: impl Future<Output = bool>,
         timeout: Duration,
-    ) -> Result<Response, std::convert::Infallible> {
+    ) -> Result<Response, !> {
         match self {
             Self::Admin(router) => {
                 let is_health_check = routes::is_health_check(request.uri().path());

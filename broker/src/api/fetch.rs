@@ -293,15 +293,15 @@ enum Progress {
     Marks(Arc<DirtyKeys>),
     /// Registrations with the partitions of the request.
     Watched {
-        partitions: SmallVec<[Arc<Partition>; 2]>,
-        watches: SmallVec<[Watch; 2]>,
+        partitions: SmallVec<Arc<Partition>, 2>,
+        watches: SmallVec<Watch, 2>,
         notify: Arc<Notify>,
     },
 }
 
 impl Progress {
     fn watch(requested: &[Arc<Partition>], is_for_follower: bool) -> Self {
-        let mut partitions: SmallVec<[Arc<Partition>; 2]> = requested.into();
+        let mut partitions: SmallVec<Arc<Partition>, 2> = requested.into();
         // Register only once with a partition that is requested several times.
         partitions.sort_unstable_by_key(Arc::as_ptr);
         partitions.dedup_by(|a, b| Arc::ptr_eq(a, b));

@@ -181,7 +181,7 @@ impl Broker {
         });
         let asked = &mut request.topics[0].partitions[0];
         asked.leader_epoch = Some(EPOCH);
-        asked.last_epoch = Some(EPOCH).filter(|_| offset > 0);
+        asked.last_epoch = (offset > 0).then_some(EPOCH);
         asked.durable_end = Some(Offset::new(offset));
         request
     }

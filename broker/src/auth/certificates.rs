@@ -66,7 +66,7 @@ pub fn load_certificates(config: &BrokerConfig) -> Result<BrokerTls, Certificate
 }
 
 fn files(config: &BrokerConfig) -> Option<BrokerFiles> {
-    let tls = Some(config.tls.clone()).filter(|_| config.security_mode() != SecurityMode::Off)?;
+    let tls = (config.security_mode() != SecurityMode::Off).then(|| config.tls.clone())?;
     let pair = |(certificate, key)| KeyFiles { certificate, key };
     Some(BrokerFiles {
         node: tls.node_certificate.zip(tls.node_key).map(pair)?,

@@ -22,13 +22,12 @@ mod promise;
 mod seed;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use highwater_config::BrokerConfig;
 use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::Decoder;
@@ -200,7 +199,7 @@ impl Newcomer {
         let me = Arc::new(Answerer::new(self.introduction()));
         tokio::select! {
             settled = self.find_cluster(resolver, &me.promise, readiness) => settled,
-            never = answer_peers(asked, &me) => match never {},
+            never = answer_peers(asked, &me) => never,
         }
     }
 
@@ -652,27 +651,24 @@ pub(super) async fn answering<T>(
     });
     tokio::select! {
         done = work => done,
-        never = answer_peers(asked, &me) => match never {},
+        never = answer_peers(asked, &me) => never,
     }
 }
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
-/// Never returns.
-async fn answer_peers(asked: Asked<'_>, me: &Arc<Answerer>) -> Infallible {
+async fn answer_peers(asked: Asked<'_>, me: &Arc<Answerer>) -> ! {
     let (secured, certificates) = asked.secured.unzip();
-    tokio::select! {
-        never = answer_at(asked.plain, None, me) => never,
-        never = answer_at(secured, certificates, me) => never,
-    }
+    let plain = answer_at(asked.plain, None, me);
+    join(plain, answer_at(secured, certificates, me)).await.0
 }
 
 async fn answer_at(
     listener: Option<&TcpListener>,
     certificates: Option<&Arc<Certificates>>,
     me: &Arc<Answerer>,
-) -> Infallible {
+) -> ! {
     let Some(listener) = listener else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     let asking = PendingConnections::new(ASKING_MAX);
     loop {

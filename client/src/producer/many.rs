@@ -105,6 +105,7 @@ impl Producer {
     /// # Cancel safety
     /// Not cancel safe: records that were enqueued before the future was dropped are delivered, the
     /// others are not, and the caller cannot distinguish them. Buffer space is never lost.
+    #[expect(clippy::result_large_err, reason = "programs use the error's fields")]
     pub async fn enqueue_many<'r, I>(
         &self,
         topic: &str,

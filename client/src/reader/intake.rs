@@ -265,7 +265,7 @@ impl Intake {
                 read.add(frame.header.record_count.into());
                 let batch = ReadBatch::new(frame, records);
                 let is_empty = may_lack_all && batch.records().next().is_none();
-                Ok(Some(batch).filter(|_| !is_empty))
+                Ok((!is_empty).then_some(batch))
             }
             Err(_) if frame.server.is_follower => {
                 self.core.reread_at_leader(frame.key, frame.from);

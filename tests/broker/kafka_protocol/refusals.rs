@@ -149,7 +149,7 @@ impl Scene {
         let is_left = |at: &usize| *at != position && errors[*at] != 0;
         let left = (0..keys.len()).filter(is_left).map(|at| keys[at]);
         let mut left: Vec<_> = left
-            .chain([b'd'])
+            .chain(*b"d")
             .enumerate()
             .map(|(at, key)| self.numbered(good(key), 1, at))
             .collect();

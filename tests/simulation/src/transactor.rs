@@ -521,7 +521,7 @@ impl Cluster {
             Ok(Reply::Identity(next)) => {
                 let needs_another = this.is_older() && this.is_in_doubt;
                 let reads_offsets = reads_offsets && !needs_another;
-                this.identity = Some(next).filter(|_| !needs_another);
+                this.identity = (!needs_another).then_some(next);
                 if !this.is_older() || needs_another {
                     this.sequences.clear();
                 }

@@ -276,7 +276,7 @@ async fn unless_stopped<T>(
 ) -> Option<T> {
     tokio::select! {
         started = start => Some(started),
-        never = systemd.keep_starting() => match never {},
+        never = systemd.keep_starting() => never,
         name = signals.next() => {
             tracing::info!("{name} during the start: stopping");
             None

@@ -75,7 +75,6 @@ use crate::args::{Cli, Verb};
 use crate::exit::{Exit, Failure, Outcome};
 
 /// Runs the command that the arguments of the process name.
-#[must_use]
 pub fn main() -> ExitCode {
     if std::env::args_os()
         .next()

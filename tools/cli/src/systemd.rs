@@ -1,6 +1,5 @@
 //! Reports the state of a broker to systemd, for units with `Type=notify` (`man 3 sd_notify`).
 
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io;
@@ -45,7 +44,7 @@ impl Systemd {
 
     /// Extends the time limit of the start until the future is dropped. Neither a recovery nor the wait for other
     /// brokers has a bound, and a kill would only make them begin again.
-    pub(crate) async fn keep_starting(&self) -> Infallible {
+    pub(crate) async fn keep_starting(&self) -> ! {
         let began = Instant::now();
         loop {
             self.send(&format!(

@@ -8,7 +8,7 @@ use axum::response::Response;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use highwater_client::{ErrorCode, PartitionOutcome};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::{self, Page, Section, Tone};
 use crate::problem::Problem;
@@ -16,7 +16,7 @@ use crate::visit::{Answer, Visit};
 
 /// What an action would do.
 pub(crate) struct Plan<'a> {
-    effect: Markup,
+    effect: Html,
     command: String,
     /// Does nothing until it is polled.
     work: BoxFuture<'a, Answer>,
@@ -27,7 +27,7 @@ pub(crate) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(crate) fn new(
-        effect: Markup,
+        effect: Html,
         command: String,
         work: impl Future<Output = Answer> + Send + 'a,
     ) -> Self {
@@ -73,7 +73,7 @@ pub(crate) struct Action {
     title: String,
     button: &'static str,
     back: String,
-    inputs: Markup,
+    inputs: Html,
     is_dangerous: bool,
     is_long: bool,
     typed: Option<String>,
@@ -92,14 +92,14 @@ impl Action {
             title: title.into(),
             button,
             back,
-            inputs: Markup::default(),
+            inputs: Html::default(),
             is_dangerous: false,
             is_long: false,
             typed: None,
         }
     }
 
-    pub(crate) fn inputs(mut self, inputs: Markup) -> Self {
+    pub(crate) fn inputs(mut self, inputs: Html) -> Self {
         self.inputs = inputs;
         self
     }
@@ -164,8 +164,8 @@ impl Action {
         Ok(self.show(visit, status, &preview))
     }
 
-    fn show(&self, visit: &Visit, status: StatusCode, preview: &Markup) -> Response {
-        let has_inputs = self.inputs.0.contains("<label");
+    fn show(&self, visit: &Visit, status: StatusCode, preview: &Html) -> Response {
+        let has_inputs = self.inputs.clone().into_string().contains("<label");
         let body = html! {
             (look::heading(self.section, &self.title, html! {}))
             form.stack.action method="post" action=(visit.path) autocomplete="off" data-preview data-long[self.is_long] {
@@ -192,7 +192,7 @@ impl Action {
 }
 
 /// A line of text with its label. Its value is that of the request, or else `initial`.
-pub(crate) fn input(visit: &Visit, name: &str, label: &str, initial: &str, help: &str) -> Markup {
+pub(crate) fn input(visit: &Visit, name: &str, label: &str, initial: &str, help: &str) -> Html {
     let value = visit.fields.all(name).next().unwrap_or(initial);
     html! {
         label {
@@ -209,7 +209,7 @@ pub(crate) fn select<V: AsRef<str>, T: AsRef<str>>(
     name: &str,
     label: &str,
     options: impl IntoIterator<Item = (V, T)>,
-) -> Markup {
+) -> Html {
     let chosen = visit.fields.text(name);
     html! {
         label {
@@ -223,14 +223,14 @@ pub(crate) fn select<V: AsRef<str>, T: AsRef<str>>(
     }
 }
 
-pub(crate) fn checkbox(visit: &Visit, name: &str, label: &str) -> Markup {
+pub(crate) fn checkbox(visit: &Visit, name: &str, label: &str) -> Html {
     html! {
         label.check { input type="checkbox" name=(name) value="1" checked[visit.fields.has(name)]; " " (label) }
     }
 }
 
 /// Carries a field of the address through the form.
-pub(crate) fn hidden(visit: &Visit, name: &str) -> Markup {
+pub(crate) fn hidden(visit: &Visit, name: &str) -> Html {
     html! { input type="hidden" name=(name) value=(visit.fields.text(name)); }
 }
 

@@ -3,7 +3,6 @@
 //! A connection does not poll a body while the browser does not read. So a task of its own holds the data and the permits,
 //! and can give them up when the session ends.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -34,7 +33,7 @@ pub(crate) fn streamed<F: Future<Output = ()> + Send + 'static>(
     });
     Body::from_stream(futures_util::stream::poll_fn(move |context| {
         let polled = receiver.poll_recv(context);
-        polled.map(|chunk| chunk.map(Ok::<_, Infallible>))
+        polled.map(|chunk| chunk.map(Ok::<_, !>))
     }))
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_client::ClusterId;
-use maud::{DOCTYPE, Markup, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 
 pub(crate) use self::chart::chart;
 pub(crate) use self::listing::Listing;
@@ -122,14 +122,14 @@ impl Page {
         self
     }
 
-    pub(crate) fn render(mut self, visit: &Visit, body: impl Render) -> Response {
+    pub(crate) fn render(mut self, visit: &Visit, body: impl ToHtml) -> Response {
         (self.refresh, self.doctor) = (visit.refresh(), visit.doctor_command());
         let note = visit.viewer.session.take_note(visit.fields.text("done"));
         let top = Header::of(&visit.viewer, visit.allow);
-        self.render_with(&top, note, &body.render())
+        self.render_with(&top, note, &body.to_html())
     }
 
-    pub(crate) fn render_with(self, top: &Header, note: Option<String>, body: &Markup) -> Response {
+    pub(crate) fn render_with(self, top: &Header, note: Option<String>, body: &Html) -> Response {
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -161,7 +161,7 @@ impl Page {
         (self.status, kind, page.into_string()).into_response()
     }
 
-    fn top(&self, top: &Header) -> Markup {
+    fn top(&self, top: &Header) -> Html {
         html! {
             header.top {
                 a.brand href="/" { img src=(assets::ICON.address()) alt="" width="22" height="22"; "Highwater" }
@@ -197,7 +197,7 @@ impl Page {
 }
 
 /// `live.js` shows this while it cannot update the page.
-fn outage(doctor: &str) -> Markup {
+fn outage(doctor: &str) -> Html {
     let text = html! {
         b { "The console does not answer, so this page is out of date." }
         " The process that serves it may have ended. Open the console of another broker, or run "
@@ -206,7 +206,7 @@ fn outage(doctor: &str) -> Markup {
     notice(Tone::Bad, text)
 }
 
-fn keys() -> Markup {
+fn keys() -> Html {
     html! {
         dialog #keys aria-labelledby="keys-title" {
             h2 #keys-title { "Keyboard shortcuts" }
@@ -242,34 +242,34 @@ impl Tone {
     }
 
     /// The style sheet draws it: fonts disagree about such signs.
-    pub(crate) fn sign(self) -> Markup {
+    pub(crate) fn sign(self) -> Html {
         html! { i class={ "sign " (self.class()) } aria-hidden="true" {} }
     }
 }
 
-pub(crate) fn state(tone: Tone, text: impl Render) -> Markup {
+pub(crate) fn state(tone: Tone, text: impl ToHtml) -> Html {
     html! { span class={ "state " (tone.class()) } { (tone.sign()) (text) } }
 }
 
-pub(crate) fn notice(tone: Tone, text: impl Render) -> Markup {
+pub(crate) fn notice(tone: Tone, text: impl ToHtml) -> Html {
     html! {
         div class={ "notice " (tone.class()) } role=[(tone == Tone::Bad).then_some("alert")] { (tone.sign()) div { (text) } }
     }
 }
 
 /// Says that a part of a page is missing, and why.
-pub(crate) fn missing(what: &str, reason: impl std::fmt::Display) -> Markup {
+pub(crate) fn missing(what: &str, reason: impl std::fmt::Display) -> Html {
     let text = sentence(&format!("{what} cannot be shown: {reason}"));
     notice(Tone::Quiet, text)
 }
 
 /// A command or a piece of code, with a button that copies it.
-pub(crate) fn command(text: &str) -> Markup {
+pub(crate) fn command(text: &str) -> Html {
     html! { div.command { pre { (text) } button type="button" data-copy=(text) { "Copy" } } }
 }
 
 /// The title of a page with its buttons, behind a link to its section unless it is that section's own page.
-pub(crate) fn heading(section: Section, title: &str, buttons: impl Render) -> Markup {
+pub(crate) fn heading(section: Section, title: &str, buttons: impl ToHtml) -> Html {
     let mut all = SECTIONS.iter();
     let above = all.find(|(own, _, name, _)| *own == section && *name != title);
     html! {
@@ -284,7 +284,7 @@ pub(crate) fn heading(section: Section, title: &str, buttons: impl Render) -> Ma
 }
 
 /// Links to the sibling pages, each an address and a name.
-pub(crate) fn tabs(tabs: &[(String, &str)], current: &str) -> Markup {
+pub(crate) fn tabs(tabs: &[(String, &str)], current: &str) -> Html {
     html! {
         nav.tabs aria-label="Tabs" {
             @for (address, name) in tabs {
@@ -295,31 +295,31 @@ pub(crate) fn tabs(tabs: &[(String, &str)], current: &str) -> Markup {
 }
 
 /// A button that leads to an action, if the viewer may change things.
-pub(crate) fn button(visit: &Visit, address: &str, text: &str) -> Markup {
+pub(crate) fn button(visit: &Visit, address: &str, text: &str) -> Html {
     html! { @if visit.allows(Allow::Changes) { a.button href=(address) { (text) "…" } } }
 }
 
 /// The same as a link, for the rows of a table.
-pub(crate) fn link(visit: &Visit, address: &str, text: &str) -> Markup {
+pub(crate) fn link(visit: &Visit, address: &str, text: &str) -> Html {
     html! { @if visit.allows(Allow::Changes) { a.act href=(address) { (text) "…" } } }
 }
 
 /// A large number with its name.
-pub(crate) fn figure(name: &str, value: impl Render) -> Markup {
+pub(crate) fn figure(name: &str, value: impl ToHtml) -> Html {
     html! { dl { dt { (name) } dd { (value) } } }
 }
 
 /// A table. The name of a column of numbers begins with `#`; the column of actions has no name.
-pub(crate) fn table(columns: &[&str], rows: impl Render) -> Markup {
+pub(crate) fn table(columns: &[&str], rows: impl ToHtml) -> Html {
     let heads = html! { @for name in columns { (column(name)) } };
     table_with(heads, rows)
 }
 
-pub(crate) fn table_with(heads: impl Render, rows: impl Render) -> Markup {
+pub(crate) fn table_with(heads: impl ToHtml, rows: impl ToHtml) -> Html {
     html! { div.scroll { table data-rows { thead { tr { (heads) } } tbody { (rows) } } } }
 }
 
-pub(crate) fn column(name: &str) -> Markup {
+pub(crate) fn column(name: &str) -> Html {
     html! {
         @match name.strip_prefix('#') {
             Some(name) => th.n scope="col" { (name) },
@@ -330,12 +330,12 @@ pub(crate) fn column(name: &str) -> Markup {
 }
 
 /// A cell with a number, or a dash.
-pub(crate) fn cell(value: Option<impl Render>) -> Markup {
+pub(crate) fn cell(value: Option<impl ToHtml>) -> Html {
     html! { @match value { Some(value) => td.n { (value) }, None => td.n.muted { (NONE) } } }
 }
 
 /// A bar for a share, which turns to a warning above `high` percent.
-pub(crate) fn share(part: u64, whole: u64, high: u8) -> Markup {
+pub(crate) fn share(part: u64, whole: u64, high: u8) -> Html {
     let percent = (u128::from(part) * 100 / u128::from(whole.max(1))).min(100);
     html! {
         span.share {
@@ -346,7 +346,7 @@ pub(crate) fn share(part: u64, whole: u64, high: u8) -> Markup {
 }
 
 /// Text in which names stand between backticks, as in the documentation of settings.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     html! {
         @for (at, piece) in text.split('`').enumerate() {
             @if at % 2 == 1 { code { (piece) } } @else { (piece) }

@@ -5,7 +5,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use highwater_client::{AdminError, ConnectError, ErrorCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::guard;
 use crate::look::{self, Header, Page, Section, Tone};
@@ -36,7 +36,7 @@ impl Problem {
     }
 
     /// As a part of a page whose form is not sent yet.
-    pub(crate) fn preview(&self) -> Markup {
+    pub(crate) fn preview(&self) -> Html {
         match self.status {
             StatusCode::UNPROCESSABLE_ENTITY => html! { p.muted { (self.message) } },
             _ => self.notice(),
@@ -77,7 +77,7 @@ impl Problem {
     }
 
     /// As a part of a page.
-    pub(crate) fn notice(&self) -> Markup {
+    pub(crate) fn notice(&self) -> Html {
         let text = html! { (self.message) @if let Some(hint) = &self.hint { " " (hint) } };
         look::notice(Tone::Bad, text)
     }

@@ -3,7 +3,6 @@
 //! When all places are taken, a new connection closes the oldest one of the address that has the most. So a flood from one
 //! address closes only its own connections, and a browser opens a closed one again.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +89,7 @@ async fn serve(stream: TcpStream, remote: SocketAddr, state: Arc<State>) {
                 };
                 peer.owner = known_owner.get_or_try_init(find).await.ok().copied();
             }
-            Ok::<_, Infallible>(dispatch::answer(state, peer, request.map(Body::new)).await)
+            Ok::<_, !>(dispatch::answer(state, peer, request.map(Body::new)).await)
         }
     });
     let stream = TokioIo::new(TimedStream::new(stream, WRITE_TIMEOUT));

@@ -83,10 +83,10 @@ impl Expiry {
         }
         let mut expiry = Self::default();
         let found = admin.list_partition_offsets(topic, &wanted).await?;
-        for found in found.chunks_exact(3) {
-            let partition = found[0].partition;
-            let [start, end] = [&found[0], &found[2]].map(|one| one.offset.unwrap_or_default());
-            let mut kept = found[1].offset.unwrap_or(end);
+        for [start, kept, end] in found.as_chunks().0 {
+            let partition = start.partition;
+            let [start, end] = [start, end].map(|one| one.offset.unwrap_or_default());
+            let mut kept = kept.offset.unwrap_or(end);
             if let Some(fitting) = &fitting {
                 // If the size is unknown, all records may go.
                 let records = fitting.get(&partition).copied().unwrap_or(0);

@@ -7,7 +7,7 @@ use highwater_client::Acl;
 pub struct Pattern(String);
 
 impl std::str::FromStr for Pattern {
-    type Err = std::convert::Infallible;
+    type Err = !;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(Self(text.to_owned()))
     }

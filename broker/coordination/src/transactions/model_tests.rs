@@ -391,7 +391,7 @@ impl World {
     fn end(&mut self) {
         self.is_calm = true;
         self.host.refuses = false;
-        let finished: Vec<_> = self.producers.drain(..).collect();
+        let finished: Vec<_> = std::mem::take(&mut self.producers);
         self.network
             .retain(|message| !matches!(message, Message::ToProducer(..)));
         for _ in 0..2_000 {

@@ -43,7 +43,7 @@ const FROM_FILE_BYTES_MIN: usize = 64 << 10;
 pub(super) struct Found {
     pub(super) topics: Vec<FetchTopicResult>,
     /// The readable partitions, which the request can wait for.
-    pub(super) partitions: SmallVec<[Arc<Partition>; 2]>,
+    pub(super) partitions: SmallVec<Arc<Partition>, 2>,
     /// An empty list from the previous look, for the results of the next topic.
     pub(super) spare: Vec<FetchPartitionResult>,
     pub(super) cold: Vec<Cold>,

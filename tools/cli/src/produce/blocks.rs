@@ -115,7 +115,7 @@ pub(crate) fn records<'a>(
         [byte] => Some(*byte),
         _ => None,
     };
-    let mut rest = Some(body).filter(|_| !block.is_empty());
+    let mut rest = (!block.is_empty()).then_some(body);
     std::iter::from_fn(move || {
         let body = rest?;
         let found = match single {

@@ -1,7 +1,5 @@
 //! `highwater queue create` and `config`
 
-use std::convert::Infallible;
-
 use clap::{Args, Subcommand};
 use highwater_client::{NewQueue, TopicName};
 use highwater_protocol::messages::{AlterQueueRequest, ConfigChange, QueueAction};
@@ -53,7 +51,7 @@ fn parse_setting(text: &str) -> Result<(String, String), String> {
     Ok((change.key, change.value.unwrap_or_default()))
 }
 
-fn parse_key(name: &str) -> Result<String, Infallible> {
+fn parse_key(name: &str) -> Result<String, !> {
     Ok(kafka::native_key(name).to_owned())
 }
 

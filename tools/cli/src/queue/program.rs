@@ -3,7 +3,6 @@
 mod stderr;
 mod variables;
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -42,12 +41,12 @@ impl Program {
         let instruct = async {
             // If the keeper is gone, its reports say so.
             let _ = self.instruct(orders, job).await;
-            std::future::pending::<Infallible>().await
+            std::future::pending::<!>().await
         };
         let ended = tokio::select! {
             ended = read_reports(reports) => ended,
-            never = instruct => match never {},
-            never = stderr.forward() => match never {},
+            never = instruct => never,
+            never = stderr.forward() => never,
         };
         stderr.read_rest().await;
         (ended, stderr)

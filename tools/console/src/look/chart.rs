@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{NONE, joined, span};
 
@@ -19,7 +19,7 @@ pub(crate) fn chart(
     points: &[(i64, f64)],
     format: fn(f64) -> String,
     detail: &str,
-) -> Markup {
+) -> Html {
     let (first, (end, now)) = match (points.first(), points.last()) {
         (Some(first), Some(last)) => (first.0, *last),
         _ => return html! { figure.chart { figcaption { span { (name) } b.muted { (NONE) } } } },

@@ -1,6 +1,6 @@
 //! Long lists: filtered, sorted and cut into pages by the server, with their state in the address.
 
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use super::number;
 use crate::address;
@@ -24,7 +24,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The field for the filter, and further controls.
-    pub(crate) fn toolbar(&self, label: &str, more: impl Render) -> Markup {
+    pub(crate) fn toolbar(&self, label: &str, more: impl ToHtml) -> Html {
         let fields = &self.visit.fields;
         html! {
             form.toolbar action=(self.visit.path) role="search" data-filter {
@@ -43,7 +43,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The head of a column that sorts. Numbers, whose `name` begins with `#`, come largest first.
-    pub(crate) fn column(&self, name: &str, key: &str) -> Markup {
+    pub(crate) fn column(&self, name: &str, key: &str) -> Html {
         let is_number = name.starts_with('#');
         let order = if is_number { "descending" } else { "ascending" };
         html! {
@@ -54,7 +54,7 @@ impl<'a> Listing<'a> {
     }
 
     /// The rows of this page, and the links to the other pages.
-    pub(crate) fn page<'r, T>(&self, rows: &'r [T]) -> (&'r [T], Markup) {
+    pub(crate) fn page<'r, T>(&self, rows: &'r [T]) -> (&'r [T], Html) {
         let last = rows.len().div_ceil(ROWS).max(1);
         let page = self.visit.fields.text("page").parse().unwrap_or(1_usize);
         let page = page.clamp(1, last);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_client::Timestamp;
 use highwater_client::moment::format_timestamp;
 pub(crate) use highwater_diagnosis::text::bytes;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// `1,204`
 pub(crate) fn number(value: u64) -> String {
@@ -60,7 +60,7 @@ pub(crate) fn span(duration: Duration) -> String {
 }
 
 /// A point in time, in UTC. `live.js` puts it into the viewer's zone.
-pub(crate) fn time(millis: i64) -> Markup {
+pub(crate) fn time(millis: i64) -> Html {
     let exact = format_timestamp(Timestamp::from_millis(millis));
     html! {
         @match exact.split_once('.') {
@@ -94,6 +94,6 @@ mod tests {
         assert_eq!(spans.map(span), texts);
         let latencies = [400.0, 9_990.0, 999_900.0].map(micros);
         assert_eq!(latencies, ["0.4 ms", "10 ms", "1.0 s"]);
-        assert_eq!(time(i64::MAX).0, i64::MAX.to_string());
+        assert_eq!(time(i64::MAX).into_string(), i64::MAX.to_string());
     }
 }

@@ -11,7 +11,7 @@ use std::fmt::Debug;
 use axum::response::Response;
 use highwater_client::{AdminError, LoadQuery};
 use highwater_diagnosis::Scope;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::{self, Page, Section, Tone};
 use crate::visit::{Problem, Visit};
@@ -20,8 +20,8 @@ use crate::visit::{Problem, Visit};
 async fn tab(
     visit: &Visit,
     name: &str,
-    button: Markup,
-    content: Result<Markup, AdminError>,
+    button: Html,
+    content: Result<Html, AdminError>,
 ) -> Response {
     let tabs = [
         ("/access", "Users"),
@@ -76,7 +76,7 @@ fn word(variant: impl Debug) -> String {
 }
 
 /// A choice among variants.
-fn select<T: Debug>(visit: &Visit, name: &str, label: &str, all: &[T]) -> Markup {
+fn select<T: Debug>(visit: &Visit, name: &str, label: &str, all: &[T]) -> Html {
     let options = all.iter().map(|one| (word(one), word(one)));
     crate::action::select(visit, name, label, options)
 }

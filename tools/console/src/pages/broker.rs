@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use highwater_client::{BrokerDescription, BrokerLoad, ClusterDescription, LoadPeriod, NodeId};
 use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{brokers, load, topic};
 use crate::address;
@@ -68,7 +68,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
 }
 
 /// The disk and the links of a broker that are not sound.
-fn troubles(node: NodeId, faults: &Faults) -> Markup {
+fn troubles(node: NodeId, faults: &Faults) -> Html {
     let mut parts = vec![("Its disk".to_owned(), faults.disk(node))];
     for (from, to, condition) in faults.links_of(node) {
         parts.push((format!("Calls of broker {from} to broker {to}"), condition));
@@ -85,7 +85,7 @@ fn troubles(node: NodeId, faults: &Faults) -> Markup {
     }
 }
 
-fn charts(reading: &Reading) -> Markup {
+fn charts(reading: &Reading) -> Html {
     let load = &reading.load;
     let chart = |name, value: fn(&LoadPeriod) -> f64, format, detail: String| {
         let periods = load.history.iter().chain([&load.current]);
@@ -113,7 +113,7 @@ fn about(
     broker: &BrokerDescription,
     cluster: &ClusterDescription,
     load: Option<&BrokerLoad>,
-) -> Markup {
+) -> Html {
     let role = match broker.voter {
         _ if cluster.controller_id == Some(broker.node_id) => "controller",
         true => "voter",
@@ -141,7 +141,7 @@ fn about(
     }
 }
 
-fn requests(load: &BrokerLoad) -> Markup {
+fn requests(load: &BrokerLoad) -> Html {
     let mut apis: Vec<_> = load.apis.iter().collect();
     apis.sort_by_key(|api| (Reverse(api.latency.count), &api.api));
     let rows = html! {
@@ -161,7 +161,7 @@ fn requests(load: &BrokerLoad) -> Markup {
 }
 
 /// Those with problems come first, and the internal ones last.
-fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Markup {
+fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Html {
     let all = survey.topics.iter().flatten();
     let all = all.flat_map(|topic| {
         let partitions = topic.partitions.iter();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{BrokerDescription, NodeId};
 use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::load;
 use crate::address;
@@ -24,7 +24,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     Ok(Page::new(Section::Brokers, "Brokers").render(&visit, body))
 }
 
-pub(super) fn table(survey: &Survey) -> Markup {
+pub(super) fn table(survey: &Survey) -> Html {
     let cluster = match &survey.cluster {
         Ok(cluster) => cluster,
         Err(gap) => return look::missing("the brokers", gap),
@@ -68,13 +68,13 @@ pub(super) fn table(survey: &Survey) -> Markup {
     look::table(&columns, rows)
 }
 
-pub(super) fn disk(broker: &BrokerDescription) -> Option<Markup> {
+pub(super) fn disk(broker: &BrokerDescription) -> Option<Html> {
     let (free, total) = broker.disk_free_bytes.zip(broker.disk_total_bytes)?;
     let used = total.saturating_sub(free);
     Some(look::share(used, total, DISK_PERCENT_HIGH))
 }
 
-pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
+pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Html {
     let load = survey.loads.get(&broker.node_id);
     let has_responded = load.map(Result::is_ok);
     let runs = broker.fenced && survey.shows_life(broker.node_id);
@@ -97,7 +97,7 @@ pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
 }
 
 /// The disk of a broker and the worst of its links, if they are slow or down.
-fn troubles(node: NodeId, faults: &Faults) -> Markup {
+fn troubles(node: NodeId, faults: &Faults) -> Html {
     let link = faults
         .links_of(node)
         .map(|(_, _, condition)| condition)

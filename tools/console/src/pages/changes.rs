@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_client::{BalanceStatus, MoveReason, PlannedMove, QuorumDescription};
 use highwater_diagnosis::{Scope, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::brokers;
 use crate::address;
@@ -41,14 +41,14 @@ pub(super) async fn page(visit: Visit) -> Answer {
 }
 
 /// The partition, and its brokers before and after.
-fn route(one: &PlannedMove) -> Markup {
+fn route(one: &PlannedMove) -> Html {
     html! {
         td.name { a href={ (address::topic(&one.topic)) "/partitions" } { (one.topic) "/" (one.partition) } }
         td.nowrap { (look::joined(&one.from, ", ")) " → " (look::joined(&one.to, ", ")) }
     }
 }
 
-fn moves(visit: &Visit, status: &BalanceStatus) -> Markup {
+fn moves(visit: &Visit, status: &BalanceStatus) -> Html {
     let (shown, pager) = Listing::new(visit).page(&status.moves);
     // Every new controller begins in safe mode.
     let has_work = !shown.is_empty()
@@ -87,7 +87,7 @@ fn moves(visit: &Visit, status: &BalanceStatus) -> Markup {
     }
 }
 
-fn absent(visit: &Visit, survey: &Survey, status: &BalanceStatus) -> Markup {
+fn absent(visit: &Visit, survey: &Survey, status: &BalanceStatus) -> Html {
     let rows = html! {
         @for node in &status.absent {
             @let lack = survey.lack_of_successors(node.node_id);
@@ -109,7 +109,7 @@ fn absent(visit: &Visit, survey: &Survey, status: &BalanceStatus) -> Markup {
     html! { @if !status.absent.is_empty() { h2 { "Absent brokers" } (look::table(&["Broker", "#Replicas", "Healing", ""], rows)) } }
 }
 
-fn quorum(quorum: &QuorumDescription) -> Markup {
+fn quorum(quorum: &QuorumDescription) -> Html {
     let rows = html! {
         @for member in &quorum.members {
             tr data-key=(member.node_id) {

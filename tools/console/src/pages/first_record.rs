@@ -2,13 +2,13 @@
 
 use highwater_client::Listener;
 use highwater_diagnosis::Survey;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::Allow;
 use crate::look;
 use crate::visit::Visit;
 
-pub(super) fn help(visit: &Visit, survey: &Survey) -> Markup {
+pub(super) fn help(visit: &Visit, survey: &Survey) -> Html {
     let own = visit.cluster().map_or("", |cluster| &cluster.shown_address);
     let is_closed = visit.cluster().is_some_and(|one| one.client.tls.is_some());
     let shell = format!(

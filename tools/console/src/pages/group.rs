@@ -8,7 +8,7 @@ use highwater_client::{
     GroupDescription, GroupEngine, GroupMember, GroupPosition, PartitionName, Timestamp,
 };
 use highwater_diagnosis::{Group, GroupScope};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::groups;
 use crate::look::{self, Listing, Page, Section, Tone};
@@ -90,7 +90,7 @@ fn row(
     member: Option<&GroupMember>,
     position: Option<&GroupPosition>,
     now: Timestamp,
-) -> Markup {
+) -> Html {
     let topic = address::topic(&at.topic);
     let committed = position.and_then(|position| position.committed).map(|offset| {
         let text = look::number(offset.get());
@@ -114,13 +114,13 @@ fn row(
 }
 
 /// Members often share the name of their client, so the end of the id tells them apart.
-fn label(member: &GroupMember) -> Markup {
+fn label(member: &GroupMember) -> Html {
     let id = &member.id;
     let end = &id[id.floor_char_boundary(id.len().saturating_sub(6))..];
     html! { (member.instance.as_ref().unwrap_or(&member.client_name)) " " small.mono { (end) } }
 }
 
-fn members(group: &GroupDescription) -> Markup {
+fn members(group: &GroupDescription) -> Html {
     let rows = html! {
         @for member in group.members.iter().take(MEMBERS_SHOWN) {
             tr {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_client::{GroupState, Timestamp};
 use highwater_diagnosis::{Gap, Group, GroupScope, Lag, Pace, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
@@ -67,7 +67,7 @@ fn rows<'a>(survey: &'a Survey, listing: &Listing<'_>) -> Vec<&'a Group> {
     rows
 }
 
-fn row(group: &Group, now: Timestamp) -> Markup {
+fn row(group: &Group, now: Timestamp) -> Html {
     let (lag, topics) = (group.lag(), group.topics());
     html! {
         tr data-key={ "=" (group.name) } {
@@ -86,7 +86,7 @@ fn row(group: &Group, now: Timestamp) -> Markup {
 }
 
 /// Which groups may be missing from a survey.
-pub(super) fn gaps(survey: &Survey) -> Markup {
+pub(super) fn gaps(survey: &Survey) -> Html {
     html! {
         @match &survey.groups {
             Err(gap) => (look::missing("the groups", gap)),
@@ -99,14 +99,14 @@ pub(super) fn gaps(survey: &Survey) -> Markup {
 }
 
 /// Says how many groups may be missing among the readers of a topic.
-pub(super) fn unexamined(survey: &Survey) -> Markup {
+pub(super) fn unexamined(survey: &Survey) -> Html {
     let is_unasked = |group: &&Group| matches!(group.positions, Err(Gap::NotAsked));
     let others = survey.all_groups().filter(is_unasked).count();
     let what = format!("the topics of {}", look::count(others, "group"));
     html! { @if others > 0 { (look::missing(&what, "there are too many groups")) } }
 }
 
-pub(super) fn state(state: GroupState) -> Markup {
+pub(super) fn state(state: GroupState) -> Html {
     match state {
         GroupState::Stable => look::state(Tone::Good, "stable"),
         GroupState::Assigning => look::state(Tone::Warning, "assigning"),
@@ -121,7 +121,7 @@ pub(super) fn records_behind(lag: &Lag) -> String {
     format!("{at_least}{}", look::number(lag.records))
 }
 
-pub(super) fn lag_cells(lag: Option<&Lag>) -> Markup {
+pub(super) fn lag_cells(lag: Option<&Lag>) -> Html {
     html! { (look::cell(lag.map(records_behind))) (look::cell(lag.map(|lag| look::span(lag.time)))) }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use highwater_client::{BrokerLoad, ClusterRates, LoadQuery, sum_current, sum_history};
 use highwater_diagnosis::Survey;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look;
 use crate::visit::{PART_TIMEOUT, Visit, lifetime};
@@ -32,7 +32,7 @@ pub(super) async fn ask(
 }
 
 /// What is written and read, and how fast the brokers acknowledge it.
-pub(super) fn charts(loads: &[&BrokerLoad]) -> Markup {
+pub(super) fn charts(loads: &[&BrokerLoad]) -> Html {
     let now = sum_current(loads.iter().copied());
     let mut rates = sum_history(loads.iter().copied());
     rates.push(now);
@@ -55,7 +55,7 @@ pub(super) fn charts(loads: &[&BrokerLoad]) -> Markup {
 }
 
 /// A rate, which is quiet while nothing happens.
-pub(super) fn rate_cell(bytes_per_second: Option<f64>) -> Markup {
+pub(super) fn rate_cell(bytes_per_second: Option<f64>) -> Html {
     match bytes_per_second {
         Some(rate) if rate <= 0.0 => html! { td.n.muted { "0" } },
         other => look::cell(other.map(look::rate)),

@@ -9,7 +9,7 @@ use highwater_diagnosis::{
     Finding, Gap, Scope, Severity, State, Subject, Survey, TOPICS_HIDDEN, findings,
     may_miss_topics, unchecked, verdict,
 };
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use super::{brokers, first_record, load, topics};
@@ -81,7 +81,7 @@ async fn has_hidden_topics(visit: &Visit) -> bool {
     visit.viewer.session.until.is_some() && *visit.cached("hidden topics", asking.boxed()).await
 }
 
-fn without_rights(survey: &Survey) -> Markup {
+fn without_rights(survey: &Survey) -> Html {
     html! {
         section.empty {
             h1 { "Welcome" }
@@ -94,7 +94,7 @@ fn without_rights(survey: &Survey) -> Markup {
     }
 }
 
-fn totals(survey: &Survey) -> Markup {
+fn totals(survey: &Survey) -> Html {
     let total = |name, address, value: Option<String>| {
         let link = html! { a href=(address) { (value.as_deref().unwrap_or(look::NONE)) } };
         look::figure(name, link)
@@ -129,7 +129,7 @@ fn totals(survey: &Survey) -> Markup {
 }
 
 /// The size of all logs, and when the first disk will be full.
-fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
+fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Html {
     // A step counts only if all brokers have it; otherwise a restart would look like a loss of data.
     let mut steps = BTreeMap::<i64, (usize, u64)>::new();
     for step in loads.iter().flat_map(|load| &load.history) {
@@ -159,7 +159,7 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
     look::chart("Stored", &points, format, &detail)
 }
 
-fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Markup {
+fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Html {
     html! {
         ul.findings data-key=(key) {
             @for finding in findings {
@@ -191,7 +191,7 @@ fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Markup {
 }
 
 /// The command to begin with, and those that cure the finding, each under its condition.
-fn commands(finding: &Finding, with_broker: impl Fn(&str) -> String) -> Markup {
+fn commands(finding: &Finding, with_broker: impl Fn(&str) -> String) -> Html {
     let first = finding.first_command();
     let by_purpose = finding.fixes.chunk_by(|a, b| a.purpose == b.purpose);
     html! {

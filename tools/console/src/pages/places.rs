@@ -2,7 +2,7 @@
 
 use highwater_client::range::{Bounds, Place};
 use highwater_client::{Offset, OffsetSpec, PartitionId, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look;
 use crate::visit::{Problem, Visit};
@@ -21,7 +21,7 @@ pub(super) struct Resolved {
 }
 
 impl Resolved {
-    pub(super) fn first_record(&self) -> Markup {
+    pub(super) fn first_record(&self) -> Html {
         match self.time {
             Some(time) => html! { span.zoned { (look::time(time.millis())) " " span { "UTC" } } },
             None => html! { span.muted { "none yet" } },
@@ -53,7 +53,7 @@ pub(super) async fn resolve(
     let wanted: Vec<_> = partitions.iter().flat_map(specs).collect();
     let found = admin.list_partition_offsets(topic, &wanted).await?;
     let mut resolved = Vec::new();
-    for (partition, found) in partitions.into_iter().zip(found.chunks_exact(3)) {
+    for (partition, found) in partitions.into_iter().zip(found.as_chunks::<3>().0) {
         let start = found[0].offset.unwrap_or_default();
         let end = found[2].offset.unwrap_or_default().max(start);
         let bounds = Bounds { start, end };
@@ -76,6 +76,6 @@ pub(super) async fn resolve(
 }
 
 /// Says how many of this number of rows a preview leaves out.
-pub(super) fn more(rows: usize) -> Markup {
+pub(super) fn more(rows: usize) -> Html {
     html! { @if rows > SHOWN_MAX { p.muted { "And " (look::count(rows - SHOWN_MAX, "more partition")) "." } } }
 }

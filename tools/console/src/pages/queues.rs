@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use highwater_diagnosis::{GroupScope, Scope, Survey};
 use highwater_protocol::views::{QueueCounts, QueueView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::{self, Listing, Page, Section, Tone};
 use crate::visit::{Answer, Visit};
@@ -42,7 +42,7 @@ fn values(counts: &QueueCounts) -> [String; 6] {
     ]
 }
 
-pub(super) fn state(queue: &QueueView) -> Markup {
+pub(super) fn state(queue: &QueueView) -> Html {
     let (tone, text) = match &queue.counts {
         _ if queue.is_paused => (Tone::Quiet, "paused"),
         counts if counts.is_full => (Tone::Warning, "full"),
@@ -67,7 +67,7 @@ pub(super) fn all(survey: &Survey) -> impl Iterator<Item = &QueueView> {
 }
 
 /// Says how many queues a survey knows only by name.
-pub(super) fn unexamined(survey: &Survey) -> Markup {
+pub(super) fn unexamined(survey: &Survey) -> Html {
     let named = survey
         .queues
         .as_ref()
@@ -78,7 +78,7 @@ pub(super) fn unexamined(survey: &Survey) -> Markup {
 }
 
 /// Which queues may be missing from [`all`].
-pub(super) fn gaps(survey: &Survey) -> Markup {
+pub(super) fn gaps(survey: &Survey) -> Html {
     let queues = survey.queues.as_ref();
     let gap = queues.map_or_else(Some, |queues| queues.unlisted.as_ref());
     html! { @if let Some(gap) = gap { (look::missing("some queues", gap)) } (unexamined(survey)) }
@@ -143,7 +143,7 @@ enum Tab {
 }
 
 /// The name, the actions and the tabs.
-fn head(visit: &Visit, queue: &QueueView, current: Tab) -> Markup {
+fn head(visit: &Visit, queue: &QueueView, current: Tab) -> Html {
     let (name, dead) = (visit.part("queue"), dead_letters(queue));
     let at = address::queue(name);
     let button = |text: &str| look::button(visit, &format!("{at}/{}", text.to_lowercase()), text);
@@ -202,7 +202,7 @@ pub(super) async fn one(visit: Visit) -> Answer {
     Ok(Page::new(Section::Queues, name).render(&visit, body))
 }
 
-fn unwritten_letters(counts: &QueueCounts) -> Markup {
+fn unwritten_letters(counts: &QueueCounts) -> Html {
     html! {
         @if let Some(why) = &counts.dead_letter_error {
             (look::notice(Tone::Warning, format!("{} cannot be written: {why}.", look::count(counts.dead, "dead letter"))))
@@ -210,7 +210,7 @@ fn unwritten_letters(counts: &QueueCounts) -> Markup {
     }
 }
 
-fn workers_and_settings(queue: &QueueView) -> Markup {
+fn workers_and_settings(queue: &QueueView) -> Html {
     let workers = html! {
         @for one in queue.members.iter().take(WORKERS_SHOWN) {
             tr { td.text { (one.client_name) " " small.mono { (one.id) } } td { (one.client_host) } td.n { (look::number(one.leased)) } }

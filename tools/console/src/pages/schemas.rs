@@ -5,7 +5,7 @@ pub(super) mod register;
 use axum::http::StatusCode;
 use highwater_registry::{Change, Registry, diff, pretty, version_path};
 use highwater_schemas::rest::{Api as _, Entry, Failure, escape};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use crate::address;
@@ -84,11 +84,11 @@ pub(super) async fn by_id(visit: Visit) -> Answer {
     show(&visit, &format!("Schema {id}"), facts, entry, None).await
 }
 
-fn link(subject: &str, version: i32) -> Markup {
+fn link(subject: &str, version: i32) -> Html {
     html! { a href={ (address::subject(subject)) "?version=" (version) } { (subject) ", version " (version) } }
 }
 
-fn register_button(visit: &Visit, subject: &str, text: &str) -> Markup {
+fn register_button(visit: &Visit, subject: &str, text: &str) -> Html {
     let address = address::with("/register-schema", &[("subject", subject)]);
     html! { @if !visit.has_other_registry() { (look::button(visit, &address, text)) } }
 }
@@ -107,7 +107,7 @@ fn shown_text(entry: &Entry) -> String {
     look::joined(pretty(&entry.schema).lines().take(LINES_SHOWN), "\n")
 }
 
-fn changes(old: &str, new: &str) -> Markup {
+fn changes(old: &str, new: &str) -> Html {
     html! {
         pre #changes { @for line in diff(old, new) {
             @match line.change {
@@ -120,9 +120,9 @@ fn changes(old: &str, new: &str) -> Markup {
     }
 }
 
-async fn show(visit: &Visit, title: &str, facts: Markup, new: Entry, old: Option<Entry>) -> Answer {
+async fn show(visit: &Visit, title: &str, facts: Html, new: Entry, old: Option<Entry>) -> Answer {
     let button = match visit.part("subject") {
-        "" => Markup::default(),
+        "" => Html::default(),
         subject => register_button(visit, subject, "Register a version"),
     };
     let heading = look::heading(Section::Schemas, title, button);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use highwater_client::{ClusterDescription, ClusterSettings, ComparedSetting, SettingValue};
 use highwater_diagnosis::Scope;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::action::checkbox;
 use crate::look::{self, Listing, Page, Section, Tone};
@@ -57,7 +57,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     Ok(Page::new(Section::Settings, "Settings").render(&visit, body))
 }
 
-fn row(setting: &ComparedSetting) -> Markup {
+fn row(setting: &ComparedSetting) -> Html {
     let mut same: Vec<Vec<&SettingValue>> = Vec::new();
     for one in &setting.values {
         match same.iter_mut().find(|others| others[0].value == one.value) {
@@ -91,7 +91,7 @@ fn row(setting: &ComparedSetting) -> Markup {
 }
 
 /// The first sentence, behind which the others unfold.
-pub(super) fn meaning(doc: &str) -> Markup {
+pub(super) fn meaning(doc: &str) -> Html {
     html! {
         @match doc.split_once(". ") {
             Some((first, rest)) => details { summary { (look::prose(first)) "." } (look::prose(rest)) },

@@ -9,7 +9,7 @@ mod tier;
 
 use highwater_client::{GroupPosition, TopicDescription};
 use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{groups, topics};
 use crate::look::{self, Page, Section, Tone};
@@ -34,7 +34,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
 }
 
 /// The name, the actions and the tabs.
-pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Markup {
+pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Html {
     let at = |page: &str| format!("{}/{page}", address::topic(name));
     let buttons = html! {
         @if !topics::is_internal(name) {
@@ -66,7 +66,7 @@ async fn find(visit: &Visit, survey: &Survey) -> Result<TopicDescription, Proble
     }
 }
 
-pub(super) fn condition(condition: Condition) -> Markup {
+pub(super) fn condition(condition: Condition) -> Html {
     match condition {
         Condition::Offline => look::state(Tone::Bad, "offline"),
         Condition::BelowMinIsr => look::state(Tone::Bad, "below min ISR"),

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use highwater_client::{LoadQuery, TopicDescription, sum_topics};
 use highwater_diagnosis::{Condition, GroupScope, Scope, Survey};
 pub(super) use highwater_protocol::internal_topics::is_internal;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{first_record, groups, load, queues, topic};
 use crate::action::checkbox;
@@ -61,7 +61,7 @@ async fn list(
     listing: &Listing<'_>,
     survey: &Survey,
     topics: &[TopicDescription],
-) -> Markup {
+) -> Html {
     let (internal, troubled) = (visit.fields.has("internal"), visit.fields.has("troubled"));
     let is_wanted = |topic: &&TopicDescription| {
         listing.matches(&topic.name)
@@ -143,15 +143,15 @@ async fn list(
 
 struct Readers {
     /// By topic, the links to the queues that read it and to the groups that have committed offsets in it.
-    links: BTreeMap<String, Vec<Markup>>,
+    links: BTreeMap<String, Vec<Html>>,
     /// Says which groups and queues are missing.
-    gap: Markup,
+    gap: Html,
 }
 
 async fn readers(visit: &Visit) -> std::sync::Arc<Readers> {
     let fetch = async {
         let survey = visit.survey_readers(GroupScope::Lag, GroupScope::Lag).await;
-        let mut links = BTreeMap::<String, Vec<Markup>>::new();
+        let mut links = BTreeMap::<String, Vec<Html>>::new();
         for queue in queues::all(&survey) {
             for topic in &queue.topics {
                 let link = html! { a href=(address::queue(&queue.name)) { (queue.name) " " small { "queue" } } };

@@ -9,7 +9,7 @@ use highwater_client::{
     TransactionState,
 };
 use highwater_diagnosis::Scope;
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use super::groups::{ago, since};
@@ -112,7 +112,7 @@ async fn held(visit: &Visit) -> Arc<Result<OpenTransactions, String>> {
     visit.cached("transactions", fetch.boxed()).await
 }
 
-fn place(held: &OpenTransaction) -> Markup {
+fn place(held: &OpenTransaction) -> Html {
     html! {
         span.nowrap {
             a href={ (address::topic(&held.partition.topic)) "/partitions" } { (held.partition) }
@@ -121,7 +121,7 @@ fn place(held: &OpenTransaction) -> Markup {
     }
 }
 
-fn state(state: TransactionState) -> Markup {
+fn state(state: TransactionState) -> Html {
     match state {
         TransactionState::Ongoing => look::state(Tone::Good, "open"),
         TransactionState::PrepareCommit => look::state(Tone::Good, "committing"),

@@ -1,6 +1,6 @@
 //! The Records tab of a topic. `records.js` fills its list.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::cursor::PARTITIONS_MAX;
 use crate::look::{Page, Section};
@@ -94,7 +94,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     Ok(frame(name).render(&visit, body))
 }
 
-fn search_form(visit: &Visit, partitions: usize) -> Markup {
+fn search_form(visit: &Visit, partitions: usize) -> Html {
     let field = |name| visit.fields.text(name);
     let chosen = match field("partition") {
         "" if partitions > PARTITIONS_MAX => format!("0-{}", PARTITIONS_MAX - 1),
@@ -138,6 +138,6 @@ fn search_form(visit: &Visit, partitions: usize) -> Markup {
     }
 }
 
-fn examples(examples: &[(&str, &str)]) -> Markup {
+fn examples(examples: &[(&str, &str)]) -> Html {
     html! { dl { @for (example, meaning) in examples { dt { code { (example) } } dd { (meaning) } } } }
 }

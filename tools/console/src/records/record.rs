@@ -6,7 +6,7 @@ use axum::response::IntoResponse as _;
 use highwater_client::{Compression, OffsetSpec, PartitionId, ReadBatch, ReadError, Record};
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_registry::SchemaId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::apart::apart;
 use super::decoding::{Decoding, Outcome, json};
@@ -172,7 +172,7 @@ fn copy_label(shown: &Shown, record: &Record) -> &'static str {
     }
 }
 
-fn value_view(shown: &Shown) -> Markup {
+fn value_view(shown: &Shown) -> Html {
     html! {
         @if shown.bytes < shown.size {
             (look::notice(Tone::Quiet, format!(
@@ -189,7 +189,7 @@ fn value_view(shown: &Shown) -> Markup {
 }
 
 /// The link to the schema of a key or value, and why it is not decoded.
-fn schema(outcome: &Outcome) -> Markup {
+fn schema(outcome: &Outcome) -> Html {
     html! { @if let Some((json, id)) = outcome {
         @let id = id.map(|id| match id { SchemaId::Id(id) => id.to_string(), SchemaId::Guid(guid) => guid.to_string() });
         @if let Some(id) = id { " · " a href={ "/schemas/ids/" (id) } { "schema " (id) } }
@@ -197,7 +197,7 @@ fn schema(outcome: &Outcome) -> Markup {
     } }
 }
 
-fn facts(record: &Record, batch: &BatchHeader, parts: &[Outcome; 2]) -> Markup {
+fn facts(record: &Record, batch: &BatchHeader, parts: &[Outcome; 2]) -> Html {
     let field = |bytes: Option<&[u8]>| {
         html! {
             @match bytes {

@@ -132,8 +132,11 @@ impl Draft {
         });
         Ok(Content {
             key: Some(part("The key", &self.key, &self.key_schema)?).filter(|key| !key.is_empty()),
-            value: Some(part("The value", &self.value, &self.value_schema)?)
-                .filter(|_| !self.is_tombstone),
+            value: (!self.is_tombstone).then_some(part(
+                "The value",
+                &self.value,
+                &self.value_schema,
+            )?),
             headers: headers.collect::<Result<_, Problem>>()?,
         })
     }

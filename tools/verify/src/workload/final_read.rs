@@ -56,7 +56,7 @@ pub(super) async fn read_all(
 
 /// Reads a table again and again, until it is aborted.
 pub(super) async fn read_repeatedly(shared: Arc<Shared>, client: Client, table: Vec<Target>) {
-    for round in 0u64.. {
+    for round in 0..=u64::MAX {
         for target in &table {
             sleep(TABLE_EVERY).await;
             let reading = read(&shared, &client, target, format!("table-{round}"));

@@ -364,9 +364,7 @@ fn partitions_at(bytes: &[u8], start: usize) -> Vec<u32> {
     let Some(list) = bytes.get(start + 7..).filter(|list| list.len() >= 4) else {
         return Vec::new();
     };
-    let mut numbers = list
-        .chunks_exact(4)
-        .map(|one| u32::from_be_bytes(one.try_into().unwrap()));
+    let mut numbers = list.as_chunks().0.iter().copied().map(u32::from_be_bytes);
     let count = numbers.next().unwrap();
     numbers.take(count as usize).collect()
 }

@@ -1,6 +1,5 @@
 //! Copies a program's stderr to the worker's, and keeps its end as the reason for a failure.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
@@ -38,7 +37,7 @@ impl Stderr {
     }
 
     /// Prints whole lines as they come, so that those of different jobs do not mix. Cancel safe.
-    pub(super) async fn forward(&mut self) -> Infallible {
+    pub(super) async fn forward(&mut self) -> ! {
         while self.read().await {
             match memchr::memrchr(b'\n', &self.unprinted) {
                 Some(last) => self.print(last + 1).await,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use highwater_client::{Acl, AclFilter, AclOperation, AclPermission, ResourceKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::rules::{self, OPERATIONS, RESOURCES};
 use super::{chosen, select, word};
@@ -31,7 +31,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(super::tab(&visit, "Check", html! {}, Ok(content)).await)
 }
 
-async fn answer(visit: &Visit) -> Result<Markup, Problem> {
+async fn answer(visit: &Visit) -> Result<Html, Problem> {
     let request = "Enter a user to see whether it may, and by which rule.";
     let user = visit.fields.needed("user", request)?;
     let user = user.strip_prefix("User:").unwrap_or(user);

@@ -2,7 +2,7 @@
 
 use highwater_client::{Quota, QuotaEntity, QuotaLimit, QuotaList};
 use highwater_protocol::units::{format_size, parse_size};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
@@ -22,7 +22,7 @@ const fn unit(limit: QuotaLimit) -> (bool, &'static str) {
     }
 }
 
-fn amount(limit: QuotaLimit, value: u64) -> Markup {
+fn amount(limit: QuotaLimit, value: u64) -> Html {
     let (is_size, scope) = unit(limit);
     html! { b { @if is_size { (look::bytes(value)) } @else { (look::number(value)) } } " " span.muted { (scope) } }
 }
@@ -34,7 +34,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(super::tab(&visit, "Quotas", button, content).await)
 }
 
-fn list(visit: &Visit, all: &QuotaList) -> Markup {
+fn list(visit: &Visit, all: &QuotaList) -> Html {
     if all.quotas.is_empty() {
         return html! { section.empty { h2 { "No quotas" } p { "Quotas keep one client from taking more than its share. They hold in open clusters, too." } } };
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use highwater_client::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, ResourceKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
@@ -55,7 +55,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(super::tab(&visit, "Rules", button, content).await)
 }
 
-pub(super) fn table(visit: &Visit, rules: &[&Acl]) -> Markup {
+pub(super) fn table(visit: &Visit, rules: &[&Acl]) -> Html {
     let rows = html! {
         @for rule in rules {
             @let words = [word(rule.permission), word(rule.operation), word(rule.resource), word(rule.pattern)];

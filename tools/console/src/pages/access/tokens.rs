@@ -3,7 +3,7 @@
 use highwater_client::moment::now;
 use highwater_client::{Timestamp, TokenDescription};
 use highwater_protocol::units::parse_duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::action::{self, Action, Plan};
 use crate::address;
@@ -17,7 +17,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(super::tab(&visit, "Tokens", button, content).await)
 }
 
-fn list(visit: &Visit, tokens: &[TokenDescription]) -> Markup {
+fn list(visit: &Visit, tokens: &[TokenDescription]) -> Html {
     if tokens.is_empty() {
         return html! { section.empty { h2 { "No tokens" } p { "With a token, Prometheus or a script uses the admin endpoint as one of the users." } } };
     }

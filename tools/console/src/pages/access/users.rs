@@ -2,7 +2,7 @@
 
 use highwater_client::{AdminError, Secret, UserChange, UserDescription};
 use highwater_security::random;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::action::{self, Action, Plan};
 use crate::address;
@@ -21,7 +21,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(super::tab(&visit, "Users", buttons, content).await)
 }
 
-fn list(visit: &Visit, users: &[UserDescription]) -> Markup {
+fn list(visit: &Visit, users: &[UserDescription]) -> Html {
     if users.is_empty() {
         return html! { section.empty { h2 { "No users yet" } p { "Applications can get their passwords before the cluster is secured." } } };
     }
@@ -49,7 +49,7 @@ fn list(visit: &Visit, users: &[UserDescription]) -> Markup {
     html! { (listing.toolbar("Filter by name", html! {})) (look::table(&["User", "Rights", "Password", ""], rows)) (pager) }
 }
 
-fn password_input() -> Markup {
+fn password_input() -> Html {
     html! {
         label {
             span { "Password" }

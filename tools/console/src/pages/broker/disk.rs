@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::BrokerLoad;
 use highwater_diagnosis::DiskWork;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look;
 
@@ -12,7 +12,7 @@ use crate::look;
 const MEAN_SECONDS_MIN: u64 = 10;
 
 /// Nothing, unless the broker has used its disk recently.
-pub(super) fn work(load: &BrokerLoad) -> Markup {
+pub(super) fn work(load: &BrokerLoad) -> Html {
     let works = DiskWork::all(load);
     let columns = [
         "Work",

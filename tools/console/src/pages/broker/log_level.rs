@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{ClusterDescription, LogLevel, NodeId, PerBroker};
 use highwater_protocol::units::parse_duration;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::find;
 use crate::action::{self, Action, Plan};
@@ -37,7 +37,7 @@ pub(crate) async fn change(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, plan).await
 }
 
-fn present(level: &LogLevel) -> Markup {
+fn present(level: &LogLevel) -> Html {
     let left = Duration::from_millis(level.left_ms.into());
     html! {
         dl.facts {

@@ -1,16 +1,16 @@
 //! Where the readers of a broker are.
 
 use highwater_client::BrokerLoad;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look;
 
 /// Nothing, unless readers with a rack have read from this broker recently.
-pub(super) fn readers(load: &BrokerLoad) -> Markup {
+pub(super) fn readers(load: &BrokerLoad) -> Html {
     table(|name| load.metric(name).filter_map(|one| one.growth).sum())
 }
 
-fn table(growth: impl Fn(&str) -> u64) -> Markup {
+fn table(growth: impl Fn(&str) -> u64) -> Html {
     let same = growth("same_rack_fetched_bytes");
     let other = growth("other_rack_fetched_bytes");
     let named = same.saturating_add(other);

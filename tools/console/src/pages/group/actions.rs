@@ -6,7 +6,7 @@ use highwater_client::moment::now;
 use highwater_client::range::{Place, Reset};
 use highwater_client::{Offset, PartitionId, PartitionName};
 use highwater_diagnosis::text::maybe_skipped;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::action::{self, Action, Plan};
 use crate::address;
@@ -39,7 +39,7 @@ impl<'a> Group<'a> {
         self.committed.keys().map(|at| at.topic.as_str()).collect()
     }
 
-    fn members_notice(&self) -> Markup {
+    fn members_notice(&self) -> Html {
         let members = look::count(self.members, "member");
         let text = format!("The group has {members}. Stop all of them first.");
         html! { @if self.members > 0 { (look::notice(Tone::Warning, text)) } }
@@ -166,7 +166,7 @@ pub(crate) async fn forget(visit: Visit) -> Answer {
         let next = if topics.len() > 1 { &back } else { "/groups" };
         Ok(visit.done(next, format!("{} has forgotten {topic}.", group.name)))
     });
-    let plan = Some(plan).filter(|_| !partitions.is_empty());
+    let plan = (!partitions.is_empty()).then_some(plan);
     let plan = plan.ok_or_else(|| Problem::conflict("The group has no such offsets."));
     let options = topics.iter().map(|topic| (topic, topic));
     let inputs = action::select(&visit, "topic", "Topic", options);

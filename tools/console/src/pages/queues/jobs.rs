@@ -3,7 +3,7 @@
 use highwater_client::moment::now;
 use highwater_client::{JobState, Peek, Peeked, QueuedJob, Timestamp};
 use highwater_registry::Listed;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Tab, scan};
 use crate::look::{self, Tone};
@@ -69,7 +69,7 @@ fn peek_of(fields: &Fields) -> Result<Peek, Problem> {
     Ok(peek)
 }
 
-async fn list(visit: &Visit) -> Result<Markup, Problem> {
+async fn list(visit: &Visit) -> Result<Html, Problem> {
     let (admin, peek) = (visit.admin(), peek_of(&visit.fields)?);
     let peeked = scan::limited(visit, admin.peek_queue(visit.part("queue"), peek)).await?;
     let seen_at = now();
@@ -121,7 +121,7 @@ fn address_after(visit: &Visit, job: &QueuedJob) -> String {
     address::with(&visit.path, &fields)
 }
 
-fn row(job: &QueuedJob, seen_at: Timestamp) -> Markup {
+fn row(job: &QueuedJob, seen_at: Timestamp) -> Html {
     let state = STATES.into_iter().find(|(state, ..)| *state == job.state);
     let (name, tone) = state.map_or(("unknown", Tone::Quiet), |(_, name, tone)| (name, tone));
     let due = job.due_in.map(|wait| {
@@ -144,6 +144,6 @@ fn row(job: &QueuedJob, seen_at: Timestamp) -> Markup {
     }
 }
 
-fn text_cell(text: Option<&str>) -> Markup {
+fn text_cell(text: Option<&str>) -> Html {
     html! { @if let Some(text) = text { td.text { (scan::readable(text)) } } @else { td.muted { (look::NONE) } } }
 }

@@ -5,7 +5,7 @@
 
 use highwater_client::moment::now;
 use highwater_client::{AdminError, DeadLetters, LetterSelection, Redrive, Redriven, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::selection::{self, FIELDS, Selection};
 use super::{letters, scan};
@@ -149,7 +149,7 @@ async fn discarding(visit: &Visit) -> Result<Plan<'_>, Problem> {
     Ok(plan.pinned(&pin))
 }
 
-fn effect(visit: &Visit, found: &DeadLetters, fate: &str) -> Markup {
+fn effect(visit: &Visit, found: &DeadLetters, fate: &str) -> Html {
     html! {
         p { b { (look::count(found.total, "dead letter")) } " " (fate) }
         (letters::reasons(visit, found, false))
@@ -158,7 +158,7 @@ fn effect(visit: &Visit, found: &DeadLetters, fate: &str) -> Markup {
 }
 
 /// Shows the selection, and carries it through the form. It cannot be edited here, where every keystroke would start a scan.
-fn conditions(visit: &Visit) -> Markup {
+fn conditions(visit: &Visit) -> Html {
     html! {
         @if selection::is_filtered(&visit.fields) {
             dl.facts {

@@ -3,7 +3,7 @@
 use highwater_client::{DeadLetter, DeadLetters};
 use highwater_protocol::views::QueueView;
 use highwater_registry::Listed;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::selection::{self, FIELDS, Selection, address_of};
 use super::{Tab, scan};
@@ -35,7 +35,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(scan::page(&visit, &top, list, &command))
 }
 
-async fn list(visit: &Visit) -> Result<Markup, Problem> {
+async fn list(visit: &Visit) -> Result<Html, Problem> {
     let selected = Selection::of(&visit.fields)?;
     let found = selected.find(visit, LETTERS_LISTED).await?;
     let (which, nothing) = match selection::is_filtered(&visit.fields) {
@@ -78,7 +78,7 @@ fn rows_of((topic, letters): &mut (String, Vec<DeadLetter>)) -> Vec<Listed<'_>> 
 }
 
 /// The table of the most frequent reasons.
-pub(super) fn reasons(visit: &Visit, found: &DeadLetters, has_actions: bool) -> Markup {
+pub(super) fn reasons(visit: &Visit, found: &DeadLetters, has_actions: bool) -> Html {
     let shown = &found.reasons[..found.reasons.len().min(REASONS_SHOWN)];
     let rows = html! {
         @for one in shown {
@@ -111,7 +111,7 @@ fn reason_text(reason: &str) -> String {
     }
 }
 
-fn row(visit: &Visit, dead_topic: &str, letter: &DeadLetter) -> Markup {
+fn row(visit: &Visit, dead_topic: &str, letter: &DeadLetter) -> Html {
     let (partition, offset) = (letter.partition.to_string(), letter.offset.to_string());
     let only = [
         ("topic", letter.topic.as_str()),
@@ -135,7 +135,7 @@ fn row(visit: &Visit, dead_topic: &str, letter: &DeadLetter) -> Markup {
 }
 
 /// Links to the actions for a part of the selection. `subject` tells the rows' links apart for a screen reader.
-fn actions_cell(visit: &Visit, only: &[(&str, &str)], subject: &str) -> Markup {
+fn actions_cell(visit: &Visit, only: &[(&str, &str)], subject: &str) -> Html {
     html! {
         td.acts {
             @if visit.allows(Allow::Changes) {

@@ -7,7 +7,7 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use highwater_client::{AdminError, Offset, PartitionId};
 use highwater_registry::{Decoder, Listed, Part};
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -71,8 +71,8 @@ pub(super) fn option(name: &str, value: &str) -> Vec<String> {
 /// A page that never refreshes itself. A problem becomes a part of it, because the page of a problem would repeat the scan.
 pub(super) fn page(
     visit: &Visit,
-    top: &Markup,
-    list: Result<Markup, Problem>,
+    top: &Html,
+    list: Result<Html, Problem>,
     command: &str,
 ) -> Response {
     let (status, list) = match list {
@@ -92,7 +92,7 @@ pub(super) fn page(
 }
 
 /// A field of a filter.
-pub(super) fn input(visit: &Visit, name: &str, label: &str, example: &str) -> Markup {
+pub(super) fn input(visit: &Visit, name: &str, label: &str, example: &str) -> Html {
     let is_main = name == "reason";
     html! {
         label {
@@ -107,7 +107,7 @@ pub(super) fn record_address(topic: &str, partition: PartitionId, offset: Offset
     format!("{}/{partition}/{offset}", address::topic(topic))
 }
 
-pub(super) fn bytes_cell(bytes: Option<&[u8]>) -> Markup {
+pub(super) fn bytes_cell(bytes: Option<&[u8]>) -> Html {
     let text = bytes.map(|bytes| records::short(bytes, CELL_BYTES_MAX));
     html! { @if let Some(text) = text { td.text.mono { (text) } } @else { td.muted { (look::NONE) } } }
 }

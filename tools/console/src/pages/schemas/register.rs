@@ -5,7 +5,7 @@ use highwater_registry::{Registry, version_path};
 use highwater_schemas::rest::{Api as _, Entry, Failure, Reference, escape};
 use highwater_schemas::transfer::input;
 use highwater_schemas::{Invalid, REFERENCES_MAX, Schema, SchemaType};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 
 use super::{LINES_SHOWN, changes, level_of, shown_text};
@@ -88,7 +88,7 @@ impl Draft {
         Ok(entry)
     }
 
-    fn inputs(&self, visit: &Visit) -> Markup {
+    fn inputs(&self, visit: &Visit) -> Html {
         html! {
             div.pair {
                 (action::input(visit, "subject", "Subject", "", "TOPIC-value or TOPIC-key for the records of a topic."))
@@ -254,7 +254,7 @@ async fn objection_to(
     }
 }
 
-fn verdict(objection: Option<&str>, has_versions: bool, level: &str) -> Markup {
+fn verdict(objection: Option<&str>, has_versions: bool, level: &str) -> Html {
     match objection {
         Some(reasons) => look::notice(
             Tone::Bad,
@@ -271,7 +271,7 @@ fn verdict(objection: Option<&str>, has_versions: bool, level: &str) -> Markup {
     }
 }
 
-fn differences(old: &Entry, mut new: Entry) -> Markup {
+fn differences(old: &Entry, mut new: Entry) -> Html {
     // The old text is in the registry's spelling. A new one that needs its references to parse is compared as it is written.
     if let Ok(kind) = new.kind()
         && let Ok(parsed) = Schema::parse_new(kind, &new.schema, &[])

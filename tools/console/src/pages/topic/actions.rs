@@ -5,7 +5,7 @@ use highwater_client::range::Place;
 use highwater_client::{ErrorCode, LoadQuery, NewTopic, Offset, PartitionId, sum_topics};
 use highwater_diagnosis::GroupScope;
 use highwater_protocol::messages::PROTECTED;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{queues, readers};
 use crate::action::{self, Action, Plan};
@@ -70,7 +70,7 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
 }
 
 /// What the page for deleting a topic shows in place of its form.
-fn protection(visit: &Visit, name: &str) -> Markup {
+fn protection(visit: &Visit, name: &str) -> Html {
     let configure = address::topic(name) + "/configure";
     let lift = address::with(&configure, &[("key", PROTECTED)]);
     html! {

@@ -4,7 +4,7 @@ use std::iter::once;
 
 use highwater_client::{ClusterDescription, ClusterSettings, Listener, SettingValue};
 use highwater_diagnosis::Scope;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Tab, find, head};
 use crate::address;
@@ -60,7 +60,7 @@ fn listeners(
     all: &ClusterSettings,
     topic: &str,
     record: Option<&str>,
-) -> Markup {
+) -> Html {
     let is_closed = visit.cluster().is_some_and(|one| one.client.tls.is_some());
     let (scheme, login) = if is_closed {
         ("https", " --cacert nodes-ca.pem -u USER")

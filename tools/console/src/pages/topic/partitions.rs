@@ -5,7 +5,7 @@ use highwater_client::{
     PartitionName, ReplicaLoad, ReplicaMove, sum_topics,
 };
 use highwater_diagnosis::{Scope, Survey};
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use super::{Tab, condition, find, head, tier};
@@ -90,8 +90,8 @@ async fn offsets(
     let admin = visit.admin();
     let found = timeout(PART_TIMEOUT, admin.list_partition_offsets(topic, &wanted)).await;
     let found = found.ok().and_then(Result::ok).unwrap_or_default();
-    let pairs = found.chunks_exact(2);
-    let bounds = pairs.map(|pair| Some((pair[0].offset?.get(), pair[1].offset?.get())));
+    let pairs = found.as_chunks().0.iter();
+    let bounds = pairs.map(|[start, end]| Some((start.offset?.get(), end.offset?.get())));
     bounds.collect()
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn chips(
     survey: &Survey,
     partition: &PartitionDescription,
     leader: Option<&ReplicaLoad>,
-) -> Markup {
+) -> Html {
     let brokers = || survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
     // A follower that has not fetched from this leader is reported to lack the whole log.
     let whole = leader.map_or(0, |one| one.high_watermark.records_since(one.log_start));

@@ -6,7 +6,7 @@ use highwater_diagnosis::trim_losses::{
 };
 use highwater_diagnosis::{GroupScope, Survey};
 use highwater_protocol::views::{QueuePartitionView, QueueView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address;
 use crate::look::{self, Tone};
@@ -34,12 +34,12 @@ fn backlog(queue: &QueueView, topic: &str) -> (&'static str, u64) {
     (at_least, counts.fold(0, u64::saturating_add))
 }
 
-fn link(queue: &QueueView) -> Markup {
+fn link(queue: &QueueView) -> Html {
     html! { a href=(address::queue(&queue.name)) { (queue.name) } }
 }
 
 /// `None` if no queue reads the topic.
-pub(super) fn table(survey: &Survey, topic: &str) -> Option<Markup> {
+pub(super) fn table(survey: &Survey, topic: &str) -> Option<Html> {
     let readers = readers(survey, topic);
     let rows = html! {
         @for queue in &readers {
@@ -57,7 +57,7 @@ pub(super) fn table(survey: &Survey, topic: &str) -> Option<Markup> {
 }
 
 /// What the deletion of a topic means for queues.
-pub(super) async fn on_deletion(visit: &Visit, survey: &Survey, topic: &str) -> Markup {
+pub(super) async fn on_deletion(visit: &Visit, survey: &Survey, topic: &str) -> Html {
     let letters = dead_letter_notices(visit, survey, topic, None).await;
     html! {
         @for queue in readers(survey, topic) {
@@ -72,7 +72,7 @@ pub(super) async fn on_deletion(visit: &Visit, survey: &Survey, topic: &str) -> 
 }
 
 /// What groups and queues lose with the first records of a topic.
-pub(super) async fn on_trim(visit: &Visit, topic: &str, kept: &FirstKept) -> Markup {
+pub(super) async fn on_trim(visit: &Visit, topic: &str, kept: &FirstKept) -> Html {
     let survey = visit.survey_readers(GroupScope::All, GroupScope::All).await;
     let letters = dead_letter_notices(visit, &survey, topic, Some(kept)).await;
     let of_queue = |queue: &QueueView| {
@@ -104,7 +104,7 @@ async fn dead_letter_notices(
     survey: &Survey,
     topic: &str,
     kept: Option<&FirstKept>,
-) -> Markup {
+) -> Html {
     let writers: Vec<_> = all(survey)
         .filter(|queue| dead_letters(queue) == Some(topic))
         .collect();

@@ -3,7 +3,7 @@
 use highwater_client::ConfigSource;
 use highwater_diagnosis::{Expiry, with_unit};
 use highwater_protocol::messages::ConfigChange;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Tab, head, queues};
 use crate::action::{self, Action, Plan};
@@ -56,7 +56,7 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
         let value = value.ok_or_else(|| Problem::incomplete("Enter another value."))?;
         let change = [(key, Some(value).filter(|value| !value.is_empty()))];
         admin.validate_configs(name, change).await?;
-        let mut losses = Markup::default();
+        let mut losses = Html::default();
         if may_delete {
             losses = expiring(&visit, name, key, value).await;
         }
@@ -95,14 +95,14 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
 }
 
 /// The records that a value does not keep, and who loses them. An empty value is the broker's.
-async fn expiring(visit: &Visit, name: &str, key: &str, value: &str) -> Markup {
+async fn expiring(visit: &Visit, name: &str, key: &str, value: &str) -> Html {
     let change = [ConfigChange {
         key: key.to_owned(),
         value: (!value.is_empty()).then(|| value.to_owned()),
     }];
     let expiry = match Expiry::of(&visit.admin(), name, &change).await {
         Ok(Some(expiry)) => expiry,
-        Ok(None) => return Markup::default(),
+        Ok(None) => return Html::default(),
         Err(error) => return look::missing("the number of those records", error),
     };
     if expiry.records == 0 {

@@ -3,7 +3,7 @@
 use futures_util::FutureExt as _;
 use highwater_client::{PartitionDescription, TierReplica, TopicDescription};
 use highwater_diagnosis::{Survey, TierPartition, Tiers};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::look::{self, Tone};
 use crate::pages::groups::ago;
@@ -15,7 +15,7 @@ pub(super) async fn section(
     survey: &Survey,
     topic: &TopicDescription,
     shown: &[PartitionDescription],
-) -> Markup {
+) -> Html {
     let brokers = survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
     let nodes: Vec<_> = brokers
         .filter(|one| !one.fenced)

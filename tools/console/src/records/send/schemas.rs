@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_registry::{Encoder, Part, Registry, version_path};
 use highwater_schemas::rest::{Api as _, Entry, Failure, escape};
 use highwater_schemas::{Invalid, SchemaType};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -177,7 +177,7 @@ impl Offer {
     }
 
     /// The fields of the choice. A topic without a subject has none.
-    pub(super) fn inputs(&self, choice: &Choice) -> Markup {
+    pub(super) fn inputs(&self, choice: &Choice) -> Html {
         let name = self.part.name();
         // A choice stays even if the registry does not list it, or the next attempt would send the JSON as text.
         let unlisted = choice
