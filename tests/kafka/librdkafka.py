@@ -18,6 +18,10 @@ LISTED_MIN = 101
 AT_ONCE = 6
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
+# The tests of share consumers begin here, and need a later version of Kafka.
+FIRST_SHARE = "0170"
+# These take several minutes.
+LONG = {"0170", "0171", "0172", "0173", "0177", "0184"}
 # These expect an answer of the client's own thread within a millisecond, so they must not wait for the CPU behind the others.
 URGENT = {"0103"}
 HERE = Path(__file__).parent
