@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use highwater_config::{BROKER_PORT, LoadOptions, SETTINGS, SecurityMode, load};
 use highwater_tests::command_line::run;
@@ -12,14 +13,22 @@ use highwater_tests::{is_in_docker_context, read, workspace_root};
 fn the_image_gets_every_file_that_the_binary_is_compiled_from() {
     let this = std::env::current_exe().unwrap();
     let mut files = BTreeSet::new();
-    for entry in this.parent().unwrap().read_dir().unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
+    let inside = |dir: PathBuf| {
+        dir.read_dir()
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().path())
+    };
+    // Each unit of a build has a directory build/PACKAGE/HASH/out.
+    let units = inside(this.ancestors().nth(4).unwrap().to_owned()).flat_map(inside);
+    for output in units.flat_map(|unit| inside(unit.join("out"))) {
+        let name = output.file_name().unwrap().to_str().unwrap();
         // The list of libNAME.rlib is NAME.d. Unit tests, which also read the documents, have no rlib.
         let library = name.strip_prefix("libhighwater_");
         let Some(library) = library.and_then(|name| name.strip_suffix(".rlib")) else {
             continue;
         };
-        let list = read(this.with_file_name(format!("highwater_{library}.d")));
+        let list = read(output.with_file_name(format!("highwater_{library}.d")));
         let listed = list.lines().filter_map(|line| line.strip_suffix(':'));
         // A space in a path is escaped.
         files.extend(listed.map(|file| workspace_root().join(file.replace("\\ ", " "))));

@@ -19,7 +19,7 @@ const GIVES_UP_WITHIN_SECS: u64 = 60;
 /// `TESTED_BINARY`: an older build shows whether a test would have failed then.
 ///
 /// # Panics
-/// When the test is not in a target directory.
+/// When neither Cargo nor that variable names a binary.
 #[must_use]
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
@@ -27,11 +27,8 @@ pub fn binary() -> &'static Path {
         if let Some(path) = std::env::var_os("TESTED_BINARY") {
             return path.into();
         }
-        let test = std::env::current_exe().expect("a test knows its own path");
-        // target/PROFILE/deps/test-hash
-        let profile_dir = test.ancestors().nth(2);
-        let profile_dir = profile_dir.expect("tests run out of the target directory");
-        profile_dir.join("highwater")
+        let built = std::env::var_os("CARGO_BIN_EXE_highwater");
+        built.expect("Cargo names the binary").into()
     })
 }
 
