@@ -175,15 +175,19 @@ mod tests {
     #[test]
     fn a_dump_may_have_the_reserved_json_key_only_as_a_name() {
         let key = "$serde_json::private::RawValue";
-        let read = |version: Value| {
-            let dump = json!({"state": {"normalize": {key: true}}, "versions": [version]});
-            serde_json::from_str::<Dump>(&dump.to_string())
+        let text = |version: Value| {
+            json!({"state": {"normalize": {key: true}}, "versions": [version]}).to_string()
         };
+        let read = |text: &str| serde_json::from_str::<Dump>(text);
         for field in ["metadata", "ruleSet"] {
-            let error = read(json!({field: [{key: "1"}]})).unwrap_err();
+            let plain = text(json!({field: [{key: "1"}]}));
+            // The library refuses only this spelling itself.
+            let error = read(&plain).unwrap_err();
+            assert!(error.to_string().contains("RawValue"), "{error}");
+            let error = read(&plain.replace('$', "\\u0024")).unwrap_err();
             assert!(error.to_string().contains("reserved key"), "{error}");
         }
-        let dump = read(json!({"metadata": {"a": 1}, "ruleSet": null})).unwrap();
+        let dump = read(&text(json!({"metadata": {"a": 1}, "ruleSet": null}))).unwrap();
         assert_eq!(dump.versions[0].metadata, json!({"a": 1}));
     }
 }

@@ -46,6 +46,8 @@ pub(super) fn compress_into(plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         .block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, out);
     encoder.write_all(plain)?;
+    // Otherwise a short frame would get 8 more bytes, for the size of its content.
+    encoder.flush()?;
     encoder.finish()?;
     Ok(())
 }
