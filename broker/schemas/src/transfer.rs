@@ -181,11 +181,12 @@ mod tests {
         let read = |text: &str| serde_json::from_str::<Dump>(text);
         for field in ["metadata", "ruleSet"] {
             let plain = text(json!({field: [{key: "1"}]}));
-            // The library refuses only this spelling itself.
-            let error = read(&plain).unwrap_err();
-            assert!(error.to_string().contains("RawValue"), "{error}");
-            let error = read(&plain.replace('$', "\\u0024")).unwrap_err();
-            assert!(error.to_string().contains("reserved key"), "{error}");
+            for spelling in [plain.replace('$', "\\u0024"), plain] {
+                // The manifest also allows versions of serde_json that leave the refusal to us.
+                let error = read(&spelling).unwrap_err().to_string();
+                let causes = ["nesting of RawValue", "reserved key"];
+                assert!(causes.iter().any(|one| error.contains(one)), "{error}");
+            }
         }
         let dump = read(&text(json!({"metadata": {"a": 1}, "ruleSet": null}))).unwrap();
         assert_eq!(dump.versions[0].metadata, json!({"a": 1}));
