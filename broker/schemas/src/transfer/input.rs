@@ -44,6 +44,10 @@ fn has_keyword(fields: &Fields<'_>) -> bool {
 /// The registration in a text that a registry has exported, such as `{"schema": "…", "schemaType": "AVRO"}`, without the
 /// numbers that it had there. `None` for any other text.
 pub fn exported(text: &str) -> Result<Option<Entry>, Invalid> {
+    // The parser refuses such a text, which would then seem to have no fields.
+    if has_reserved_key(text.as_bytes()) {
+        return Err(invalid("it has a reserved key"));
+    }
     let fields = fields_of(text);
     let has_text = fields
         .get("schema")
@@ -54,9 +58,6 @@ pub fn exported(text: &str) -> Result<Option<Entry>, Invalid> {
     }
     if json_memory(text) > EXPORT_MEMORY_MAX {
         return Err(invalid("the exported version has too many values"));
-    }
-    if has_reserved_key(text.as_bytes()) {
-        return Err(invalid("the exported version has a reserved key"));
     }
     let entry: Entry = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| invalid(format!("the exported version is malformed: {error}")))?;
