@@ -202,6 +202,13 @@ fn simulated_tiered_storage_violates_no_invariant_for_any_seed() {
     assert_eq!(first.trace_hash, again.trace_hash);
 }
 
+/// Few seeds have an unclean election after which only the tier has the offsets of a queue, with records of an earlier epoch.
+#[test]
+fn a_queue_notices_that_its_evicted_records_belong_to_an_older_history() {
+    let plan_of = |seed| Plan::with(seed, Focus::Queues);
+    run_all(30_053..30_054, plan_of, " --focus queues");
+}
+
 #[test]
 fn a_simulated_queue_violates_no_invariant_for_any_seed() {
     let seeds = seeds();

@@ -50,15 +50,15 @@ pub(super) fn common_end(
         return Ok(partition.high_watermark());
     };
     for stored in &progress.epochs {
-        // The last entry is only a bound.
-        let found = partition
-            .log()
-            .end_offset_for(stored.epoch)
-            .filter(|found| found.epoch == stored.epoch || stored == oldest);
+        // The last entry is only a bound. For any other, an earlier epoch is another history too, which an unclean election
+        // has brought back.
+        let fits = |epoch| epoch == stored.epoch || (stored == oldest && epoch < stored.epoch);
+        let found = partition.log().end_offset_for(stored.epoch);
+        let found = found.filter(|found| fits(found.epoch));
         if let Some(end) = found.map(|found| found.end_offset.min(stored.end))
             && (stored.epoch == served.epoch
-                || tiered_epoch_max(partition).is_some_and(|newest| newest <= stored.epoch)
-                || tiered_epoch(fetches, served, end)? <= Some(stored.epoch))
+                || tiered_epoch_max(partition).is_some_and(fits)
+                || tiered_epoch(fetches, served, end)?.is_none_or(fits))
         {
             return Ok(end.min(partition.high_watermark()));
         }
