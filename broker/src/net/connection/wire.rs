@@ -110,7 +110,8 @@ impl Wire {
             if let Err(reason) = checked {
                 shared.metrics.logins().failed.inc();
                 if !matches!(dialect, Dialect::Kafka(_)) {
-                    handshake::refuse_certificate(stream, &reason).await;
+                    // Otherwise every handshake would have room for this state.
+                    Box::pin(handshake::refuse_certificate(stream, &reason)).await;
                 }
                 return Err(Failure::Refused(reason));
             }
