@@ -67,7 +67,10 @@ class Brokers(Case):
 
     def connect(self, pod: Container, port: int, name: str, authority: bytes) -> ssl.SSLSocket:
         context = ssl.create_default_context(cadata=authority.decode())
-        plain = socket.create_connection((address_of(pod), port), DEADLINE)
+        address, plain = (address_of(pod), port), self.enterContext(socket.socket())
+        plain.settimeout(DEADLINE)
+        # A broker that a busy machine keeps behind closes its ports for applications until it has caught up.
+        wait_until(f"port {port} is open", lambda: plain.connect_ex(address) == 0)
         return self.enterContext(context.wrap_socket(plain, server_hostname=name))
 
     def shrink(self, verb: str, before: int, after: int) -> subprocess.CompletedProcess[str]:

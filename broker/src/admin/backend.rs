@@ -36,6 +36,7 @@ use crate::api::configs::config_description;
 use crate::api::controlled::{Asker, pass_on_for};
 use crate::api::inspection::SCRAPE_PATIENCE;
 use crate::api::inspection::scrape::scrape;
+use crate::api::knows_leaders;
 use crate::auth::caller::Origin;
 use crate::cluster::lease::Loss;
 use crate::shared::Shared;
@@ -453,7 +454,10 @@ fn kept_from_serving(shared: &Shared) -> Option<String> {
     if shared.heartbeats.has_ended() {
         return Some("the cluster no longer accepts this broker; see the broker's log".to_owned());
     }
-    let loss = shared.lease.loss()?;
+    let Some(loss) = shared.lease.loss() else {
+        // Its ports for applications are closed then.
+        return (!knows_leaders(shared)).then(|| "its metadata is outdated".to_owned());
+    };
     let image = shared.metadata.image();
     let reason = match image.broker(shared.node_id) {
         Some(own) if !own.fenced => match loss {

@@ -1,5 +1,7 @@
 //! Records from HTTP whose leaders are other brokers, and brokers that fail.
 
+use highwater_protocol::messages::BrokerHeartbeatResponse;
+
 use super::*;
 use crate::net::port::tests::is_closed_and_reserved;
 
@@ -126,6 +128,28 @@ async fn a_topic_demands_its_schema_of_http_records_at_every_leader() {
         let answer = stage.post(path, V2_BINARY, &valid).await;
         assert_eq!(answer.column("offset"), json!([0]), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn a_broker_that_has_its_lease_but_is_behind_is_not_ready() {
+    let stage = Stage::start(2, |_, _| {}).await;
+    let broker = stage.cluster.broker(1);
+    let shared = broker.running().shared();
+    let far_ahead = BrokerHeartbeatResponse {
+        fenced: false,
+        may_shut_down: false,
+        session_timeout_ms: 0,
+        metadata_index: 1 << 40,
+        medians: None,
+    };
+    let is_closed = async || {
+        shared.health.on_answer(&far_ahead, &shared.metadata);
+        is_closed_and_reserved(broker.kafka_address())
+    };
+    eventually("the port is closed", is_closed).await;
+    let ready = request(broker.admin_address(), "GET", "/readyz", "", "").await;
+    assert_eq!(ready.status, 503);
+    assert_eq!(ready.json()["waits_for"], "its metadata is outdated");
 }
 
 #[tokio::test]
