@@ -3,9 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use highwater_protocol::ids::Timestamp;
-use highwater_protocol::time::{When, civil_from_days};
-
-const DAY_MS: i64 = 86_400_000;
+use highwater_protocol::time::When;
 
 /// The reason why a text is refused as a point in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,21 +76,14 @@ pub(crate) fn millis(duration: Duration) -> u32 {
 
 /// `2026-01-31T12:00:00.000Z`; a plain number of milliseconds outside of the years 0 to 9999.
 pub fn format_timestamp(timestamp: Timestamp) -> String {
-    let days = timestamp.millis().div_euclid(DAY_MS);
-    let in_day = timestamp.millis().rem_euclid(DAY_MS);
-    // 0000-01-01 ..= 9999-12-31
-    if !(-719_528..=2_932_896).contains(&days) {
-        return timestamp.millis().to_string();
-    }
-    let (year, month, day) = civil_from_days(days);
-    let (second, milli) = (in_day / 1000, in_day % 1000);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+    highwater_protocol::time::format_timestamp(timestamp)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const DAY_MS: i64 = 86_400_000;
 
     fn absolute(text: &str) -> i64 {
         match Moment::parse(text) {

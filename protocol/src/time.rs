@@ -1,6 +1,6 @@
 //! Points in time as people and programs write them. Every command, page, route, filter and schema reads them here.
 //!
-//! The calendar is two short functions, because chrono would be one more dependency of every program that uses the client.
+//! The calendar is two short functions, because a library would be one more dependency of every program that uses the client.
 
 use std::fmt;
 
@@ -194,9 +194,30 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + day_of_era - 719_468
 }
 
-/// The year, the month and the day that is this many days after 1970-01-01.
+/// `2026-01-31T12:00:00.000Z`; a plain number of milliseconds outside of the years 0 to 9999.
 #[must_use]
-pub fn civil_from_days(days: i64) -> (i64, i64, i64) {
+pub fn format_timestamp(timestamp: Timestamp) -> String {
+    let millis = timestamp.millis();
+    match format_date_and_time(millis.div_euclid(1000)) {
+        Some((date, time)) => format!("{date}T{time}.{:03}Z", millis.rem_euclid(1000)),
+        None => millis.to_string(),
+    }
+}
+
+/// `2026-01-31` and `12:00:00` for the seconds since 1970; `None` outside of the years 0 to 9999.
+#[must_use]
+pub fn format_date_and_time(seconds: i64) -> Option<(String, String)> {
+    let (year, month, day) = civil_from_days(seconds.div_euclid(86_400));
+    let in_day = seconds.rem_euclid(86_400);
+    let (hour, minute, second) = (in_day / 3600, in_day / 60 % 60, in_day % 60);
+    (0..=9999).contains(&year).then(|| {
+        let date = format!("{year:04}-{month:02}-{day:02}");
+        (date, format!("{hour:02}:{minute:02}:{second:02}"))
+    })
+}
+
+/// The year, the month and the day that is this many days after 1970-01-01.
+fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let era = days.div_euclid(146_097);
     let day_of_era = days.rem_euclid(146_097);

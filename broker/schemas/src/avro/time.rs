@@ -1,7 +1,6 @@
 //! The logical types of dates and times, in ISO 8601. Neither direction rounds.
 
-use chrono::Datelike;
-use highwater_protocol::time::DateTime;
+use highwater_protocol::time::{DateTime, format_date_and_time};
 use serde_json::Value;
 
 use super::Kind;
@@ -50,12 +49,11 @@ impl Time {
             Form::Date => count.checked_mul(SECONDS_PER_DAY)?,
             _ => count.div_euclid(per_second),
         };
-        let moment = chrono::DateTime::from_timestamp(seconds, 0)?;
-        let (date, time) = (moment.date_naive(), moment.time());
+        let (date, time) = format_date_and_time(seconds)?;
         let (fraction, width) = (count.rem_euclid(per_second), self.digits as usize);
         match self.form {
-            _ if !(1..=9999).contains(&date.year()) => None,
-            Form::Date => Some(date.to_string()),
+            _ if date.starts_with("0000") => None,
+            Form::Date => Some(date),
             Form::TimeOfDay if !(0..SECONDS_PER_DAY).contains(&seconds) => None,
             Form::TimeOfDay => Some(format!("{time}.{fraction:0width$}")),
             Form::Timestamp => Some(format!("{date}T{time}.{fraction:0width$}Z")),

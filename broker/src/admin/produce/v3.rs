@@ -1,9 +1,9 @@
 //! The request and the response of v3, which have one record.
 
-use chrono::{DateTime, SecondsFormat};
 use highwater_protocol::batch_builder::HeaderPair;
 use highwater_protocol::ids::{ClusterId, PartitionId, Timestamp, TopicName};
 use highwater_protocol::time::When;
+use highwater_protocol::time::format_timestamp;
 use highwater_schemas::rest::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -106,9 +106,9 @@ pub(super) fn read(body: &str, batcher: &mut Batcher) -> Result<Summary, Failure
         headers: &pairs,
     };
     batcher.push(&record)?;
-    let timestamp = DateTime::from_timestamp_millis(record.timestamp.millis())
-        .filter(|_| batcher.keeps_timestamps)
-        .map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true));
+    let timestamp = batcher
+        .keeps_timestamps
+        .then(|| format_timestamp(record.timestamp));
     Ok(Summary {
         timestamp,
         key: summarize(request.key, record.key),
