@@ -137,9 +137,6 @@ pub(crate) fn of_quorum(mutant: QuorumMutant) -> Option<&'static str> {
         EarlierRoundConfirms | UnprovenVoterCounts | UnfitLeaderGoesOn | CutOffLeaderGoesOn => {
             "elections_are_safe_and_end_under_cuts_pauses_crashes_and_a_wrong_disk"
         }
-        FormerLeaderGoesOn => {
-            "a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_electing"
-        }
         OutgoingVoterRefuses => {
             "a_leader_that_alone_has_the_entry_of_its_own_removal_helps_to_elect_its_successor"
         }

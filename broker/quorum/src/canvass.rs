@@ -159,15 +159,13 @@ fn named<'a>(nodes: impl Iterator<Item = &'a u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::NodeId;
-    use highwater_protocol::messages::RaftProbeResponse;
-    use openraft::CommittedLeaderId;
-
     use super::*;
     use crate::wire::log_id_out;
+    use highwater_protocol::ids::NodeId;
+    use highwater_protocol::messages::RaftProbeResponse;
 
     fn entry(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(3, 1), index)
+        crate::types::log_id(3, 1, index)
     }
 
     fn answer(last: u64, leader: Option<u32>, unproven_ms: Option<u64>) -> RaftProbeResponse {

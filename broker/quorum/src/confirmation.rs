@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::ReadPolicy;
+use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::time::{Instant, timeout};
 
 use super::Quorum;
@@ -53,7 +54,7 @@ impl Quorum {
         let state = self.raft.with_raft_state(|state| {
             let voters = state.membership_state.effective().membership();
             let voters = voters.get_joint_config().clone();
-            (*state.vote_ref(), state.committed, voters)
+            (*state.vote_ref(), state.local_committed().copied(), voters)
         });
         let (vote, committed, voter_sets) = state.await.ok()?;
         let me = raft_id(self.me);
@@ -84,10 +85,10 @@ impl Quorum {
             if self.is_silent() {
                 return Err(self.not_leader());
             }
-            match self.raft.ensure_linearizable().await {
+            match self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                 Ok(_) => return Ok(()),
                 // One round may fail, for example while a connection is opened again.
-                Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
+                Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                     tokio::time::sleep(timers::confirmation_pause(self.election_timeout)).await;
                 }
                 Err(_) => return Err(self.not_leader()),

@@ -30,6 +30,7 @@ use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_coordination::health::Fitness;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -106,7 +107,7 @@ impl Elections {
             return Ok(());
         }
         if self.may_lead_alone() {
-            self.raft.trigger().elect().await.map_err(stopped)?;
+            self.raft.trigger().elect(false).await.map_err(stopped)?;
         } else {
             tracing::warn!(
                 "the metadata log names no other voter, but it may be outdated; waiting for a leader among the other nodes"
@@ -127,7 +128,7 @@ impl Elections {
         let mut rest = Duration::ZERO;
         let mut stand_at = self.arm();
         let mut reluctance = Reluctance::new(self.timeout);
-        let mut vote = self.raft.metrics().borrow().vote;
+        let mut vote = self.raft.metrics().borrow_watched().vote;
         loop {
             tokio::select! {
                 biased;
@@ -135,7 +136,7 @@ impl Elections {
                 () = self.resignation.sleep(vote, pause.max(std::mem::take(&mut rest))) => {}
             }
             self.proof.review_files().await;
-            let metrics = self.raft.metrics().borrow().clone();
+            let metrics = self.raft.metrics().borrow_watched().clone();
             if metrics.running_state.is_err() {
                 return;
             }
@@ -214,7 +215,7 @@ impl Elections {
             }
             self.recount.configs.lock().clone_from(configs);
             tracing::info!(term, "standing for election");
-            if self.raft.trigger().elect().await.is_err() {
+            if self.raft.trigger().elect(false).await.is_err() {
                 return;
             }
             stand_at = self.arm();
@@ -249,7 +250,9 @@ impl Elections {
         let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
         let others = voters.iter().filter(|id| **id != me);
         // In a later term the former leader has voted for another candidate, whom this one would depose.
-        let term_max = resigned.map_or(u64::MAX, |_| self.raft.metrics().borrow().current_term);
+        let term_max = resigned.map_or(u64::MAX, |_| {
+            self.raft.metrics().borrow_watched().current_term
+        });
         let applied = Arc::clone(&self.applied.borrow());
         let mut behind = None;
         let (mut answered, mut silent) = (BTreeSet::new(), BTreeSet::new());

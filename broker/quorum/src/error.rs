@@ -48,6 +48,8 @@ pub fn reports_damage(reason: &str) -> bool {
         "damaged below the recovery point ",
         " is damaged: ",
         "has the index or term of another entry",
+        // openraft's own check at the start: the log contradicts the snapshot.
+        "inverted log order",
         // No checksum covers the epoch of a batch. One that has grown shows only at the next append.
         "metadata log: the batch has leader epoch ",
     ];

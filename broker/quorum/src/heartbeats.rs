@@ -1,8 +1,8 @@
 //! Sends the leader's heartbeats.
 //!
-//! openraft's own timer is off, because openraft takes its interval as the time limit of every message with entries.
+//! openraft's own timer is off, because a retiring leader must send none.
 //!
-//! openraft sends a node one message at a time. While it waits for a slow link or a slow disk, the node gets empty
+//! openraft sends a node one heartbeat at a time. While it waits for a slow link or a slow disk, the node gets empty
 //! messages from here, so that it does not miss its leader. Their responses are dropped: they acknowledge no entry, and
 //! confirm no leadership.
 
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::RaftAppendRequest;
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 
-use super::leadership::is_retiring;
+use super::leadership::leading_vote;
 use super::network::Network;
 use super::timers;
 use super::types::{Raft, Vote};
@@ -60,12 +60,8 @@ impl Heartbeats {
         Some(())
     }
 
-    /// The vote by which this node leads. A retiring leader falls silent, so that the voters elect one among themselves.
     fn leading_vote(&self) -> Option<Vote> {
-        let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        let leads = now.state == ServerState::Leader && !is_retiring(&now, self.me);
-        leads.then_some(now.vote)
+        leading_vote(&self.raft.metrics().borrow_watched(), self.me)
     }
 
     fn keep_contact(&self, node: NodeId, vote: &Vote) {

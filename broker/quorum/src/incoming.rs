@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     RaftAppendRequest, RaftBallot, RaftLogId, RaftMembership, RaftSnapshotRequest, RaftVoteRequest,
 };
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use thiserror::Error;
 
 use super::types::{LogId, TypeConfig, Vote};
@@ -66,9 +66,9 @@ pub(crate) enum InvalidMessage {
     /// A snapshot must name its last entry.
     #[error("it is a snapshot without a last entry")]
     EmptySnapshot,
-    /// A response acknowledges entries that were not sent.
-    #[error("it acknowledges more entries than were sent")]
-    MoreThanSent,
+    /// A response lacks a field, or says what cannot be true of its request.
+    #[error("it is a response that does not fit its request")]
+    Unfitting,
 }
 
 /// The state of this node that messages are checked against.
@@ -170,9 +170,9 @@ pub(super) fn check_entries(
         }
         before = Some(id);
     }
-    if let (Some(last), Some(commit)) = (before, request.leader_commit)
-        && !precedes(last, commit)
-        && !precedes(commit, last)
+    if let Some(commit) = request.leader_commit
+        && (commit.leader_id > leader
+            || before.is_some_and(|last| !precedes(last, commit) && !precedes(commit, last)))
     {
         return Err(order(commit));
     }
@@ -182,26 +182,6 @@ pub(super) fn check_entries(
         }
     }
     Ok(())
-}
-
-/// Checks another node's response to entries.
-pub(super) fn check_append_response(
-    request: &AppendEntriesRequest<TypeConfig>,
-    answer: &AppendEntriesResponse<u64>,
-) -> Result<(), InvalidMessage> {
-    match answer {
-        AppendEntriesResponse::HigherVote(vote) => {
-            check_term(request.vote.leader_id.term, vote.leader_id.term)
-        }
-        AppendEntriesResponse::PartialSuccess(matched) => {
-            let last = request.entries.last().map(|entry| entry.log_id);
-            if *matched > last.or(request.prev_log_id) {
-                return Err(InvalidMessage::MoreThanSent);
-            }
-            Ok(())
-        }
-        AppendEntriesResponse::Success | AppendEntriesResponse::Conflict => Ok(()),
-    }
 }
 
 /// Whether two entries can be in the same log, with `one` at or before `other`.

@@ -7,16 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::elections::is_alone;
 use super::log_store::LogStore;
 use super::silence::Silence;
+use super::state_machine::FirstError;
 use super::timers;
-use super::types::{Metrics, Raft, raft_id};
+use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 
 /// A snapshot is made when the log has grown by this many bytes since the last one.
 const SNAPSHOT_BYTES: u64 = 16 << 20;
@@ -30,6 +33,7 @@ pub(super) struct Watcher {
     pub(super) doubts: watch::Receiver<BTreeMap<u64, usize>>,
     pub(super) leadership: watch::Sender<Option<u64>>,
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
+    pub(super) machine_error: FirstError,
     /// Set while openraft's task is blocked.
     pub(super) is_blocked: Arc<AtomicBool>,
     pub(super) silence: Arc<Silence>,
@@ -88,6 +92,7 @@ impl Watcher {
     fn end(&self, reason: &str) {
         self.lead(None);
         if !self.stop.is_cancelled() {
+            let reason = self.machine_error.get().unwrap_or(reason);
             tracing::error!(reason, "the metadata quorum stopped on this node");
             self.failure.send_replace(Some(reason.into()));
         }
@@ -121,10 +126,17 @@ pub(super) fn is_retiring(now: &Metrics, me: NodeId) -> bool {
         && !configs.iter().any(|voters| voters.contains(&raft_id(me)))
 }
 
-/// Whether a quorum responded to this leader within the given time.
+/// The vote by which this node leads. A retiring leader falls silent, so that the voters elect one among themselves.
+pub(super) fn leading_vote(now: &Metrics, me: NodeId) -> Option<Vote> {
+    // The metrics have the stored vote, which may still be that of the candidate.
+    let leads = now.state == ServerState::Leader && now.vote.committed && !is_retiring(now, me);
+    leads.then_some(now.vote)
+}
+
+/// Whether a quorum responded to this leader within the given time. A sole voter is its own quorum.
 pub(super) fn in_contact(now: &Metrics, time: Duration) -> bool {
-    now.millis_since_quorum_ack
-        .is_some_and(|age| Duration::from_millis(age) < time)
+    let is_quorum = now.state == ServerState::Leader && is_alone(now, node_id(now.id));
+    is_quorum || now.last_quorum_acked.is_some_and(|at| at.elapsed() < time)
 }
 
 /// Requests a snapshot when the log has grown by many bytes, even with few entries.

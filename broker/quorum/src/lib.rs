@@ -4,6 +4,7 @@
 //! - `log_store`, `log_writer`, `state_files`: the log and the vote
 //! - `state_machine`, `snapshot_store`, `snapshot_file`: the image that results from the committed
 //!   entries
+//! - `snapshot_transfer`: the parts in which a snapshot travels
 //! - `preflight`: refuses unreadable files before a start has changed anything
 //! - `patience`: waits for disk space instead of stopping
 //! - `peers`: what the quorum needs of the broker's connections
@@ -65,6 +66,7 @@ mod silence;
 mod simulation;
 mod snapshot_file;
 mod snapshot_store;
+mod snapshot_transfer;
 mod state_files;
 mod state_machine;
 mod tenure;
@@ -91,10 +93,9 @@ use highwater_protocol::messages::{
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
 use highwater_storage::Engine;
-use openraft::SnapshotPolicy;
-use openraft::error::{InitializeError, RaftError};
-use openraft::network::snapshot_transport::{Chunked, SnapshotTransport, Streaming};
-use openraft::raft::AppendEntriesResponse;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{InitializeError, RaftError};
+use openraft::{SnapshotPolicy, StepDownPolicy};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -109,8 +110,8 @@ use followers::Followers;
 use futures_util::future::BoxFuture;
 use impostors::{Impostors, Sender};
 use incoming::{InvalidMessage, Known};
-use leadership::{Watcher, in_contact};
-use links::{Links, PART_BYTES_MAX};
+use leadership::{Watcher, in_contact, is_retiring};
+use links::Links;
 use log_store::LogStore;
 pub use log_store::{LogStoreError, RAFT_TOPIC, is_raft, raft_log_options, raft_partition};
 use network::Network;
@@ -125,6 +126,7 @@ pub use recovery::{Stored, raft_dir, write_first_snapshot};
 use resignation::Resignation;
 use silence::{Silence, Silencer};
 pub use snapshot_file::SnapshotError;
+use snapshot_transfer::{PartError, SnapshotSink};
 pub use state_machine::Applied;
 use state_machine::StateMachine;
 pub use trust::{Trust, open_log};
@@ -135,9 +137,6 @@ pub const SNAPSHOT_ENTRIES: u64 = 5_000;
 
 /// Entries that stay in the log after a snapshot, for followers that are slightly behind.
 const KEPT_ENTRIES: u64 = 1_000;
-
-/// openraft's time limit for entries and for a chunk of a snapshot. It is longer than any in `links`, so that those apply.
-const RAFT_TIME_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Maximum size of a snapshot. Parts beyond it are rejected.
 const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
@@ -198,12 +197,10 @@ pub struct Quorum {
     doubts: Doubts,
     /// Limits the requests that wait for the disk. A leader sends more of them in the meantime.
     appends: Arc<Semaphore>,
-    /// The snapshot that is being received.
-    receiving: tokio::sync::Mutex<Option<Streaming<TypeConfig>>>,
+    snapshot_sink: SnapshotSink,
     /// Serializes changes of the membership.
     changing: tokio::sync::Mutex<()>,
     election_timeout: Duration,
-    metadata_versions: MetadataVersions,
     /// The runtime on which the quorum was started.
     runtime: Handle,
     stop: CancellationToken,
@@ -245,7 +242,8 @@ impl Quorum {
                 Ok::<_, QuorumError>((log, machine, Arc::new(proof)))
             });
             let (log, machine, proof) = opened.await.map_err(std::io::Error::other)??;
-            let applied = machine.watch();
+            let (applied, machine_error) = (machine.watch(), machine.first_error());
+            let snapshot_sink = SnapshotSink::new(machine.store(), options.metadata_versions);
             let followers = Arc::new(Followers::new(options.election_timeout));
             let recount = Arc::new(Recount {
                 me,
@@ -260,7 +258,6 @@ impl Quorum {
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
                 silence: Arc::default(),
-                vote: log.stored_vote(),
                 stop: CancellationToken::new(),
             };
             let raft = Raft::new(raft_id(me), config, network.clone(), log.clone(), machine);
@@ -287,10 +284,9 @@ impl Quorum {
                 peers: Arc::clone(&peers),
                 doubts: Doubts::default(),
                 appends: Arc::new(Semaphore::new(APPENDS_MAX)),
-                receiving: tokio::sync::Mutex::default(),
+                snapshot_sink,
                 changing: tokio::sync::Mutex::default(),
                 election_timeout: options.election_timeout,
-                metadata_versions: options.metadata_versions,
                 runtime: Handle::current(),
                 stop: network.stop.clone(),
                 tasks: TaskTracker::new(),
@@ -304,6 +300,7 @@ impl Quorum {
                     doubts: quorum.doubts.watch(),
                     leadership,
                     failure,
+                    machine_error,
                     is_blocked: Arc::clone(&quorum.is_blocked),
                     silence: Arc::clone(&quorum.silence),
                     stop: quorum.stop.clone(),
@@ -444,13 +441,17 @@ impl Quorum {
             reject_invalid(incoming::check_leader(&known, &request))?;
             let ballot = request.ballot.clone();
             let leader = ballot.node;
-            let request = wire::append_in(request).map_err(|error| Refusal {
+            let mut request = wire::append_in(request).map_err(|error| Refusal {
                 code: ErrorCode::MalformedRequest,
                 message: error.to_string(),
             })?;
             let sender = Sender { connection, ballot };
             let checked = incoming::check_entries(&known, &request);
             self.admit(&known, &sender, checked).await?;
+            if request.vote < known.vote {
+                // Such a message is not checked, and openraft would remember its commit index although it rejects it.
+                request.leader_commit = None;
+            }
             // Before the entries are stored, so that a slow disk does not look like a leader without
             // heartbeats.
             self.note_leader(&sender.ballot);
@@ -475,14 +476,14 @@ impl Quorum {
             let append = self.runtime.spawn(async move {
                 let _turn = turn;
                 let answer = raft.append_entries(request).await?;
-                if has_all && matches!(answer, AppendEntriesResponse::Success) {
+                if has_all && answer.is_ok() {
                     proof.caught_up(matched);
                 }
                 let response = wire::append_answer_out(&answer);
                 if response.outcome != RaftAppendOutcome::HigherBallot {
                     contact.note(leader);
                 }
-                Ok::<_, RaftError<u64>>(response)
+                Ok::<_, RaftError<TypeConfig>>(response)
             });
             append.await.map_err(refusal)?.map_err(refusal)
         })
@@ -498,10 +499,11 @@ impl Quorum {
             let known = self.known();
             reject_invalid(incoming::check_vote(&known, &request))?;
             let last = request.last.as_ref().map(wire::log_id_in);
-            if self.leads_in_contact() || last < self.proof.required() {
-                // A real candidate does not stand for election while a majority receives heartbeats
-                // from a leader. openraft rejects such requests on followers, but not on the leader
-                // itself. Nor does it know of the entries that this node requires and lacks.
+            let names_leader =
+                self.leader_contact.within(self.election_timeout) == Some(request.ballot.node);
+            if self.leads_in_contact() || names_leader || last < self.proof.required() {
+                // A real candidate does not stand for election while a majority receives heartbeats from a leader. openraft
+                // would grant a request in the name of that leader. Nor does it know of the entries that this node requires.
                 return Ok(RaftVoteResponse {
                     ballot: wire::ballot_out(&known.vote),
                     granted: false,
@@ -515,6 +517,12 @@ impl Quorum {
                 candidacy.last_log_id = last.max(own);
             } else if self.leader_contact.within(self.election_timeout).is_none() {
                 *self.rejected.lock() = Some(candidacy.vote);
+            }
+            if self.is_silent() || self.metrics(|metrics| is_retiring(metrics, self.me)) {
+                // Otherwise openraft refuses for an election timeout after the last response to this leader.
+                let own =
+                    Some(known.vote).filter(|vote| vote.leader_id.node_id == raft_id(self.me));
+                candidacy.leadership_transfer_from = own;
             }
             let answer = self.raft.vote(candidacy).await;
             Ok(wire::vote_answer_out(&answer.map_err(refusal)?))
@@ -555,36 +563,24 @@ impl Quorum {
                 let ballot = wire::ballot_out(&own);
                 return Ok(RaftSnapshotResponse { ballot });
             }
-            let mut receiving = self.receiving.lock().await;
-            let part = wire::snapshot_in(request);
-            let received = Chunked::receive_snapshot(&mut *receiving, &self.raft, part).await;
-            drop(receiving);
-            let vote = match received {
+            let vote = match self.snapshot_sink.take(request).await {
                 Ok(None) => own,
                 Ok(Some(snapshot)) => {
-                    // openraft would stop permanently because of a damaged snapshot.
-                    let known = self.metadata_versions.clone();
-                    let verified = snapshot_store::verified(snapshot, known).await;
-                    let snapshot = verified.map_err(|error| {
-                        warn!(%error, from = %leader.node, "rejected a received snapshot");
-                        precondition(&error)
-                    })?;
                     let vote = wire::ballot_in(&leader);
                     let installed = self.raft.install_full_snapshot(vote, snapshot).await;
                     installed.map_err(refusal)?.vote
                 }
-                // The sender starts again with the first part.
-                Err(RaftError::APIError(error)) => return Err(precondition(&error)),
-                Err(error) if self.metrics(|metrics| metrics.running_state.is_ok()) => {
-                    // The part could not be stored. Discard the received parts to free their disk
-                    // space.
-                    *self.receiving.lock().await = None;
+                Err(error @ PartError::Store(_)) => {
                     return Err(Refusal {
                         code: ErrorCode::Busy,
-                        message: format!("cannot store a snapshot of the metadata: {error}"),
+                        message: error.to_string(),
                     });
                 }
-                Err(error) => return Err(refusal(error)),
+                Err(error @ PartError::Gap) => return Err(precondition(&error)),
+                Err(PartError::Whole(error)) => {
+                    warn!(%error, from = %leader.node, "rejected a received snapshot");
+                    return Err(precondition(&error));
+                }
             };
             self.note_leader(&leader);
             Ok(RaftSnapshotResponse {
@@ -619,7 +615,7 @@ impl Quorum {
             self.stop.cancel();
             self.log.stop_waiting();
             // An error means that openraft's task panicked, so it has stopped, too.
-            if let Err(error) = self.raft.shutdown().await {
+            if let Err(error) = self.raft.try_shutdown().await {
                 tracing::error!(%error, "the task of the metadata quorum panicked");
             }
             self.tasks.wait().await;
@@ -628,7 +624,7 @@ impl Quorum {
     }
 
     fn metrics<T>(&self, look: impl FnOnce(&Metrics) -> T) -> T {
-        look(&self.raft.metrics().borrow())
+        look(&self.raft.metrics().borrow_watched())
     }
 
     fn known(&self) -> Known {
@@ -694,30 +690,25 @@ fn raft_config(options: &QuorumOptions) -> Result<openraft::Config, QuorumError>
     let timeout = options.election_timeout.max(Duration::from_millis(10));
     let config = openraft::Config {
         cluster_name: options.cluster.to_string(),
-        // Replaced below.
-        heartbeat_interval: 1,
+        // `heartbeats` sends them, and `links` has the time limits.
         enable_heartbeat: false,
-        // openraft takes this as the time limit for a vote. `elections` may stand again sooner.
+        heartbeat_interval: millis(timers::heartbeat_pause(timeout)),
+        // `elections` starts all elections, and `silence` ends a leadership.
+        enable_elect: false,
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: StepDownPolicy::Never,
+        // The time limit for a vote. `elections` may stand again sooner.
         election_timeout_min: millis(timers::vote_limit(timeout)),
+        // The leader's lease.
         election_timeout_max: millis(timeout),
-        install_snapshot_timeout: millis(RAFT_TIME_LIMIT),
+        // A follower may have been restored from a backup. `proof` protects the elections from that.
+        allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_entries),
-        // More than the entries between two snapshots, otherwise a follower could receive snapshots
-        // forever.
-        replication_lag_threshold: options.snapshot_entries.saturating_mul(2),
-        snapshot_max_chunk_size: PART_BYTES_MAX as u64,
         max_in_snapshot_log_to_keep: KEPT_ENTRIES.min(options.snapshot_entries / 5),
         purge_batch_size: 64.min(options.snapshot_entries / 5).max(1),
-        // `elections` starts the elections.
-        enable_elect: false,
         ..openraft::Config::default()
     };
-    // The interval is also the time limit for entries. The validation wants it below the election timeout, which matters
-    // only for openraft's own timers; `heartbeats` and `elections` replace them.
-    Ok(openraft::Config {
-        heartbeat_interval: millis(RAFT_TIME_LIMIT),
-        ..config.validate().map_err(stopped)?
-    })
+    config.validate().map_err(stopped)
 }
 
 fn stopped(error: impl fmt::Display) -> QuorumError {

@@ -15,7 +15,7 @@ use super::timers;
 
 /// Size of the first part, and of the part after a failure.
 pub(super) const PART_BYTES_MIN: usize = 8 << 10;
-pub(super) const PART_BYTES_MAX: usize = 1 << 20;
+const PART_BYTES_MAX: usize = 1 << 20;
 
 /// The growth from one part to the next is limited, because a traffic shaper lets a short burst pass at full speed.
 const GROWTH_MAX: u128 = 4;
@@ -49,6 +49,14 @@ struct Link {
 pub(super) struct InFlight<'a> {
     links: &'a Links,
     node: NodeId,
+    was_first: bool,
+}
+
+impl InFlight<'_> {
+    /// Whether no earlier message awaited its response. Only then does the time of this one measure the link.
+    pub(super) const fn was_first(&self) -> bool {
+        self.was_first
+    }
 }
 
 impl Drop for InFlight<'_> {
@@ -88,7 +96,11 @@ impl Links {
         let link = by_node.entry(node).or_default();
         link.in_flight += 1;
         link.sent = Some(Instant::now());
-        InFlight { links: self, node }
+        InFlight {
+            links: self,
+            node,
+            was_first: link.in_flight == 1,
+        }
     }
 
     /// The nodes that owe a response, and to which nothing was sent within `time`.

@@ -3,12 +3,17 @@
 //!
 //! One thread writes all entries and votes in the order of the requests (`log_writer`). A durable
 //! entry of a term therefore implies a durable vote of that term.
+//!
+//! openraft would go on while entries are synced, but here an append holds its task up until they are durable. So a node
+//! never applies an entry that it may still lose, and a commit index beyond the end of the log proves a loss. A leader whose
+//! disk hangs also sends nothing more, so that the others replace it.
 
 use std::fmt;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_protocol::codec::DecodeError;
@@ -20,16 +25,16 @@ use highwater_storage::pinned::reach;
 use highwater_storage::{
     Durability, Engine, Log, LogOptions, PartitionMeta, ReadError, StorageError as DiskError,
 };
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use super::log_writer::{Job, LogWriter, WriteError};
+use super::log_writer::{Job, LogWriter};
 use super::mutant::{Mutant, mutate};
 use super::patience::Patience;
 use super::state_files::StateFiles;
-use super::types::{Entry, LogId, StorageError, TypeConfig, Vote, raft_id};
+use super::types::{Entry, LogId, TypeConfig, Vote, raft_id};
 use super::wire::{decoded, entry_in};
 use super::{floor, purge_mark};
 
@@ -83,7 +88,7 @@ pub enum LogStoreError {
     File(#[from] DurableFileError),
     /// A file operation beside the log failed.
     #[error("metadata log: {0}")]
-    Io(#[from] std::io::Error),
+    Io(#[from] io::Error),
     /// The log cannot be read.
     #[error("metadata log: {0}")]
     Read(#[from] ReadError),
@@ -144,10 +149,6 @@ impl LogStoreError {
             | Self::Lost(_) => true,
         }
     }
-
-    fn reading(&self) -> StorageError {
-        StorageIOError::read_logs(AnyError::new(self)).into()
-    }
 }
 
 /// The log store. Clones share the log, and also serve as readers.
@@ -186,17 +187,6 @@ pub(super) struct State {
     pub(super) committed: Option<LogId>,
 }
 
-/// Reads the vote as soon as it is stored, and does not keep the log open. openraft's metrics show a new vote only after the
-/// truncation and the entries that came with it, for which a slow disk can take any time.
-#[derive(Debug, Clone)]
-pub(super) struct StoredVote(Weak<Inner>);
-
-impl StoredVote {
-    pub(super) fn get(&self) -> Option<Vote> {
-        self.0.upgrade()?.state.lock().vote
-    }
-}
-
 /// Closes a directory of the metadata to the other users of the machine: it has the keys of passwords. Some file systems have
 /// no modes, which is no reason not to start.
 fn keep_private(dir: &Path) {
@@ -222,10 +212,8 @@ impl LogStore {
             .as_mut()
             .filter(|vote| vote.leader_id.node_id == raft_id(me))
         {
-            // Otherwise openraft would continue as the leader of this term. Entries of the term
-            // that are in the log but not applied would then count, although they were decided on
-            // an older image. In a new term they are ignored. It also frees the node from openraft's
-            // leader lease, so that it can vote for a successor at once (`resignation`).
+            // A leadership ends with its process, and the node can vote for a successor at once (`resignation`). Entries of
+            // the term that are in the log but not applied may have been decided on an older image. In a new term they are ignored.
             led_in = vote.committed.then_some(vote.leader_id.term);
             vote.committed = false;
         }
@@ -282,10 +270,6 @@ impl LogStore {
         })
     }
 
-    pub(super) fn stored_vote(&self) -> StoredVote {
-        StoredVote(Arc::downgrade(&self.inner))
-    }
-
     /// The floor that the start found, if this node rejoins.
     pub(super) const fn floor(&self) -> Option<LogId> {
         self.floor
@@ -332,8 +316,11 @@ impl LogStore {
         self.writer.close().await;
     }
 
-    #[expect(clippy::result_large_err, reason = "openraft requires its own error")]
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn write(&self, job: Job) -> io::Result<()> {
+        self.writer.run(job).await.map_err(io::Error::other)
+    }
+
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut wait = self.patience().for_operation("reading the metadata log");
         loop {
             let error = match self.read_entries(from, to, bytes_max).await {
@@ -341,7 +328,7 @@ impl LogStore {
                 Err(error) => error,
             };
             if !error.is_transient() || !wait.again(&error.to_string()).await {
-                return Err(error.reading());
+                return Err(io::Error::other(error));
             }
         }
     }
@@ -373,7 +360,7 @@ impl LogStore {
                 let cold = slice.clone();
                 tokio::task::spawn_blocking(move || log.bring_in(&cold))
                     .await
-                    .map_err(std::io::Error::other)??;
+                    .map_err(io::Error::other)??;
             }
             decode_slice(&slice.records, next, &mut entries)?;
             bytes_left = bytes_left.saturating_sub(slice.records.len());
@@ -469,7 +456,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + fmt::Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -483,11 +470,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(from, to, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.inner.state.lock().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start, end, READ_BYTES).await?;
         // openraft would take later entries for those that directly follow `start`.
         let fits = entries
@@ -500,11 +487,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let state = self.inner.state.lock();
         Ok(LogState {
             last_purged_log_id: state.purged,
-            last_log_id: state.last.or(state.purged),
+            last_log_id: state.last.max(state.purged),
         })
     }
 
@@ -512,17 +499,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let vote = *vote;
-        let done = self.writer.run(|done| Job::Vote { vote, done }).await;
-        done.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)).into())
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.write(Job::Vote(*vote)).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.inner.state.lock().vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(id) = committed {
             self.inner.state.lock().committed = Some(id);
             self.inner.files.save_committed(id);
@@ -530,43 +511,26 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.inner.state.lock().committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let readable = self.writer.run(|readable| Job::Append {
-            entries,
-            readable,
-            flushed: callback,
-        });
-        readable.await.map_err(|error| writing(&error))
+        self.write(Job::Append(entries.into_iter().collect()))
+            .await?;
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let from = log_id.index;
-        let done = self.writer.run(|done| Job::Truncate { from, done }).await;
-        done.map_err(|error| writing(&error))
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
+        self.write(Job::Truncate(kept.next_index())).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let done = self
-            .writer
-            .run(|done| Job::Purge { upto: log_id, done })
-            .await;
-        done.map_err(|error| writing(&error))
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.write(Job::Purge(upto)).await
     }
-}
-
-fn writing(error: &WriteError) -> StorageError {
-    StorageIOError::write_logs(AnyError::new(error)).into()
 }

@@ -1,8 +1,7 @@
 //! The thread that writes the Raft log and the vote, in the order of the requests.
 //!
-//! Appends that wait at the same time share one sync. After a failed write nothing more is written,
-//! because the contents of the disk are unknown. Shortages of the machine are waited out
-//! (`patience`).
+//! A job is durable when it ends. After a failed write nothing more is written, because the contents
+//! of the disk are unknown. Shortages of the machine are waited out (`patience`).
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -17,7 +16,6 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::stamp;
 use highwater_storage::durable_file::DurableFileError;
 use highwater_storage::{AppendError, LogHealth, StorageError as DiskError};
-use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
@@ -25,7 +23,7 @@ use tracing::{error, warn};
 
 use super::log_store::{Inner, finish_purge};
 use super::patience::Patience;
-use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::types::{Entry, LogId, Vote};
 use super::wire::{encoded, entry_out};
 
 /// Maximum number of waiting jobs. openraft waits for each before it requests the next.
@@ -43,35 +41,20 @@ type Done = oneshot::Sender<Result<(), WriteError>>;
 
 /// A write request.
 pub(super) enum Job {
-    Append {
-        entries: Vec<Entry>,
-        /// Called when the entries can be read.
-        readable: Done,
-        /// Called when the entries are durable.
-        flushed: LogFlushed<TypeConfig>,
-    },
-    Vote {
-        vote: Vote,
-        done: Done,
-    },
-    /// Removes this entry and all after it.
-    Truncate {
-        from: u64,
-        done: Done,
-    },
+    Append(Vec<Entry>),
+    Vote(Vote),
+    /// Removes the entry with this index and all after it.
+    Truncate(u64),
     /// Deletes this entry and all before it.
-    Purge {
-        upto: LogId,
-        done: Done,
-    },
-    Close(Done),
+    Purge(LogId),
+    Close,
 }
 
 /// Sends jobs to the thread.
 #[derive(Clone)]
 pub(super) struct LogWriter {
     /// Dropped before `thread`, which waits until all senders are gone.
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<(Job, Done)>,
     patience: Patience,
     thread: Arc<WriterThread>,
 }
@@ -114,10 +97,10 @@ impl LogWriter {
     }
 
     /// Runs a job and waits for it.
-    pub(super) async fn run(&self, job: impl FnOnce(Done) -> Job) -> Result<(), WriteError> {
+    pub(super) async fn run(&self, job: Job) -> Result<(), WriteError> {
         let closed = || WriteError("the writer is closed".to_owned());
         let (done, result) = oneshot::channel();
-        self.jobs.send(job(done)).await.map_err(|_| closed())?;
+        self.jobs.send((job, done)).await.map_err(|_| closed())?;
         result.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -153,14 +136,14 @@ impl Worker {
     /// Returns the thread. A simulated node has none.
     fn spawn(
         mut self,
-        mut waiting: mpsc::Receiver<Job>,
+        mut waiting: mpsc::Receiver<(Job, Done)>,
     ) -> std::io::Result<Option<JoinHandle<()>>> {
         #[cfg(test)]
         if let Some(machine) = crate::simulation::machine::Machine::current() {
             tokio::spawn(async move {
-                while let Some(job) = waiting.recv().await {
+                while let Some((job, done)) = waiting.recv().await {
                     machine.wait_for_disk().await;
-                    if self.carry_out(job, &mut waiting).is_break() {
+                    if self.carry_out(job, done).is_break() {
                         return;
                     }
                 }
@@ -168,8 +151,8 @@ impl Worker {
             return Ok(None);
         }
         let work = move || {
-            while let Some(job) = waiting.blocking_recv() {
-                if self.carry_out(job, &mut waiting).is_break() {
+            while let Some((job, done)) = waiting.blocking_recv() {
+                if self.carry_out(job, done).is_break() {
                     return;
                 }
             }
@@ -178,38 +161,18 @@ impl Worker {
         thread.spawn(work).map(Some)
     }
 
-    /// Carries out a job. An append takes along those that wait behind it.
-    fn carry_out(&mut self, job: Job, waiting: &mut mpsc::Receiver<Job>) -> ControlFlow<()> {
-        let mut next = Some(job);
-        let mut unsynced = Vec::new();
-        while let Some(job) = next.take() {
-            match job {
-                Job::Append {
-                    entries,
-                    readable,
-                    flushed,
-                } => {
-                    self.append(&entries, readable, flushed, &mut unsynced);
-                    next = waiting.try_recv().ok();
-                    if !matches!(next, Some(Job::Append { .. })) {
-                        self.sync(std::mem::take(&mut unsynced));
-                    }
-                }
-                Job::Vote { vote, done } => {
-                    let _ = done.send(self.unless_failed(|worker| worker.vote(&vote)));
-                }
-                Job::Truncate { from, done } => {
-                    let _ = done.send(self.unless_failed(|worker| worker.truncate(from)));
-                }
-                Job::Purge { upto, done } => {
-                    let _ = done.send(self.unless_failed(|worker| worker.purge(upto)));
-                }
-                Job::Close(done) => {
-                    let _ = done.send(Ok(()));
-                    return ControlFlow::Break(());
-                }
+    fn carry_out(&mut self, job: Job, done: Done) -> ControlFlow<()> {
+        let result = match job {
+            Job::Append(entries) => self.unless_failed(|worker| worker.append(&entries)),
+            Job::Vote(vote) => self.unless_failed(|worker| worker.vote(&vote)),
+            Job::Truncate(from) => self.unless_failed(|worker| worker.truncate(from)),
+            Job::Purge(upto) => self.unless_failed(|worker| worker.purge(upto)),
+            Job::Close => {
+                let _ = done.send(Ok(()));
+                return ControlFlow::Break(());
             }
-        }
+        };
+        let _ = done.send(result);
         ControlFlow::Continue(())
     }
 
@@ -226,22 +189,7 @@ impl Worker {
         })
     }
 
-    fn append(
-        &mut self,
-        entries: &[Entry],
-        readable: Done,
-        flushed: LogFlushed<TypeConfig>,
-        unsynced: &mut Vec<LogFlushed<TypeConfig>>,
-    ) {
-        let result = self.unless_failed(|worker| worker.append_entries(entries));
-        match &result {
-            Ok(()) => unsynced.push(flushed),
-            Err(error) => flushed.log_io_completed(Err(std::io::Error::other(error.clone()))),
-        }
-        let _ = readable.send(result);
-    }
-
-    fn append_entries(&mut self, entries: &[Entry]) -> Result<(), WriteError> {
+    fn append(&mut self, entries: &[Entry]) -> Result<(), WriteError> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return Ok(());
         };
@@ -259,20 +207,10 @@ impl Worker {
             AppendError::is_transient,
         )?;
         self.inner.state.lock().last = Some(last.log_id);
-        Ok(())
+        self.sync()
     }
 
-    fn sync(&mut self, unsynced: Vec<LogFlushed<TypeConfig>>) {
-        if unsynced.is_empty() {
-            return;
-        }
-        let result = self.unless_failed(Self::sync_log);
-        for flushed in unsynced {
-            flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
-        }
-    }
-
-    fn sync_log(&mut self) -> Result<(), WriteError> {
+    fn sync(&mut self) -> Result<(), WriteError> {
         let log = &self.inner.log;
         let end = log.end();
         loop {

@@ -1,16 +1,16 @@
 //! Voters and learners of the metadata quorum.
 
-use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{DescribeQuorumResponse, QuorumMember};
-use openraft::ChangeMembers;
-use openraft::ServerState;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, EntryPayload, Precondition, ServerState};
 use tokio_util::sync::CancellationToken;
 
+use super::proposals::{Written, write_when_in_contact};
 use super::types::{Member, Membership, node_id, raft_id};
 use super::{ProposeError, Quorum, timers};
 
@@ -34,7 +34,7 @@ impl Quorum {
                 host: host.to_owned(),
                 port,
             };
-            let nodes = std::collections::BTreeMap::from([(raft_id(node), member)]);
+            let nodes = BTreeMap::from([(raft_id(node), member)]);
             self.change(ChangeMembers::AddNodes(nodes)).await
         })
     }
@@ -125,7 +125,7 @@ impl Quorum {
     pub fn members(&self) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
         self.membership(|membership| {
             let voters = membership.voter_ids().map(node_id).collect();
-            let learners = membership.learner_ids().map(node_id).collect();
+            let learners = membership.non_write_voter_ids().map(node_id).collect();
             (voters, learners)
         })
     }
@@ -223,18 +223,51 @@ impl Quorum {
         }
         let changed = async {
             let _turn = self.changing.lock().await;
-            self.raft.change_membership(change, true).await
+            if let ChangeMembers::ReplaceAllVoters(voters) = &change {
+                self.enter_joint(voters).await?;
+            }
+            self.write_members(|| self.raft.change_membership(change.clone(), true))
+                .await
         };
         let limit = timers::membership_limit(self.election_timeout);
-        match tokio::time::timeout(limit, changed).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                Err(ProposeError::Members(error.to_string()))
-            }
-            Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
-            Err(_) => Err(ProposeError::Unknown(
-                "it was not committed in time".to_owned(),
-            )),
+        let late = |_| ProposeError::Unknown("it was not committed in time".to_owned());
+        tokio::time::timeout(limit, changed).await.map_err(late)?
+    }
+
+    /// Commits the joint configuration of the present voters and these. openraft would skip it where their majorities overlap,
+    /// but `outgoing` and [`Self::is_changing_voters`] rely on it.
+    async fn enter_joint(&self, voters: &BTreeSet<u64>) -> Result<(), ProposeError> {
+        let now = self.metrics(|metrics| Arc::clone(&metrics.membership_config));
+        let configs = now.membership().get_joint_config();
+        if configs.contains(voters) {
+            return Ok(());
+        }
+        let configs = configs.last().into_iter().chain([voters]).cloned();
+        let nodes = now.nodes().map(|(id, member)| (*id, member.clone()));
+        let joint = Membership::new(configs.collect(), nodes.collect::<BTreeMap<_, _>>())
+            .map_err(|error| ProposeError::Members(error.to_string()))?;
+        self.write_members(|| {
+            let unchanged = Precondition::LastMembershipLogId {
+                last_membership_log_id: *now.log_id(),
+            };
+            self.raft
+                .append_membership(joint.clone(), EntryPayload::Blank, [unchanged])
+        })
+        .await
+    }
+
+    async fn write_members<F: Future<Output = Written>>(
+        &self,
+        write: impl Fn() -> F,
+    ) -> Result<(), ProposeError> {
+        let leads = || self.leadership.borrow().is_some();
+        match write_when_in_contact(self.election_timeout, leads, write).await {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(
+                error @ (ClientWriteError::ChangeMembershipError(_)
+                | ClientWriteError::PreconditionFailed(_)),
+            )) => Err(ProposeError::Members(error.to_string())),
+            Err(error) => Err(ProposeError::Unknown(error.to_string())),
         }
     }
 }

@@ -13,8 +13,6 @@ highwater_protocol::mutants! {
     UnfitLeaderGoesOn,
     /// A leader without a majority goes on sending heartbeats, so the voters that it reaches elect nobody else.
     CutOffLeaderGoesOn,
-    /// A former leader goes on sending to a voter that has missed the election, so that voter supports no candidate.
-    FormerLeaderGoesOn,
     /// A voter that alone has the entry of its own removal neither stands nor votes, so there is no leader.
     OutgoingVoterRefuses,
     /// The only voter that can win stays a term behind the candidates that it rejects.

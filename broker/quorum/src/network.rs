@@ -10,28 +10,25 @@ use futures_util::future::join;
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::{RaftEntry, RaftSnapshotRequest, RaftSnapshotResponse};
+use highwater_protocol::messages::RaftEntry;
 use highwater_transport::RequestError;
-use openraft::SnapshotSegmentId;
-use openraft::error::{
-    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, SnapshotMismatch,
-    Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::OptionalSend;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::followers::Followers;
+use super::incoming::{InvalidMessage, check_term};
 use super::links::{Links, PART_BYTES_MIN};
-use super::log_store::StoredVote;
 use super::recount::Recount;
 use super::silence::Silence;
-use super::types::{LogId, Member, TypeConfig, Vote, node_id, raft_id};
-use super::{incoming, wire};
+use super::snapshot_transfer::SnapshotSource;
+use super::types::{Member, Snapshot, TypeConfig, Vote, node_id, raft_id};
+use super::wire;
 use crate::mutant::{Mutant, mutate};
 use crate::peers::Peers;
 
@@ -41,7 +38,7 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 /// Additional time for a part of a snapshot. The response to the last one waits until the image is built.
 const INSTALL_TIME: Duration = Duration::from_secs(30);
 
-type Failed<E = RaftError<u64>> = RPCError<u64, Member, E>;
+type Failed = RPCError<TypeConfig>;
 
 /// Creates connections to other nodes for openraft.
 #[derive(Debug, Clone)]
@@ -51,11 +48,10 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) recount: Arc<Recount>,
     pub(super) silence: Arc<Silence>,
-    pub(super) vote: StoredVote,
     pub(super) stop: CancellationToken,
 }
 
-/// The connection to one node. openraft has one for entries, and another for snapshots.
+/// The connection to one node. openraft has one each for entries, heartbeats and snapshots.
 #[derive(Debug)]
 pub(super) struct Connection {
     target: NodeId,
@@ -88,32 +84,22 @@ impl Connection {
         if self.network.silence.forbids(&vote, self.target) {
             return Err(self.unsent("this leader has fallen silent"));
         }
-        // A chunk of a snapshot has many parts.
-        if self.vote_after(vote).is_some() {
-            return Err(self.unsent("this node no longer leads"));
-        }
         let Network {
             peers, links, stop, ..
         } = &self.network;
-        let (_in_flight, sent) = (links.send(self.target), Instant::now());
+        let (in_flight, sent) = (links.send(self.target), Instant::now());
         let call = peers.call(self.target, request, links.time_limit(bytes) + extra_time);
         // openraft does not end its tasks for replication at a shutdown, and they hold the log.
         let answer = stop.run_until_cancelled(call).await;
         let answer = answer.unwrap_or_else(|| Err(self.unsent("this broker is shutting down")));
+        if answer.is_ok() && bytes == 0 && in_flight.was_first() {
+            links.note_round_trip(self.target, sent.elapsed());
+        }
         self.part_bytes = match answer {
             Ok(_) => links.next_part_bytes(bytes, sent.elapsed()),
             Err(_) => PART_BYTES_MIN,
         };
         answer
-    }
-
-    /// This node's vote, if it has given up the leadership of `vote`.
-    ///
-    /// openraft leaves a former leader's tasks running until a response names a later vote. A voter that has missed the election
-    /// names none, and as long as it gets their messages, it supports no candidate.
-    fn vote_after(&self, vote: Vote) -> Option<Vote> {
-        let own = self.network.vote.get()?;
-        mutate!(own.leader_id > vote.leader_id, FormerLeaderGoesOn => false).then_some(own)
     }
 
     /// An error after which openraft pauses, as for an unreachable node.
@@ -125,31 +111,35 @@ impl Connection {
         }
     }
 
-    /// Sends a chunk of a snapshot in parts. Returns the last response, which may name a later leader.
-    async fn send_chunk(
-        &mut self,
-        chunk: &RaftSnapshotRequest,
-    ) -> Result<RaftSnapshotResponse, RequestError> {
-        if chunk.offset == 0 {
-            // The link may have changed since the last snapshot.
-            self.part_bytes = PART_BYTES_MIN;
-        }
-        let vote = wire::ballot_in(&chunk.ballot);
-        let mut start = 0;
+    /// Sends a snapshot in parts, until the node has installed it or names a later leader. A part that fails is sent again, so a
+    /// large snapshot also gets through a link that often breaks.
+    async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, Failed> {
+        // After an error, openraft verifies the file again, and replaces it if it cannot be read.
+        let source = SnapshotSource::open(self.target, vote, snapshot).await;
+        let source = source.map_err(|error| unreachable(&error))?;
+        let mut offset = 0;
         loop {
-            let end = chunk.data.len().min(start + self.part_bytes);
-            let is_last = end == chunk.data.len();
-            let part = RaftSnapshotRequest {
-                offset: chunk.offset + start as u64,
-                data: chunk.data.slice(start..end),
-                done: chunk.done && is_last,
-                ..chunk.clone()
-            };
-            let response = self.send(vote, &part, end - start, INSTALL_TIME).await?;
-            if is_last || wire::ballot_in(&response.ballot) > vote {
-                return Ok(response);
+            let part = source.part(offset, self.part_bytes).await;
+            let part = part.map_err(|error| unreachable(&error))?;
+            match self.send(vote, &part, part.data.len(), INSTALL_TIME).await {
+                Ok(response) => {
+                    check_term(vote.leader_id.term, response.ballot.term)
+                        .map_err(|error| invalid(&error))?;
+                    let followed = wire::ballot_in(&response.ballot);
+                    if part.done || followed > vote {
+                        return Ok(followed);
+                    }
+                    offset += part.data.len() as u64;
+                }
+                // The node lacks the earlier parts, or rejects the whole.
+                Err(
+                    error @ RequestError::Refused {
+                        code: ErrorCode::PreconditionFailed,
+                        ..
+                    },
+                ) => return Err(unreachable(&error)),
+                Err(_) => tokio::time::sleep(UNREACHABLE_PAUSE).await,
             }
-            start = end;
         }
     }
 }
@@ -166,121 +156,76 @@ fn first_part(entries: &[RaftEntry], part_bytes: usize) -> (usize, usize) {
     (entries.len(), bytes)
 }
 
-/// The response for openraft after a partial send: success only up to `last_sent`, so that it sends the rest.
-fn answer_to_part(
-    answer: AppendEntriesResponse<u64>,
-    last_sent: Option<LogId>,
-) -> AppendEntriesResponse<u64> {
-    match answer {
-        AppendEntriesResponse::Success => AppendEntriesResponse::PartialSuccess(last_sent),
-        other => other,
-    }
-}
-
-fn call_failed<E: std::error::Error>(error: &RequestError) -> Failed<E> {
+fn call_failed(error: &RequestError) -> Failed {
     match error {
         RequestError::Connect(_)
         | RequestError::ConnectionLost { sent: false, .. }
-        | RequestError::Refused { .. } => RPCError::Unreachable(Unreachable::new(error)),
+        | RequestError::Refused { .. } => unreachable(error),
         _ => RPCError::Network(NetworkError::new(error)),
     }
 }
 
-/// A response without a required part.
-#[derive(Debug, thiserror::Error)]
-#[error("the response of node {0} is incomplete")]
-struct Incomplete(NodeId);
+/// An error after which openraft pauses.
+fn unreachable(error: &(impl std::error::Error + 'static)) -> Failed {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+fn invalid(error: &InvalidMessage) -> Failed {
+    RPCError::Network(NetworkError::new(error))
+}
 
 /// A vote that does not count.
 #[derive(Debug, thiserror::Error)]
 #[error("node {0} may have lost entries, and too few other voters confirm this node's log")]
 struct Unproven(NodeId);
 
-impl RaftNetwork<TypeConfig> for Connection {
+impl RaftNetworkV2<TypeConfig> for Connection {
+    type SnapshotData = std::fs::File;
+
+    /// Sends only the entries that fit into a part. openraft sends the others again.
     async fn append_entries(
         &mut self,
-        mut request: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failed> {
-        if let Some(later) = self.vote_after(request.vote) {
-            return Ok(AppendEntriesResponse::HigherVote(later));
-        }
+    ) -> Result<AppendResult<TypeConfig>, Failed> {
+        let (vote, term) = (request.vote, request.vote.leader_id.term);
         let mut message = wire::append_out(self.target, &request);
         let (count, bytes) = first_part(&message.entries, self.part_bytes);
-        let is_whole = count == request.entries.len();
         message.entries.truncate(count);
-        request.entries.truncate(count);
         let sent = Instant::now();
-        let response = self
-            .send(request.vote, &message, bytes, Duration::ZERO)
-            .await;
+        let response = self.send(vote, &message, bytes, Duration::ZERO).await;
         let response = response.map_err(|error| call_failed(&error))?;
-        if count == 0 {
-            self.network
-                .links
-                .note_round_trip(self.target, sent.elapsed());
+        if let Some(ballot) = &response.ballot {
+            check_term(term, ballot.term).map_err(|error| invalid(&error))?;
         }
-        let answer = wire::append_answer_in(&response)
-            .ok_or_else(|| RPCError::Network(NetworkError::new(&Incomplete(self.target))))?;
-        incoming::check_append_response(&request, &answer)
-            .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let last = request.entries.last().map(|entry| entry.log_id);
-        let stored = match &answer {
-            AppendEntriesResponse::Success => last.or(request.prev_log_id),
-            AppendEntriesResponse::PartialSuccess(matched) => *matched,
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
-        };
-        if let Some(stored) = stored {
-            let term = request.vote.leader_id.term;
-            self.network
-                .followers
-                .note(self.target, term, sent, stored.index);
+        let answer = wire::append_answer_in(&message, &response);
+        let answer = answer.ok_or_else(|| invalid(&InvalidMessage::Unfitting))?;
+        if let Ok(Some(stored)) = &answer {
+            let followers = &self.network.followers;
+            followers.note(self.target, term, sent, stored.index);
         }
-        Ok(if is_whole {
-            answer
-        } else {
-            answer_to_part(answer, last)
-        })
+        Ok(answer)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        request: InstallSnapshotRequest<TypeConfig>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failed<RaftError<u64, InstallSnapshotError>>> {
-        if let Some(vote) = self.vote_after(request.vote) {
-            return Ok(InstallSnapshotResponse { vote });
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            followed = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(followed?)),
         }
-        let term = request.vote.leader_id.term;
-        let request = wire::snapshot_out(self.target, request);
-        let answer = self.send_chunk(&request).await;
-        let response = answer.map_err(|error| match error {
-            // The part does not follow the parts that the other node has, so openraft starts again
-            // with the first.
-            RequestError::Refused {
-                code: ErrorCode::PreconditionFailed,
-                ..
-            } => RPCError::RemoteError(RemoteError::new(
-                raft_id(self.target),
-                RaftError::APIError(InstallSnapshotError::SnapshotMismatch(SnapshotMismatch {
-                    expect: SnapshotSegmentId::from((request.snapshot_id.clone(), 0)),
-                    got: SnapshotSegmentId::from((request.snapshot_id.clone(), request.offset)),
-                })),
-            )),
-            other => call_failed(&other),
-        })?;
-        incoming::check_term(term, response.ballot.term)
-            .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        Ok(InstallSnapshotResponse {
-            vote: wire::ballot_in(&response.ballot),
-        })
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failed> {
+    ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let term = request.vote.leader_id.term;
         let is_admitted = self
             .network
@@ -296,41 +241,31 @@ impl RaftNetwork<TypeConfig> for Connection {
         if response.granted && mutate!(!is_admitted, OldCanvassCounts => false) {
             return Err(RPCError::Network(NetworkError::new(&Unproven(self.target))));
         }
-        incoming::check_term(term, response.ballot.term)
-            .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        check_term(term, response.ballot.term).map_err(|error| invalid(&error))?;
         Ok(wire::vote_answer_in(&response))
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use highwater_protocol::messages::RaftEntryKind;
-    use openraft::CommittedLeaderId;
 
     use super::*;
+    use crate::types::log_id;
 
     #[test]
     fn append_entries_is_split_at_entry_boundaries_into_non_empty_chunks() {
         let entries = [5, 3, 9].map(|bytes| RaftEntry {
-            id: wire::log_id_out(LogId::default()),
+            id: wire::log_id_out(log_id(1, 1, 1)),
             kind: RaftEntryKind::Records,
             body: vec![0u8; bytes].into(),
         });
         let parts = [1, 7, 8, 16, 17].map(|part_bytes| first_part(&entries, part_bytes));
         assert_eq!(parts, [(1, 5), (1, 5), (2, 8), (2, 8), (3, 17)]);
         assert_eq!(first_part(&[], 1), (0, 0));
-    }
-
-    #[test]
-    fn a_split_append_entries_request_reports_partial_success_when_one_part_is_stored() {
-        let last = Some(LogId::new(CommittedLeaderId::new(2, 1), 7));
-        let stored = answer_to_part(AppendEntriesResponse::Success, last);
-        assert!(matches!(stored, AppendEntriesResponse::PartialSuccess(id) if id == last));
-        let refused = answer_to_part(AppendEntriesResponse::Conflict, last);
-        assert!(matches!(refused, AppendEntriesResponse::Conflict));
     }
 }

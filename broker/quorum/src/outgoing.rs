@@ -1,17 +1,16 @@
 //! Lets a voter vote whose own removal is in its log, but is not committed.
 //!
 //! The others may still have the joint configuration, and need its vote. Its log is longer than theirs, so it would refuse.
-//! Raft lets such a node stand for election, but openraft does not, so there would be no leader.
+//! It does not stand for election itself, so there would be no leader.
 //!
 //! It therefore demands only that a candidate has the joint configuration. Such a candidate also needs a majority of the new
 //! voters, and every later entry was committed with a majority of them.
 
-use openraft::MembershipState;
 use parking_lot::Mutex;
 
 use super::log_store::LogStore;
 use super::mutant::{Mutant, mutate};
-use super::types::{LogId, Member, Raft};
+use super::types::{LogId, MembershipState, Raft};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -34,7 +33,10 @@ impl Outgoing {
         let found = raft.with_raft_state(move |state| {
             let (joint, removal) = pending_removal(me, &state.membership_state)?;
             let own = log.last_id().filter(|own| *own >= removal)?;
-            let demanded = proof_of(joint, removal).max(state.committed.unwrap_or_default());
+            let proof = proof_of(joint, removal);
+            let demanded = state
+                .local_committed()
+                .map_or(proof, |committed| proof.max(*committed));
             Some(Concession { own, demanded })
         });
         let found = found.await.ok().flatten();
@@ -51,7 +53,7 @@ impl Outgoing {
 }
 
 /// The entries of the committed configuration in which `me` votes, and of the next one, in which it does not.
-fn pending_removal(me: u64, state: &MembershipState<u64, Member>) -> Option<(LogId, LogId)> {
+fn pending_removal(me: u64, state: &MembershipState) -> Option<(LogId, LogId)> {
     let (joint, next) = (state.committed(), state.effective());
     let is_removed = joint.voter_ids().any(|id| id == me) && next.voter_ids().all(|id| id != me);
     joint.log_id().zip(*next.log_id()).filter(|_| is_removed)
@@ -65,12 +67,11 @@ fn proof_of(joint: LogId, removal: LogId) -> LogId {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::types::log_id;
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        log_id(term, 1, index)
     }
 
     #[test]

@@ -225,14 +225,12 @@ fn remove_files(dir: &Path) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 
     fn entry(index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(3, 1), index)
+        crate::types::log_id(3, 1, index)
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -13,21 +14,38 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::MetadataRecord;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{oneshot, watch};
 
 use super::Quorum;
 use super::error::ProposeError;
 use super::timers;
-use super::types::{Member, Outcome, TypeConfig};
+use super::types::{Outcome, TypeConfig};
 
 /// Maximum size of the records of one entry. An entry is never split, and a leader may be replaced if one takes longer than an
 /// election timeout to reach a majority. The largest decisions, about 20,000 partitions of a broker, have some 2 MiB.
 const ENTRY_BYTES_MAX: usize = 8 << 20;
 
-type Written =
-    Result<ClientWriteResponse<TypeConfig>, RaftError<u64, ClientWriteError<u64, Member>>>;
+pub(super) type Written =
+    Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
+
+/// Repeats a write that openraft turns away without appending it, because no majority has responded within an election timeout.
+/// Slow disks or links are enough for that, and this node decides for longer (`timers::contact_max`).
+pub(super) async fn write_when_in_contact<F: Future<Output = Written>>(
+    election_timeout: Duration,
+    is_wanted: impl Fn() -> bool,
+    write: impl Fn() -> F,
+) -> Written {
+    loop {
+        match write().await {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
+                if forward.reason == ForwardReason::LeaseExpired && is_wanted() => {}
+            written => return written,
+        }
+        tokio::time::sleep(timers::confirmation_pause(election_timeout)).await;
+    }
+}
 
 /// Number of abandoned changes with an unknown outcome, by term.
 #[derive(Debug, Clone, Default)]
@@ -139,8 +157,10 @@ impl Quorum {
             is_answered: false,
         };
         let (raft, doubts) = (self.raft.clone(), self.doubts.clone());
+        let timeout = self.election_timeout;
         self.runtime.spawn(async move {
-            let written = raft.client_write(entry).await;
+            let write = || raft.client_write(entry.clone());
+            let written = write_when_in_contact(timeout, || !sender.is_closed(), write).await;
             if sender.send(written).is_err() {
                 doubts.remove(term);
             }

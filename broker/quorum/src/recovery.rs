@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::ids::{IncarnationId, NodeId, QuorumGeneration};
+use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 use highwater_storage::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use highwater_storage::pinned::reach;
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 
 use super::log_store::{decode_slice, raft_partition};
 use super::snapshot_file::{self, SnapshotError};
 use super::state_machine::apply_records;
 use super::types::{
-    Entry, LogId, Member, Membership, SnapshotMeta, StoredMembership, node_id, raft_id,
+    Entry, LogId, Member, Membership, SnapshotMeta, StoredMembership, log_id, node_id, raft_id,
 };
 
 /// The directory with a node's votes and snapshots of a generation. Its name has the random part of the generation,
@@ -106,7 +106,7 @@ pub fn write_first_snapshot(
     image: &ClusterImage,
 ) -> Result<(), SnapshotError> {
     // The new log starts with its own terms.
-    let last = LogId::new(CommittedLeaderId::new(0, raft_id(me)), index);
+    let last = log_id(0, raft_id(me), index);
     let member = image
         .broker(me)
         .map_or_else(Member::default, |broker| Member {
@@ -117,7 +117,6 @@ pub fn write_first_snapshot(
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership: StoredMembership::new(Some(last), Membership::from(members)),
-        snapshot_id: IncarnationId::random().to_string(),
     };
     snapshot_file::write(dir, &meta, image)?.place()?;
     Ok(())

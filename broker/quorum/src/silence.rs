@@ -1,8 +1,8 @@
 //! A leader that is unfit or cut off falls silent, so that the others elect. `tenure` decides when.
 //!
-//! There is no other way to give the role up: openraft cannot transfer it, and a voter supports no election while it hears
-//! from a leader. A silent leader decides nothing, and sends no entries, heartbeats or snapshots. To the others that is a
-//! loss of messages, which is safe at any time.
+//! A voter supports no election while it hears from a leader, and a leader that is cut off cannot hand its role over. A silent
+//! leader decides nothing, and sends no entries, heartbeats or snapshots. To the others that is a loss of messages, which is
+//! safe at any time.
 //!
 //! It still probes the voters, which disturbs no election. A leader that nobody can call learns of its successor only
 //! from their answers. It may then send to a voter that follows the successor, because that voter's refusal is what makes
@@ -18,14 +18,14 @@ use futures_util::stream::FuturesUnordered;
 use highwater_coordination::health::Fitness;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftProbeRequest, RaftProbeResponse};
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::Quorum;
-use super::leadership::{in_contact, is_retiring};
+use super::leadership::{in_contact, leading_vote};
 use super::peers::Peers;
 use super::resignation;
 use super::tenure::{Conduct, Tenure};
@@ -132,9 +132,8 @@ impl Silencer {
     /// The metrics, if this node leads. A retiring leader sends no heartbeats anyway.
     fn leading(&self) -> Option<Metrics> {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        let leads = now.state == ServerState::Leader && !is_retiring(&now, self.me);
-        leads.then(|| Metrics::clone(&now))
+        let now = metrics.borrow_watched();
+        leading_vote(&now, self.me).map(|_| Metrics::clone(&now))
     }
 
     /// Returns when this node no longer leads by `vote`.

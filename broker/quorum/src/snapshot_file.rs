@@ -6,8 +6,7 @@
 //! record   u32 length, not 0 · metadata record
 //! ```
 //! All numbers are big-endian; the checksum covers everything before it. The hash covers the
-//! stored records. Release 52977083 compares it with the records of the image that it has restored,
-//! so a snapshot that it may receive must have the records that it would write, in its order.
+//! stored records. The id is random, so that it tells apart two files of the same entries.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
@@ -17,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
 use highwater_protocol::codec::{DecodeError, Decoder, Encoder, Wire};
+use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{RaftLogId, RaftMembership};
 use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
@@ -215,9 +215,7 @@ pub(super) fn read(file: &mut File, known: &MetadataVersions) -> Result<Loaded, 
     file.rewind()?;
     let file_bytes = file.metadata()?.len();
     let mut input = Summed::new(BufReader::new(file));
-    check_version(&mut input)?;
-    let head = read_block(&mut input, file_bytes)?.ok_or(SnapshotError::Damaged("no head"))?;
-    let meta = decode_head(head)?;
+    let meta = decode_head(read_head(&mut input, file_bytes)?)?;
     let mut image = ClusterImage::default();
     let (mut count, mut hash) = (0u64, StateHash::default());
     while let Some(bytes) = read_block(&mut input, file_bytes)? {
@@ -241,6 +239,32 @@ pub(super) fn read(file: &mut File, known: &MetadataVersions) -> Result<Loaded, 
         return Err(SnapshotError::Damaged("the hash of the records is wrong"));
     }
     Ok(Loaded { meta, image })
+}
+
+/// Reads a snapshot that another node has sent as the one with `meta`.
+pub(super) fn read_announced(
+    file: &mut File,
+    meta: &SnapshotMeta,
+    known: &MetadataVersions,
+) -> Result<Loaded, SnapshotError> {
+    let loaded = read(file, known)?;
+    if loaded.meta != *meta {
+        return Err(SnapshotError::Damaged("it differs from the announced one"));
+    }
+    Ok(loaded)
+}
+
+/// Reads the id of a snapshot.
+pub(super) fn read_id(file: &mut File) -> Result<String, SnapshotError> {
+    file.rewind()?;
+    let file_bytes = file.metadata()?.len();
+    let head = read_head(&mut Summed::new(file), file_bytes)?;
+    Ok(String::decode(&mut Decoder::new(head), STORED)?)
+}
+
+fn read_head(input: &mut Summed<impl Read>, file_bytes: u64) -> Result<Bytes, SnapshotError> {
+    check_version(input)?;
+    read_block(input, file_bytes)?.ok_or(SnapshotError::Damaged("no head"))
 }
 
 /// Verifies the checksum. Leaves the file at its beginning.
@@ -294,7 +318,7 @@ impl StateHash {
 
 fn encode_head(meta: &SnapshotMeta) -> Bytes {
     let mut out = Encoder::new();
-    meta.snapshot_id.encode(&mut out, STORED);
+    IncarnationId::random().to_string().encode(&mut out, STORED);
     meta.last_log_id.map(log_id_out).encode(&mut out, STORED);
     let set_by = meta.last_membership.log_id().map(log_id_out);
     set_by.encode(&mut out, STORED);
@@ -304,13 +328,12 @@ fn encode_head(meta: &SnapshotMeta) -> Bytes {
 
 fn decode_head(head: Bytes) -> Result<SnapshotMeta, DecodeError> {
     let mut input = Decoder::new(head);
-    let snapshot_id = String::decode(&mut input, STORED)?;
+    let _id = String::decode(&mut input, STORED)?;
     let last = Option::<RaftLogId>::decode(&mut input, STORED)?;
     let set_by = Option::<RaftLogId>::decode(&mut input, STORED)?;
     let membership = RaftMembership::decode(&mut input, STORED)?;
     input.finish()?;
     Ok(SnapshotMeta {
-        snapshot_id,
         last_log_id: last.as_ref().map(log_id_in),
         last_membership: StoredMembership::new(
             set_by.as_ref().map(log_id_in),

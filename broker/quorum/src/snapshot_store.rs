@@ -5,18 +5,19 @@
 //! machine continues.
 
 use std::fs::File;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::pinned::reach;
-use openraft::{AnyError, RaftSnapshotBuilder, StorageIOError};
+use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 
 use super::patience::Patience;
 use super::snapshot_file::{self, Loaded, SnapshotError, Unplaced};
-use super::types::{Snapshot, SnapshotMeta, StorageError, TypeConfig};
+use super::types::{Snapshot, SnapshotMeta, TypeConfig};
 
 /// The newest snapshot on the disk.
 #[derive(Debug)]
@@ -63,10 +64,7 @@ impl SnapshotStore {
         let received = Arc::new(Mutex::new(received));
         self.with_patience(move || {
             let mut received = received.lock();
-            let loaded = snapshot_file::read(&mut received, &store.known)?;
-            if loaded.meta != expected {
-                return Err(SnapshotError::Damaged("it differs from the announced one"));
-            }
+            let loaded = snapshot_file::read_announced(&mut received, &expected, &store.known)?;
             let written = snapshot_file::copy(&store.dir, &loaded.meta, &mut received)?;
             store.place(written, &expected, true)?;
             Ok(loaded)
@@ -94,27 +92,25 @@ impl SnapshotStore {
     }
 
     /// Opens the newest snapshot. Its file stays readable after a newer one has replaced it.
-    fn open(&self) -> Result<Option<(Snapshot, File)>, SnapshotError> {
+    fn open(&self) -> Result<Option<Snapshot>, SnapshotError> {
         let newest = self.newest.lock();
         let Some((meta, path)) = &*newest else {
             return Ok(None);
         };
-        let file = File::open(reach(path))?;
-        let snapshot = Snapshot {
+        Ok(Some(Snapshot {
             meta: meta.clone(),
-            snapshot: Box::new(tokio::fs::File::from_std(file.try_clone()?)),
-        };
-        Ok(Some((snapshot, file)))
+            snapshot: File::open(reach(path))?,
+        }))
     }
 
     /// Returns the newest snapshot if its checksum is correct.
     pub(super) async fn open_verified(self: &Arc<Self>) -> Result<Option<Snapshot>, SnapshotError> {
         let store = Arc::clone(self);
         self.with_patience(move || {
-            let Some((snapshot, mut file)) = store.open()? else {
+            let Some(mut snapshot) = store.open()? else {
                 return Ok(None);
             };
-            snapshot_file::verify(&mut file)?;
+            snapshot_file::verify(&mut snapshot.snapshot)?;
             Ok(Some(snapshot))
         })
         .await
@@ -149,47 +145,24 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = File;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, image) = (self.meta.clone(), Arc::clone(&self.image));
         let store = Arc::clone(&self.store);
         let built = self.store.with_patience(move || {
             let written = snapshot_file::write(&store.dir, &meta, &image)?;
             store.place(written, &meta, false)?;
-            let built = store.open()?.map(|(snapshot, _)| snapshot);
-            built.ok_or(SnapshotError::Damaged("there is none"))
+            store.open()?.ok_or(SnapshotError::Damaged("there is none"))
         });
-        built.await.map_err(|error| {
-            let signature = Some(self.meta.signature());
-            StorageIOError::write_snapshot(signature, AnyError::new(&error)).into()
-        })
+        built.await.map_err(io::Error::other)
     }
 }
 
-/// Verifies a received snapshot, and that it is the announced one.
-pub(super) async fn verified(
-    snapshot: Snapshot,
-    known: MetadataVersions,
-) -> Result<Snapshot, SnapshotError> {
-    let Snapshot { meta, snapshot } = snapshot;
-    let mut file = snapshot.into_std().await;
-    let (meta, file) = blocking(move || {
-        let loaded = snapshot_file::read(&mut file, &known)?;
-        if loaded.meta != meta {
-            return Err(SnapshotError::Damaged("it differs from the announced one"));
-        }
-        Ok((meta, file))
-    })
-    .await?;
-    Ok(Snapshot {
-        meta,
-        snapshot: Box::new(tokio::fs::File::from_std(file)),
-    })
-}
-
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T, SnapshotError> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(std::io::Error::other(error).into()))
+        .unwrap_or_else(|error| Err(io::Error::other(error).into()))
 }

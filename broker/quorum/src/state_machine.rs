@@ -5,25 +5,24 @@
 //! a clock nor randomness, so every node gets the same image.
 
 use std::fs::File;
+use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use futures_util::{Stream, StreamExt};
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::pinned::reach;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 
 use super::patience::Patience;
 use super::snapshot_file::{self, Loaded, SnapshotError};
 use super::snapshot_store::{Builder, SnapshotStore};
-use super::types::{
-    Entry, LogId, Outcome, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
-};
+use super::types::{LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// The state that this node has applied.
 #[derive(Debug)]
@@ -32,6 +31,20 @@ pub struct Applied {
     pub index: u64,
     /// The cluster.
     pub image: Arc<ClusterImage>,
+}
+
+/// Why the state machine has failed. openraft may report only that it has stopped.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FirstError(Arc<OnceLock<String>>);
+
+impl FirstError {
+    pub(super) fn get(&self) -> Option<&str> {
+        self.0.get().map(String::as_str)
+    }
+
+    fn note(&self, error: impl ToString) -> io::Error {
+        io::Error::other(self.0.get_or_init(|| error.to_string()).as_str())
+    }
 }
 
 /// The state machine.
@@ -45,6 +58,7 @@ pub(crate) struct StateMachine {
     /// another.
     known: MetadataVersions,
     store: Arc<SnapshotStore>,
+    first_error: FirstError,
 }
 
 impl StateMachine {
@@ -83,6 +97,7 @@ impl StateMachine {
             })),
             store: Arc::new(SnapshotStore::new(dir.to_owned(), patience, known.clone())),
             known,
+            first_error: FirstError::default(),
         };
         if let Some((path, loaded)) = newest {
             machine.store.found(loaded.meta.clone(), path);
@@ -99,6 +114,14 @@ impl StateMachine {
     /// Watches the applied state.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Applied>> {
         self.published.subscribe()
+    }
+
+    pub(super) fn first_error(&self) -> FirstError {
+        self.first_error.clone()
+    }
+
+    pub(super) fn store(&self) -> Arc<SnapshotStore> {
+        Arc::clone(&self.store)
     }
 
     fn take(&mut self, loaded: Loaded) {
@@ -147,31 +170,33 @@ pub(super) fn apply_records(
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = File;
     type SnapshotBuilder = Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut outcomes = Vec::new();
         let mut changed: Option<ClusterImage> = None;
-        for entry in entries {
+        let first_error = self.first_error();
+        while let Some(next) = entries.next().await {
+            let (entry, proposer) = next.map_err(|error| first_error.note(error))?;
             let id = entry.log_id;
             let outcome = match entry.payload {
                 EntryPayload::Blank => Outcome::Applied,
                 EntryPayload::Normal(records) => {
                     let image = changed.get_or_insert_with(|| ClusterImage::clone(&self.image));
                     let outcome = apply_records(image, id, records)
-                        .map_err(|error| StorageIOError::apply(id, AnyError::new(&error)))?;
+                        .map_err(|error| first_error.note(error))?;
                     // This build might misread the following records as known ones.
                     self.known
                         .check(image.metadata_version())
-                        .map_err(|error| StorageIOError::apply(id, AnyError::new(&error)))?;
+                        .map_err(|error| first_error.note(error))?;
                     outcome
                 }
                 EntryPayload::Membership(membership) => {
@@ -180,48 +205,35 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             };
             self.last = Some(id);
-            outcomes.push(outcome);
+            outcomes.extend(proposer.map(|proposer| (proposer, outcome)));
         }
         if let Some(image) = changed {
             self.image = Arc::new(image);
         }
         self.publish();
-        Ok(outcomes)
+        // Only now, because the proposer makes its next decision on the published image.
+        for (proposer, outcome) in outcomes {
+            proposer.send(outcome);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let meta = SnapshotMeta {
             last_log_id: self.last,
             last_membership: self.membership.clone(),
-            // Distinguishes this snapshot from others of the same entries, whose bytes are
-            // otherwise equal.
-            snapshot_id: IncarnationId::random().to_string(),
         };
         let (image, store) = (Arc::clone(&self.image), Arc::clone(&self.store));
         Builder { meta, image, store }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {
-        let file = self.store.unnamed_file().await;
-        let file =
-            file.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
-        Ok(Box::new(tokio::fs::File::from_std(file)))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<tokio::fs::File>,
-    ) -> Result<(), StorageError> {
-        let installed = self.store.install(meta, snapshot.into_std().await).await;
-        let loaded = installed.map_err(|error| {
-            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::new(&error))
-        })?;
-        self.take(loaded);
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: File) -> io::Result<()> {
+        let installed = self.store.install(meta, snapshot).await;
+        self.take(installed.map_err(|error| self.first_error.note(error))?);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         match self.store.open_verified().await {
             Ok(snapshot) => Ok(snapshot),
             // Another node would reject the damaged snapshot. Its contents are still in memory, so

@@ -18,7 +18,7 @@ pub(super) fn next_round(timeout: Duration) -> Duration {
     timeout / 4
 }
 
-/// The pause before a round that was to confirm the leadership is repeated.
+/// The pause before a write or a confirmation of the leadership is repeated, for which no majority had responded.
 pub(super) fn confirmation_pause(timeout: Duration) -> Duration {
     timeout / 50
 }

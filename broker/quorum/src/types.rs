@@ -2,6 +2,9 @@
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::RaftRecords;
+use openraft::type_config::alias;
+
+use super::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// The configuration of openraft for the metadata quorum.
@@ -10,21 +13,19 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = u64,
         Node = Member,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = tokio::fs::File,
-        AsyncRuntime = openraft::TokioRuntime,
 );
 
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type LogId = openraft::LogId<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type Membership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Member>;
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type Metrics = openraft::RaftMetrics<u64, Member>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = alias::MembershipOf<TypeConfig>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type MembershipState = alias::MembershipStateOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, std::fs::File>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// The address of a node when it became a member. Messages are sent to its current address, which
 /// the peers' address book has.
@@ -43,6 +44,15 @@ pub(crate) enum Outcome {
     OtherTerm(u64),
     /// The records contradict the image, and all of them are ignored.
     Contradiction(String),
+}
+
+/// The id of the entry that the leader `node` of `term` has written at `index`.
+pub(crate) fn log_id(term: u64, node: u64, index: u64) -> LogId {
+    let leader = LeaderId {
+        term,
+        node_id: node,
+    };
+    LogId::new(leader, index)
 }
 
 /// Converts a node id to openraft's type.

@@ -11,14 +11,12 @@ use highwater_protocol::messages::{
     RaftLogId, RaftMembership, RaftNode, RaftSnapshotRequest, RaftVoteRequest, RaftVoteResponse,
     RaftVoters,
 };
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest, VoteResponse,
-};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 
 use super::types::{
-    Entry, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote, node_id,
-    raft_id,
+    Entry, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
+    node_id, raft_id,
 };
 
 /// The version in which entries, snapshots and the bodies inside messages are encoded.
@@ -45,7 +43,7 @@ pub(super) fn log_id_out(id: LogId) -> RaftLogId {
 }
 
 pub(super) fn log_id_in(id: &RaftLogId) -> LogId {
-    LogId::new(CommittedLeaderId::new(id.term, raft_id(id.node)), id.index)
+    log_id(id.term, raft_id(id.node), id.index)
 }
 
 pub(super) fn ballot_out(vote: &Vote) -> RaftBallot {
@@ -80,6 +78,7 @@ pub(super) fn membership_out(membership: &Membership) -> RaftMembership {
     }
 }
 
+/// A voter without an address gets an empty one, which `incoming` rejects.
 pub(super) fn membership_in(membership: &RaftMembership) -> Membership {
     let configs = membership.configs.iter().map(|config| {
         let voters = config.voters.iter().map(|node| raft_id(*node));
@@ -92,7 +91,10 @@ pub(super) fn membership_in(membership: &RaftMembership) -> Membership {
         };
         (raft_id(node.node_id), member)
     });
-    Membership::new(configs.collect(), nodes.collect::<BTreeMap<u64, Member>>())
+    let configs: Vec<_> = configs.collect();
+    let voters = configs.iter().flatten().map(|id| (*id, Member::default()));
+    let nodes: BTreeMap<u64, Member> = voters.chain(nodes).collect();
+    Membership::new(configs, nodes).expect("every voter has a node")
 }
 
 pub(super) fn entry_out(entry: &Entry) -> RaftEntry {
@@ -148,44 +150,48 @@ pub(super) fn append_in(
     })
 }
 
-pub(super) fn append_answer_out(answer: &AppendEntriesResponse<u64>) -> RaftAppendResponse {
-    let mut response = RaftAppendResponse {
-        outcome: RaftAppendOutcome::Success,
-        matched: None,
-        ballot: None,
+pub(super) fn append_answer_out(answer: &AppendResult<TypeConfig>) -> RaftAppendResponse {
+    let (outcome, ballot) = match answer {
+        Ok(_) => (RaftAppendOutcome::Success, None),
+        Err(AppendError::Conflict { .. }) => (RaftAppendOutcome::Conflict, None),
+        Err(AppendError::HigherVote(vote)) => {
+            (RaftAppendOutcome::HigherBallot, Some(ballot_out(vote)))
+        }
     };
-    match answer {
-        AppendEntriesResponse::Success => {}
-        AppendEntriesResponse::PartialSuccess(matched) => {
-            response.outcome = RaftAppendOutcome::Partial;
-            response.matched = matched.map(log_id_out);
-        }
-        AppendEntriesResponse::Conflict => response.outcome = RaftAppendOutcome::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => {
-            response.outcome = RaftAppendOutcome::HigherBallot;
-            response.ballot = Some(ballot_out(vote));
-        }
+    RaftAppendResponse {
+        outcome,
+        matched: None,
+        ballot,
     }
-    response
 }
 
-/// `None` if the response lacks a field that its outcome requires.
+/// `None` if the response cannot be one to this request.
 pub(super) fn append_answer_in(
+    request: &RaftAppendRequest,
     response: &RaftAppendResponse,
-) -> Option<AppendEntriesResponse<u64>> {
+) -> Option<AppendResult<TypeConfig>> {
+    let previous = request.previous.as_ref().map(log_id_in);
+    let last = request.entries.last().map(|entry| log_id_in(&entry.id));
+    let last = last.or(previous);
     Some(match response.outcome {
-        RaftAppendOutcome::Success => AppendEntriesResponse::Success,
+        RaftAppendOutcome::Success => Ok(last),
         RaftAppendOutcome::Partial => {
-            AppendEntriesResponse::PartialSuccess(response.matched.as_ref().map(log_id_in))
+            let matched = response.matched.as_ref().map(log_id_in);
+            Ok((previous..=last).contains(&matched).then_some(matched)?)
         }
-        RaftAppendOutcome::Conflict => AppendEntriesResponse::Conflict,
+        RaftAppendOutcome::Conflict => Err(AppendError::Conflict {
+            log_id: previous?,
+            hint: None,
+        }),
         RaftAppendOutcome::HigherBallot => {
-            AppendEntriesResponse::HigherVote(ballot_in(response.ballot.as_ref()?))
+            let vote = ballot_in(response.ballot.as_ref()?);
+            let is_higher = vote > ballot_in(&request.ballot);
+            Err(AppendError::HigherVote(is_higher.then_some(vote)?))
         }
     })
 }
 
-pub(super) fn vote_out(target: NodeId, request: &VoteRequest<u64>) -> RaftVoteRequest {
+pub(super) fn vote_out(target: NodeId, request: &VoteRequest<TypeConfig>) -> RaftVoteRequest {
     RaftVoteRequest {
         target,
         ballot: ballot_out(&request.vote),
@@ -193,14 +199,12 @@ pub(super) fn vote_out(target: NodeId, request: &VoteRequest<u64>) -> RaftVoteRe
     }
 }
 
-pub(super) fn vote_in(request: &RaftVoteRequest) -> VoteRequest<u64> {
-    VoteRequest {
-        vote: ballot_in(&request.ballot),
-        last_log_id: request.last.as_ref().map(log_id_in),
-    }
+pub(super) fn vote_in(request: &RaftVoteRequest) -> VoteRequest<TypeConfig> {
+    let last = request.last.as_ref().map(log_id_in);
+    VoteRequest::new(ballot_in(&request.ballot), last)
 }
 
-pub(super) fn vote_answer_out(answer: &VoteResponse<u64>) -> RaftVoteResponse {
+pub(super) fn vote_answer_out(answer: &VoteResponse<TypeConfig>) -> RaftVoteResponse {
     RaftVoteResponse {
         ballot: ballot_out(&answer.vote),
         granted: answer.vote_granted,
@@ -208,7 +212,7 @@ pub(super) fn vote_answer_out(answer: &VoteResponse<u64>) -> RaftVoteResponse {
     }
 }
 
-pub(super) fn vote_answer_in(response: &RaftVoteResponse) -> VoteResponse<u64> {
+pub(super) fn vote_answer_in(response: &RaftVoteResponse) -> VoteResponse<TypeConfig> {
     VoteResponse {
         vote: ballot_in(&response.ballot),
         vote_granted: response.granted,
@@ -216,36 +220,93 @@ pub(super) fn vote_answer_in(response: &RaftVoteResponse) -> VoteResponse<u64> {
     }
 }
 
+/// The first part of a snapshot, still without its bytes.
 pub(super) fn snapshot_out(
     target: NodeId,
-    request: InstallSnapshotRequest<TypeConfig>,
+    vote: &Vote,
+    snapshot_id: String,
+    meta: &SnapshotMeta,
 ) -> RaftSnapshotRequest {
     RaftSnapshotRequest {
         target,
-        ballot: ballot_out(&request.vote),
-        snapshot_id: request.meta.snapshot_id.clone(),
-        last: request.meta.last_log_id.map(log_id_out),
-        membership_id: request.meta.last_membership.log_id().map(log_id_out),
-        membership: membership_out(request.meta.last_membership.membership()),
-        offset: request.offset,
-        data: Bytes::from(request.data),
-        done: request.done,
+        ballot: ballot_out(vote),
+        snapshot_id,
+        last: meta.last_log_id.map(log_id_out),
+        membership_id: meta.last_membership.log_id().map(log_id_out),
+        membership: membership_out(meta.last_membership.membership()),
+        offset: 0,
+        data: Bytes::new(),
+        done: false,
     }
 }
 
-pub(super) fn snapshot_in(request: RaftSnapshotRequest) -> InstallSnapshotRequest<TypeConfig> {
-    InstallSnapshotRequest {
-        vote: ballot_in(&request.ballot),
-        meta: SnapshotMeta {
-            last_log_id: request.last.as_ref().map(log_id_in),
-            last_membership: StoredMembership::new(
-                request.membership_id.as_ref().map(log_id_in),
-                membership_in(&request.membership),
-            ),
-            snapshot_id: request.snapshot_id,
-        },
-        offset: request.offset,
-        data: request.data.into(),
-        done: request.done,
+pub(super) fn snapshot_meta_in(request: &RaftSnapshotRequest) -> SnapshotMeta {
+    SnapshotMeta {
+        last_log_id: request.last.as_ref().map(log_id_in),
+        last_membership: StoredMembership::new(
+            request.membership_id.as_ref().map(log_id_in),
+            membership_in(&request.membership),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(previous: Option<u64>, indexes: &[u64]) -> RaftAppendRequest {
+        let id = |index| log_id_out(log_id(2, 1, index));
+        let entries = indexes.iter().map(|index| RaftEntry {
+            id: id(*index),
+            kind: RaftEntryKind::Blank,
+            body: Bytes::new(),
+        });
+        RaftAppendRequest {
+            target: NodeId::new(2),
+            ballot: ballot_out(&Vote::new_committed(2, 1)),
+            previous: previous.map(id),
+            entries: entries.collect(),
+            commit: None,
+        }
+    }
+
+    fn response(outcome: RaftAppendOutcome, matched: Option<u64>) -> RaftAppendResponse {
+        RaftAppendResponse {
+            outcome,
+            matched: matched.map(|index| log_id_out(log_id(2, 1, index))),
+            ballot: None,
+        }
+    }
+
+    #[test]
+    fn a_response_acknowledges_only_the_entries_of_its_own_message() {
+        let acknowledged = |indexes: &[u64], outcome, matched| {
+            let answer = append_answer_in(&request(Some(5), indexes), &response(outcome, matched));
+            answer.map(|answer| answer.unwrap().unwrap().index)
+        };
+        let (all, some) = (RaftAppendOutcome::Success, RaftAppendOutcome::Partial);
+        assert_eq!(acknowledged(&[6, 7], all, Some(9)), Some(7));
+        assert_eq!(acknowledged(&[], all, None), Some(5));
+        let partial = [4, 5, 7, 8].map(|index| acknowledged(&[6, 7], some, Some(index)));
+        assert_eq!(partial, [None, Some(5), Some(7), None]);
+    }
+
+    /// openraft would never send to this node again.
+    #[test]
+    fn a_higher_ballot_must_be_higher_than_that_of_the_request() {
+        let is_valid = [1, 2, 3].map(|term| {
+            let mut higher = response(RaftAppendOutcome::HigherBallot, None);
+            higher.ballot = Some(ballot_out(&Vote::new_committed(term, 1)));
+            append_answer_in(&request(None, &[]), &higher).is_some()
+        });
+        assert_eq!(is_valid, [false, false, true]);
+    }
+
+    /// openraft would panic.
+    #[test]
+    fn a_conflict_with_the_beginning_of_the_log_is_no_valid_response() {
+        let conflict = response(RaftAppendOutcome::Conflict, None);
+        assert!(append_answer_in(&request(None, &[]), &conflict).is_none());
+        assert!(append_answer_in(&request(Some(0), &[]), &conflict).is_some());
     }
 }

@@ -67,6 +67,14 @@ wire_struct! {
     }
 }
 
+/// For logs. It leaves the records out, because they may have the keys of passwords.
+impl std::fmt::Display for RaftRecords {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let count = self.records.len();
+        write!(f, "{count} records of term {}", self.decided_in)
+    }
+}
+
 wire_struct! {
     /// The voters and learners.
     pub struct RaftMembership {

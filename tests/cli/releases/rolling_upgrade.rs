@@ -218,7 +218,6 @@ fn roll_under_load(stored: Option<u16>) {
     }
 }
 
-/// In an upgrade, a broker of the previous release may also receive such a snapshot.
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
 fn the_previous_release_reads_a_metadata_snapshot_written_by_this_build() {
@@ -251,6 +250,33 @@ fn the_previous_release_reads_a_metadata_snapshot_written_by_this_build() {
     let broker = start(&launch);
     assert_eq!(state(), before);
     broker.stop().unwrap();
+}
+
+#[test]
+#[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
+fn a_broker_of_either_release_catches_up_by_a_snapshot_from_the_other() {
+    let (old, new) = (Workdir::with_program(&previous()), Workdir::new());
+    for (founding, joining) in [(&old, &new), (&new, &old)] {
+        let addresses = free_addresses(2);
+        let reach = format!("-b {}", addresses[0]);
+        // A cluster that this build forms has a version that the previous release does not know.
+        let launch = founding.launch("founder", &addresses[0]);
+        let forming = Launch::new(&previous(), &addresses[0], launch.data_dir());
+        let founder = start(&forming.settings(["kafka.listeners=off", "storage.min.free.bytes=0"]));
+        old.ok(&format!("topic create orders -p 1 {reach}"));
+        founder.stop().unwrap();
+        let founder = start(&launch);
+        fill_metadata_log([&founder].into_iter(), "orders");
+
+        let launch = joining.launch("joiner", &addresses[1]);
+        let joiner = start(&launch.settings([format!("cluster.seeds={}", addresses[0])]));
+        let purged = joiner.launch().data_dir().join("raft/purged");
+        until("the snapshot is installed", || purged.exists());
+        let topics = joining.ok(&format!("topic list -b {}", addresses[1]));
+        assert!(topics.contains("orders"), "{topics}");
+        joiner.stop().unwrap();
+        founder.stop().unwrap();
+    }
 }
 
 #[test]

@@ -243,10 +243,8 @@ impl World {
             return Ok(());
         }
         let Seen { role, vote, .. } = seen;
-        let (last, applied) = (
-            seen.last.unwrap_or_default(),
-            seen.applied.unwrap_or_default(),
-        );
+        let shown = |id: Option<LogId>| id.map_or("none".to_owned(), |id| id.to_string());
+        let (last, applied) = (shown(seen.last), shown(seen.applied));
         self.note(format_args!(
             "    node {id}: {role:?}, vote {vote}, last {last}, applied {applied}"
         ));

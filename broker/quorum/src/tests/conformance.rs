@@ -1,38 +1,28 @@
 //! openraft's test suites for log stores and state machines.
 
-use std::fmt;
-use std::ops::RangeBounds;
+use std::io;
 use std::sync::Arc;
 
 use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::{Engine, EngineOptions};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{LogState, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{LogState, OptionalSend, StorageError};
 use tempfile::TempDir;
 
 use crate::log_store::LogStore;
 use crate::state_machine::StateMachine;
-use crate::types::{Entry, LogId, StorageError, TypeConfig, Vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// One case of the suite appends an entry that was purged before. openraft never does that, and our
 /// log rejects it because it cannot have holes.
 struct Lenient(LogStore);
 
-impl RaftLogReader<TypeConfig> for Lenient {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + fmt::Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.0.try_get_log_entries(range).await
-    }
-}
-
 impl RaftLogStorage<TypeConfig> for Lenient {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         self.0.get_log_state().await
     }
 
@@ -40,27 +30,19 @@ impl RaftLogStorage<TypeConfig> for Lenient {
         self.0.get_log_reader().await
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.0.save_vote(vote).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.0.read_vote().await
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.0.save_committed(committed).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         self.0.read_committed().await
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -71,11 +53,11 @@ impl RaftLogStorage<TypeConfig> for Lenient {
         self.0.append(entries, callback).await
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.0.truncate(log_id).await
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
+        self.0.truncate_after(kept).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.0.purge(log_id).await
     }
 }
@@ -83,7 +65,7 @@ impl RaftLogStorage<TypeConfig> for Lenient {
 struct Builder;
 
 impl StoreBuilder<TypeConfig, Lenient, StateMachine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Lenient, StateMachine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, Lenient, StateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().expect("a directory");
         let engine = Engine::open(&dir.path().join("logs"), EngineOptions::default());
         let engine: Arc<Engine> = engine.expect("an engine");
@@ -97,7 +79,7 @@ impl StoreBuilder<TypeConfig, Lenient, StateMachine, TempDir> for Builder {
     }
 }
 
-#[test]
-fn the_raft_log_store_and_state_machine_pass_the_openraft_test_suite() {
-    Suite::test_all(Builder).expect("all of it");
+#[tokio::test]
+async fn the_raft_log_store_and_state_machine_pass_the_openraft_test_suite() {
+    Suite::test_all(Builder).await.expect("all of it");
 }

@@ -1,5 +1,7 @@
 //! Invalid messages are rejected, and the node continues.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
@@ -92,6 +94,7 @@ async fn invalid_messages_are_rejected_and_the_node_continues() {
             bad.entries = Vec::new();
         }),
         with(&|bad| bad.commit = Some(id(term - 1, 5000))),
+        with(&|bad| bad.commit = Some(id(term + 1, 5000))),
         with(&|bad| bad.entries[0] = voters_of_none(RaftEntryKind::Membership)),
         // Bytes that are neither records nor a membership.
         with(&|bad| bad.entries[0] = voters_of_none(RaftEntryKind::Records)),
@@ -134,6 +137,30 @@ async fn invalid_messages_are_rejected_and_the_node_continues() {
     let told = quorum.on_append(late).await.unwrap();
     assert_eq!(told.outcome, RaftAppendOutcome::HigherBallot);
     cluster.replicate([1], 2).await;
+    cluster.stop(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_grants_no_vote_in_the_name_of_its_leader() {
+    let mut cluster = Cluster::new();
+    cluster.start(1).await;
+    let quorum = cluster.quorum(1);
+    let heartbeat = RaftAppendRequest {
+        target: ME,
+        ballot: ballot(1, true),
+        previous: None,
+        entries: Vec::new(),
+        commit: None,
+    };
+    let candidacy = RaftVoteRequest {
+        target: ME,
+        ballot: ballot(2, false),
+        last: None,
+    };
+    let began = Instant::now();
+    quorum.on_append(heartbeat).await.unwrap();
+    let granted = quorum.on_vote(candidacy).await.unwrap().granted;
+    assert!(!granted || began.elapsed() >= ELECTION_TIMEOUT);
     cluster.stop(1).await;
 }
 

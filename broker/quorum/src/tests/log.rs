@@ -10,14 +10,14 @@ use highwater_storage::disk::Disk;
 use highwater_storage::sim_disk::{Dice, SimDisk};
 use highwater_storage::{Background, EngineOptions};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, RaftLogReader};
+use openraft::{EntryPayload, LogIdOptionExt, RaftLogReader};
 
 use super::cluster::open_engine;
 use crate::log_store::{LogStore, LogStoreError, decode_slice, raft_partition};
 use crate::types::{Entry, LogId, Vote};
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    crate::types::log_id(term, 1, index)
 }
 
 fn entry(term: u64, index: u64) -> Entry {
@@ -74,7 +74,7 @@ async fn acknowledged_writes_survive_a_power_loss() {
     for seed in 0..20 {
         let (disk, mut store) = voted_in(1).await;
         append(&mut store, 1, 0..10).await;
-        store.truncate(log_id(1, 7)).await.unwrap();
+        store.truncate_after(Some(log_id(1, 6))).await.unwrap();
         store.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
         append(&mut store, 2, 7..9).await;
         store.purge(log_id(1, 3)).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes()
         let mut acknowledged = log_id(1, 1);
         let mut voted = Vote::new(1, 1);
         let mut purged = None;
-        let outcome: Result<(), crate::types::StorageError> = async {
+        let outcome: Result<(), Box<dyn std::error::Error>> = async {
             store.blocking_append([entry(1, 2)]).await?;
             acknowledged = log_id(1, 2);
             store.save_vote(&Vote::new(2, 1)).await?;

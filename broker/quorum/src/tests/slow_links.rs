@@ -135,7 +135,7 @@ async fn a_joining_node_receives_a_large_raft_snapshot_over_a_slow_network() {
     let mut cluster = Cluster::new();
     (cluster.shape, cluster.snapshot_entries) = (Some(SLOW), 20);
     cluster.form().await;
-    // More than one chunk of openraft.
+    // More than the largest part.
     propose_large(&cluster, 0, 1100).await;
     cluster.propose_each(1..30).await;
     let is_purged = || {

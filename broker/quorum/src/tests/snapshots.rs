@@ -1,15 +1,19 @@
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 
-use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use super::cluster::{Cluster, has_topic, topic, until};
+use crate::patience::Patience;
 use crate::snapshot_file::{self, SnapshotError};
-use crate::types::{SnapshotMeta, StoredMembership};
+use crate::snapshot_store::SnapshotStore;
+use crate::snapshot_transfer::{PartError, SnapshotSink, SnapshotSource};
+use crate::types::{Snapshot, SnapshotMeta, StoredMembership, Vote};
 
 const KNOWN: MetadataVersions = MetadataVersions::KNOWN;
 
@@ -56,7 +60,6 @@ fn meta() -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: Some(super::log::log_id(3, 17)),
         last_membership: StoredMembership::default(),
-        snapshot_id: "one".to_owned(),
     }
 }
 
@@ -77,6 +80,44 @@ fn a_metadata_image_round_trips_through_a_snapshot_file() {
     assert_eq!(snapshot_file::find(dir.path()).unwrap(), [path]);
     snapshot_file::remove_unfinished(dir.path()).unwrap();
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+async fn source(path: &std::path::Path) -> SnapshotSource {
+    let snapshot = Snapshot {
+        meta: meta(),
+        snapshot: File::open(path).unwrap(),
+    };
+    let opened = SnapshotSource::open(NodeId::new(2), Vote::new_committed(3, 1), snapshot);
+    opened.await.unwrap()
+}
+
+#[tokio::test]
+async fn parts_of_a_snapshot_may_come_twice_but_not_after_a_gap_or_from_another_file() {
+    let ((dir, path), (_other_dir, other)) = (written(&image(20)), written(&image(20)));
+    let (one, other) = (source(&path).await, source(&other).await);
+    let store = SnapshotStore::new(dir.path().to_owned(), Patience::default(), KNOWN);
+    let sink = SnapshotSink::new(Arc::new(store), KNOWN);
+    let take = async |source: &SnapshotSource, offset, bytes| {
+        sink.take(source.part(offset, bytes).await.unwrap()).await
+    };
+    assert!(matches!(take(&one, 100, 100).await, Err(PartError::Gap)));
+    for offset in [0, 100, 0, 150] {
+        assert!(matches!(take(&one, offset, 100).await, Ok(None)));
+    }
+    assert!(matches!(take(&one, 251, 100).await, Err(PartError::Gap)));
+    assert!(matches!(take(&other, 250, 100).await, Err(PartError::Gap)));
+    let mut whole = take(&one, 250, usize::MAX).await.unwrap().unwrap();
+    let loaded = snapshot_file::read(&mut whole.snapshot, &KNOWN).unwrap();
+    assert_eq!(loaded.image, image(20));
+}
+
+/// Release 0.4.0 rejects a snapshot otherwise.
+#[tokio::test]
+async fn a_part_names_the_id_in_the_head_of_its_snapshot() {
+    let (_dir, path) = written(&image(1));
+    let part = source(&path).await.part(0, 100).await.unwrap();
+    let id = crate::wire::encoded(&part.snapshot_id);
+    assert!(id.len() > 16 && part.data[12..].starts_with(&id));
 }
 
 #[test]

@@ -113,7 +113,7 @@ fn a_former_leader_does_not_keep_a_voter_that_has_missed_its_replacement_from_el
                 world.leader().is_some_and(|(id, _)| id == 2)
             })
             .unwrap();
-        // In place of entries that are purged, openraft's task for node 3 sends heartbeats without end.
+        // A task that still served node 3 would send heartbeats without end, in place of the purged entries.
         plan.world
             .node(1)
             .process
@@ -210,6 +210,59 @@ fn a_voter_stands_in_a_later_term_than_a_candidate_that_it_has_rejected() {
     plan.world
         .until("a leader is elected", VACANCY_MAX, |world| {
             world.leader().is_some()
+        })
+        .unwrap();
+}
+
+#[test]
+fn a_change_of_one_voter_goes_through_a_joint_configuration() {
+    let mut plan = three_voters();
+    let (_, leader) = plan.world.leader().unwrap();
+    let (quorum, voters) = (Arc::clone(&leader.quorum), node_ids(&[1, 2].into()));
+    let changing = Arc::clone(&quorum);
+    leader
+        .runtime
+        .spawn(async move { changing.set_voters(&voters).await.unwrap() });
+    plan.world
+        .until("the change has begun", TIMEOUT, |_| {
+            quorum.is_changing_voters()
+        })
+        .unwrap();
+    plan.world
+        .until("the change has ended", TIMEOUT, |_| {
+            quorum.settled_voters() == Some(2)
+        })
+        .unwrap();
+}
+
+#[test]
+fn a_change_is_made_although_the_last_response_of_a_majority_is_older_than_an_election_timeout() {
+    let mut plan = three_voters();
+    for id in [2, 3] {
+        plan.world.node(id).process.as_mut().unwrap().is_paused = true;
+    }
+    plan.world.pass(TIMEOUT * 5 / 4).unwrap();
+    let (_, leader) = plan.world.leader().unwrap();
+    let quorum = Arc::clone(&leader.quorum);
+    let (sender, mut outcome) = tokio::sync::oneshot::channel();
+    leader.runtime.spawn(async move {
+        let changed = quorum.set_voters(&node_ids(&[1, 2].into())).await;
+        sender.send(changed).unwrap();
+    });
+    plan.world.pass(TIMEOUT / 10).unwrap();
+    plan.mend_all(&[2, 3]).unwrap();
+    plan.world.pass(TIMEOUT).unwrap();
+    assert_eq!(outcome.try_recv(), Ok(Ok(())));
+}
+
+#[test]
+fn a_leader_that_stands_aside_votes_for_its_successor_at_once() {
+    let mut plan = three_voters();
+    let (_, leader) = plan.world.leader().unwrap();
+    leader.quorum.set_fitness(Fitness::Unfit);
+    plan.world
+        .until("another node leads", TIMEOUT * 3 / 4, |world| {
+            world.leader().is_some_and(|(id, _)| id != 1)
         })
         .unwrap();
 }
