@@ -1,8 +1,8 @@
 //! The proof that this node still leads (ReadIndex): a quorum has accepted a message that was sent after the question
 //! was asked.
 //!
-//! An urgent question gets a round of messages of its own. Any other question waits for Raft's next heartbeats, so that
-//! the rounds of an idle cluster do not grow with its brokers.
+//! An urgent question gets a round of messages of its own, which follows the round in flight. Any other question waits for
+//! Raft's next heartbeats, so that the rounds of an idle cluster do not grow with its brokers.
 
 use std::time::Duration;
 

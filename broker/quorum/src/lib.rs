@@ -461,9 +461,7 @@ impl Quorum {
                     message: "earlier entries are still waiting for the disk".to_owned(),
                 });
             };
-            // The permit is held until the entries are stored, even if the sender no longer waits for
-            // the response. openraft counts the contact from then on, too, and grants no vote before an
-            // election timeout has passed.
+            // The permit is held until the entries are stored, even if the sender no longer waits for the response.
             let raft = self.raft.clone();
             let contact = Arc::clone(&self.leader_contact);
             let proof = Arc::clone(&self.proof);
@@ -693,9 +691,9 @@ fn raft_config(options: &QuorumOptions) -> Result<openraft::Config, QuorumError>
         // `heartbeats` sends them, and `links` has the time limits.
         enable_heartbeat: false,
         heartbeat_interval: millis(timers::heartbeat_pause(timeout)),
-        // `elections` starts all elections, and `silence` ends a leadership.
+        // `elections` starts all elections.
         enable_elect: false,
-        enable_leader_restore: Some(false),
+        // A leader that is no longer a voter ends its heartbeats instead.
         removed_leader_step_down: StepDownPolicy::Never,
         // The time limit for a vote. `elections` may stand again sooner.
         election_timeout_min: millis(timers::vote_limit(timeout)),

@@ -6,7 +6,7 @@
 //!
 //! openraft would go on while entries are synced, but here an append holds its task up until they are durable. So a node
 //! never applies an entry that it may still lose, and a commit index beyond the end of the log proves a loss. A leader whose
-//! disk hangs also sends nothing more, so that the others replace it.
+//! disk hangs also sends no heartbeats, so that the others replace it.
 
 use std::fmt;
 use std::io;
@@ -491,7 +491,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let state = self.inner.state.lock();
         Ok(LogState {
             last_purged_log_id: state.purged,
-            last_log_id: state.last.max(state.purged),
+            last_log_id: state.last.or(state.purged),
         })
     }
 

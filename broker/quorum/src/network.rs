@@ -38,6 +38,9 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 /// Additional time for a part of a snapshot. The response to the last one waits until the image is built.
 const INSTALL_TIME: Duration = Duration::from_secs(30);
 
+/// The transfer of a snapshot begins again, with the newest one, if it has not advanced for this long.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
 type Failed = RPCError<TypeConfig>;
 
 /// Creates connections to other nodes for openraft.
@@ -89,7 +92,7 @@ impl Connection {
         } = &self.network;
         let (in_flight, sent) = (links.send(self.target), Instant::now());
         let call = peers.call(self.target, request, links.time_limit(bytes) + extra_time);
-        // openraft does not end its tasks for replication at a shutdown, and they hold the log.
+        // At a shutdown, openraft's task for replication would wait for the response, and hold the log meanwhile.
         let answer = stop.run_until_cancelled(call).await;
         let answer = answer.unwrap_or_else(|| Err(self.unsent("this broker is shutting down")));
         if answer.is_ok() && bytes == 0 && in_flight.was_first() {
@@ -112,16 +115,16 @@ impl Connection {
     }
 
     /// Sends a snapshot in parts, until the node has installed it or names a later leader. A part that fails is sent again, so a
-    /// large snapshot also gets through a link that often breaks.
+    /// large snapshot also gets through a link that often breaks. An error must be rare, because the next attempt verifies the
+    /// whole file, and no entry is applied meanwhile.
     async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, Failed> {
-        // After an error, openraft verifies the file again, and replaces it if it cannot be read.
         let source = SnapshotSource::open(self.target, vote, snapshot).await;
         let source = source.map_err(|error| unreachable(&error))?;
-        let mut offset = 0;
+        let (mut offset, mut advanced) = (0, Instant::now());
         loop {
             let part = source.part(offset, self.part_bytes).await;
             let part = part.map_err(|error| unreachable(&error))?;
-            match self.send(vote, &part, part.data.len(), INSTALL_TIME).await {
+            let error = match self.send(vote, &part, part.data.len(), INSTALL_TIME).await {
                 Ok(response) => {
                     check_term(vote.leader_id.term, response.ballot.term)
                         .map_err(|error| invalid(&error))?;
@@ -129,17 +132,26 @@ impl Connection {
                     if part.done || followed > vote {
                         return Ok(followed);
                     }
-                    offset += part.data.len() as u64;
+                    (offset, advanced) = (offset + part.data.len() as u64, Instant::now());
+                    continue;
                 }
-                // The node lacks the earlier parts, or rejects the whole.
-                Err(
-                    error @ RequestError::Refused {
-                        code: ErrorCode::PreconditionFailed,
-                        ..
-                    },
-                ) => return Err(unreachable(&error)),
-                Err(_) => tokio::time::sleep(UNREACHABLE_PAUSE).await,
+                Err(error) => error,
+            };
+            // The node lacks the earlier parts. After the last part, it may also have rejected the whole.
+            let begins_again = matches!(
+                error,
+                RequestError::Refused {
+                    code: ErrorCode::PreconditionFailed,
+                    ..
+                }
+            );
+            if (begins_again && part.done) || advanced.elapsed() >= STALL_MAX {
+                return Err(unreachable(&error));
             }
+            if begins_again {
+                offset = 0;
+            }
+            tokio::time::sleep(UNREACHABLE_PAUSE).await;
         }
     }
 }

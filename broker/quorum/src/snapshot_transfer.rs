@@ -1,7 +1,7 @@
 //! Divides a snapshot into parts on the leader, and puts them together on the node that receives it.
 //!
 //! A part names the id in the head of its file. So parts with the same id have the same bytes at the same offset, and a part
-//! that comes late or twice does no harm. The receiver verifies the whole file before openraft gets it.
+//! that comes late or twice never damages the file. The receiver verifies the whole file before openraft gets it.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -42,7 +42,7 @@ impl FirstError {
         self.0.get().map(String::as_str)
     }
 
-    fn note(&self, error: impl ToString) -> io::Error {
+    fn note(&self, error: &impl ToString) -> io::Error {
         io::Error::other(self.0.get_or_init(|| error.to_string()).as_str())
     }
 }
@@ -185,18 +185,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut changed: Option<ClusterImage> = None;
         let first_error = self.first_error();
         while let Some(next) = entries.next().await {
-            let (entry, proposer) = next.map_err(|error| first_error.note(error))?;
+            let (entry, proposer) = next.map_err(|error| first_error.note(&error))?;
             let id = entry.log_id;
             let outcome = match entry.payload {
                 EntryPayload::Blank => Outcome::Applied,
                 EntryPayload::Normal(records) => {
                     let image = changed.get_or_insert_with(|| ClusterImage::clone(&self.image));
                     let outcome = apply_records(image, id, records)
-                        .map_err(|error| first_error.note(error))?;
+                        .map_err(|error| first_error.note(&error))?;
                     // This build might misread the following records as known ones.
                     self.known
                         .check(image.metadata_version())
-                        .map_err(|error| first_error.note(error))?;
+                        .map_err(|error| first_error.note(&error))?;
                     outcome
                 }
                 EntryPayload::Membership(membership) => {
@@ -229,7 +229,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: File) -> io::Result<()> {
         let installed = self.store.install(meta, snapshot).await;
-        self.take(installed.map_err(|error| self.first_error.note(error))?);
+        self.take(installed.map_err(|error| self.first_error.note(&error))?);
         Ok(())
     }
 
@@ -241,7 +241,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             Err(error) => {
                 tracing::error!(%error, "the snapshot cannot be used; building a new one");
                 let mut builder = self.get_snapshot_builder().await;
-                builder.build_snapshot().await.map(Some)
+                let built = builder.build_snapshot().await;
+                built
+                    .map(Some)
+                    .map_err(|error| self.first_error.note(&error))
             }
         }
     }

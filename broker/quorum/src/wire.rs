@@ -129,12 +129,16 @@ pub(super) fn append_out(
     target: NodeId,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> RaftAppendRequest {
+    // A new leader may remember a commit of its predecessor that is not in its own log, if an operator has given that entry up.
+    let commit = request
+        .leader_commit
+        .filter(|commit| commit.leader_id == request.vote.leader_id);
     RaftAppendRequest {
         target,
         ballot: ballot_out(&request.vote),
         previous: request.prev_log_id.map(log_id_out),
         entries: request.entries.iter().map(entry_out).collect(),
-        commit: request.leader_commit.map(log_id_out),
+        commit: commit.map(log_id_out),
     }
 }
 
@@ -289,6 +293,20 @@ mod tests {
         assert_eq!(acknowledged(&[], all, None), Some(5));
         let partial = [4, 5, 7, 8].map(|index| acknowledged(&[6, 7], some, Some(index)));
         assert_eq!(partial, [None, Some(5), Some(7), None]);
+    }
+
+    #[test]
+    fn a_leader_announces_only_the_commit_of_an_entry_of_its_own() {
+        let announced = [1, 2].map(|term| {
+            let request = AppendEntriesRequest {
+                vote: Vote::new_committed(2, 1),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: Some(log_id(term, 1, 7)),
+            };
+            append_out(NodeId::new(2), &request).commit.is_some()
+        });
+        assert_eq!(announced, [false, true]);
     }
 
     /// openraft would never send to this node again.
