@@ -361,13 +361,8 @@ impl AdminBackend for Backend {
         let shared = self.attached();
         Box::pin(async move {
             let set = pass_on_for(shared?, request, Asker::Client, origin).await;
-            let set = set.map_err(|refusal| match refusal.code {
-                ErrorCode::UnsupportedVersion => {
-                    AdminError::of_broker(ErrorCode::Unsupported, refusal.message)
-                        .hint("upgrade all brokers")
-                }
-                code => AdminError::of_broker(code, refusal.message),
-            })?;
+            let set =
+                set.map_err(|refusal| AdminError::of_broker(refusal.code, refusal.message))?;
             check(set.error, set.message.clone())?;
             Ok(set)
         })

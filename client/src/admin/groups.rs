@@ -337,7 +337,7 @@ impl Admin {
     /// or has an offset in an open transaction. At the same offset, other metadata replaces what no member has committed.
     ///
     /// # Errors
-    /// Those of [`Self::set_group_offsets`], and `UnknownMember` from a broker that is too old.
+    /// Those of [`Self::set_group_offsets`].
     ///
     /// # Cancel safety
     /// Dropping the future discards the response; the offsets may be set nevertheless.
