@@ -4,7 +4,6 @@
 use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::queues::mutant::Mutant as QueueMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
-use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 
 /// Most of these tests have fixed operations, and draw at random what a loss of power leaves of them.
@@ -128,24 +127,4 @@ pub(crate) fn of_queues(mutant: QueueMutant) -> Option<&'static str> {
         | LettersNotHeld => None,
         _ => Some("a_queue_matches_its_reference_model_under_random_operations"),
     }
-}
-
-/// All of these tests run the simulation of elections, by its seeds or with a given sequence of faults.
-pub(crate) fn of_quorum(mutant: QuorumMutant) -> Option<&'static str> {
-    use QuorumMutant::*;
-    Some(match mutant {
-        EarlierRoundConfirms | UnprovenVoterCounts | UnfitLeaderGoesOn | CutOffLeaderGoesOn => {
-            "elections_are_safe_and_end_under_cuts_pauses_crashes_and_a_wrong_disk"
-        }
-        OutgoingVoterRefuses => {
-            "a_leader_that_alone_has_the_entry_of_its_own_removal_helps_to_elect_its_successor"
-        }
-        RejectedTermIgnored => {
-            "a_voter_stands_in_a_later_term_than_a_candidate_that_it_has_rejected"
-        }
-        OldCanvassCounts => {
-            "a_candidate_that_its_disk_has_held_up_does_not_win_by_a_voter_that_has_since_lost_entries"
-        }
-        FloorIgnored => "a_node_that_rejoins_does_not_elect_a_voter_that_lacks_its_former_entries",
-    })
 }

@@ -40,7 +40,6 @@ use tokio_util::sync::CancellationToken;
 use super::canvass::Canvass;
 use super::error::QuorumError;
 use super::log_store::LogStore;
-use super::mutant::{Mutant, mutate};
 use super::outgoing::Outgoing;
 use super::proof::Proof;
 use super::recount::Recount;
@@ -225,7 +224,7 @@ impl Elections {
     /// Returns this node's term. openraft adopts a term only with a vote, of which the rejected candidate never learns.
     async fn adopt_rejected_term(&self, own: Vote) -> u64 {
         let term = own.leader_id.term;
-        let rejected = mutate!(self.rejected.lock().take(), RejectedTermIgnored => None);
+        let rejected = self.rejected.lock().take();
         let Some(later) = rejected.filter(|vote| vote.leader_id.term > term) else {
             return term;
         };

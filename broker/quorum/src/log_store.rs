@@ -31,7 +31,6 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::log_writer::{Job, LogWriter};
-use super::mutant::{Mutant, mutate};
 use super::patience::Patience;
 use super::state_files::StateFiles;
 use super::types::{Entry, LogId, TypeConfig, Vote, raft_id};
@@ -231,7 +230,7 @@ impl LogStore {
                 return Err(LogStoreError::Lost(what.to_owned()));
             }
         };
-        let floor = mutate!(floor::read(engine.disk(), dir)?, FloorIgnored => None);
+        let floor = floor::read(engine.disk(), dir)?;
         if let Some(leader) = floor.map(|floor| floor.leader_id)
             && vote.is_none_or(|vote| vote.leader_id < leader)
         {

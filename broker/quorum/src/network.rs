@@ -29,7 +29,6 @@ use super::silence::Silence;
 use super::snapshot_transfer::SnapshotSource;
 use super::types::{Member, Snapshot, TypeConfig, Vote, node_id, raft_id};
 use super::wire;
-use crate::mutant::{Mutant, mutate};
 use crate::peers::Peers;
 
 /// Pause before a retry to an unreachable node, to which calls fail at once.
@@ -250,7 +249,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .call(self.target, &request, option.hard_ttl());
         let (answer, is_admitted) = join(answer, is_admitted).await;
         let response = answer.map_err(|error| call_failed(&error))?;
-        if response.granted && mutate!(!is_admitted, OldCanvassCounts => false) {
+        if response.granted && !is_admitted {
             return Err(RPCError::Network(NetworkError::new(&Unproven(self.target))));
         }
         check_term(term, response.ballot.term).map_err(|error| invalid(&error))?;

@@ -9,7 +9,6 @@
 use parking_lot::Mutex;
 
 use super::log_store::LogStore;
-use super::mutant::{Mutant, mutate};
 use super::types::{LogId, MembershipState, Raft};
 
 /// See the module.
@@ -40,7 +39,7 @@ impl Outgoing {
             Some(Concession { own, demanded })
         });
         let found = found.await.ok().flatten();
-        *self.concession.lock() = mutate!(found, OutgoingVoterRefuses => None);
+        *self.concession.lock() = found;
     }
 
     /// What a candidate's log must reach for the vote of this node, whose log ends at `own`.
