@@ -24,7 +24,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each of these exposes a mutant. If a change makes one miss, find another with `HIGHWATER_MUTANT` and a range of seeds.
-const SEEDS: &[u64] = &[16, 19, 38, 54];
+const SEEDS: &[u64] = &[0, 3, 102, 562];
 
 /// Why a run has ended early.
 #[derive(Debug, Clone, PartialEq, Eq)]
