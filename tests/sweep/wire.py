@@ -195,10 +195,13 @@ def not_led_by(leader: int, partitions: list[Partition], port: int) -> list[Part
 
 def set_retentions(port: int, topic: str, values: Iterable[int]) -> None:
     """Changes a setting once for each value, and each change is an entry of the quorum's log."""
-    changes = (b"\2" + string(topic) + array([string("retention.ms") + string(str(value))]) for value in values)
-    answer = call(port, ALTER_CONFIGS, array(changes) + b"\0")
-    answer.take(4)
-    succeed(*answer.array(lambda: (answer.number(2), answer.string(), answer.number(1), answer.string())[0]))
+    with connect(port) as connection:
+        for value in values:
+            # A request may name a topic only once.
+            change = b"\2" + string(topic) + array([string("retention.ms") + string(str(value))])
+            answer = call(port, ALTER_CONFIGS, array([change]) + b"\0", connection)
+            answer.take(8)
+            succeed(answer.number(2))
 
 
 class Client:
