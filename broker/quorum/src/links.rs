@@ -3,7 +3,7 @@
 //! Everything to a node shares one connection, so a message that takes long holds up the heartbeats after it. Entries
 //! and snapshots are therefore sent in parts whose size follows the speed of the link.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
@@ -33,7 +33,8 @@ const WARNING_PAUSE: Duration = Duration::from_secs(600);
 #[derive(Debug)]
 pub(super) struct Links {
     election_timeout: Duration,
-    by_node: Mutex<HashMap<NodeId, Link>>,
+    /// In order, so that a seed of the simulation repeats its run.
+    by_node: Mutex<BTreeMap<NodeId, Link>>,
 }
 
 #[derive(Debug, Default)]
