@@ -65,7 +65,14 @@ async fn the_leader_keeps_committing_while_a_snapshot_waits_for_disk_space() {
     assert!(cluster.quorum(1).watch_failure().borrow().is_none());
     assert_eq!(snapshot_file::find(&raft).unwrap(), [] as [PathBuf; 0]);
     filler.remove();
-    let is_purged = || cluster.quorum(1).log.purged().is_some();
+    // A second snapshot follows at once. The disk must not be full again between its file and its purge.
+    let is_purged = || {
+        cluster
+            .quorum(1)
+            .log
+            .purged()
+            .is_some_and(|id| id.index > 80)
+    };
     until("there is a snapshot, and the log was purged", is_purged).await;
     // The wait does not delay a shutdown.
     let _filler = Filler::fill(&raft, 0);
