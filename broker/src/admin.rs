@@ -46,8 +46,8 @@ use highwater_protocol::messages::{
 use highwater_protocol::views::{GroupView, TransactionView};
 use serde::{Deserialize, Serialize};
 
-use crate::api::cluster_client::ClusterClient;
 use crate::auth::caller::Origin;
+use crate::service::cluster_client::ClusterClient;
 
 pub(crate) use self::entrance::Visitor;
 pub(crate) use self::error::AdminError;

@@ -9,18 +9,15 @@
 //! thread costs more than the work itself. [`surveys`] are the exception.
 
 mod abort_hanging;
-pub(crate) mod acknowledgement;
 mod acls;
 pub(crate) mod append_times;
 mod authenticate;
 pub(crate) mod cluster;
-pub(crate) mod cluster_client;
 #[cfg(test)]
 pub(crate) mod compacted_topic_tests;
 pub(crate) mod configs;
-pub(crate) mod controlled;
+mod controlled;
 pub(crate) mod coordinated;
-pub(crate) mod decisions;
 mod decompression;
 mod delete_records;
 mod discover;
@@ -52,7 +49,6 @@ pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;
 mod open_transactions;
-pub(crate) mod own_registry;
 mod produce;
 mod producer_turns;
 pub(crate) mod queues;
@@ -67,7 +63,7 @@ mod replication_tests;
 mod reply;
 mod response;
 mod restore_batches;
-pub(crate) mod schemas;
+mod schemas;
 pub(crate) mod session_wait;
 pub(crate) mod surveys;
 #[cfg(test)]
@@ -105,11 +101,10 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use self::append_times::AppendTimes;
-use self::controlled::Asker;
 pub(crate) use self::fetch::{WAIT_MS_MAX, locality, pause};
 use self::gaps::Gaps;
 use self::login::Login;
-pub(crate) use self::metadata::{kafka_cluster_id, knows_leaders, reachable_host};
+pub(crate) use self::metadata::{knows_leaders, reachable_host};
 pub(crate) use self::producer_turns::ProducerTurns;
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;
@@ -119,6 +114,8 @@ use crate::access::{Guarded, Rights};
 use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::quotas::Payers;
+use crate::service::controller::Asker;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::share_sessions::OwnSessions;
 use crate::shared::used_queues::UsedQueues;
@@ -605,12 +602,6 @@ impl<R: Request + 'static> Call<'_, R> {
         };
         Answer::Later(Box::pin(answer), self.held)
     }
-}
-
-/// The refusal with this code, and this reason for people.
-pub(crate) fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
-    let message = message.into();
-    Refusal { code, message }
 }
 
 /// Whether clients of Kafka begin connections with this API. Highwater's own protocol has none with this number.

@@ -15,6 +15,7 @@
 //! | `controller` | the active controller, and the client for requests to it |
 //! | `shared` | `Shared`, the state that all tasks hold. The types in it do not import it |
 //! | `access` | authorization: a rule for each API |
+//! | `service` | what clients ask for, whichever protocol they speak |
 //! | `api` | a handler for each API of Highwater's own protocol; logins |
 //! | `kafka` | Kafka's protocol, translated into calls of these handlers |
 //! | `net` | listeners, network threads, connections |
@@ -37,6 +38,7 @@ mod net;
 mod replication;
 mod resources;
 mod server;
+mod service;
 mod shared;
 mod tasks;
 mod telemetry;

@@ -31,14 +31,14 @@ use crate::admin::{
     HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView, ReadinessView,
     RecoveryView, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
 };
-use crate::api::cluster_client::ClusterClient;
 use crate::api::configs::config_description;
-use crate::api::controlled::{Asker, pass_on_for};
 use crate::api::inspection::SCRAPE_PATIENCE;
 use crate::api::inspection::scrape::scrape;
 use crate::api::knows_leaders;
 use crate::auth::caller::Origin;
 use crate::cluster::lease::Loss;
+use crate::service::cluster_client::ClusterClient;
+use crate::service::controller::{Asker, pass_on_for};
 use crate::shared::Shared;
 use crate::shared::readiness::{Phase, Readiness};
 use crate::telemetry::metrics::Metrics;

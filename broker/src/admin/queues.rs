@@ -24,8 +24,8 @@ use super::groups::name;
 use super::routes::{AppState, Posted, Reply, shown};
 use super::words::NamePath;
 use super::{AdminError, GroupReset, NewTopic, ResetTo, ResetView, Visit};
-use crate::api::cluster_client::ClusterClient;
 use crate::api::inspection::queues::measure;
+use crate::service::cluster_client::ClusterClient;
 
 const SIZE_KEY: &str = "max.message.bytes";
 

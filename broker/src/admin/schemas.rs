@@ -1,4 +1,4 @@
-//! The HTTP listener of the schema registry. It identifies the caller; `api/schemas` has the routes and the rights.
+//! The HTTP listener of the schema registry. It identifies the caller; `service/schemas.rs` has the routes and the rights.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::{Visitor, applications};
-use crate::api;
+use crate::service::schemas;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// The part of each body that is not counted, so that large ones cannot keep ordinary ones out.
@@ -126,8 +126,8 @@ impl Registry {
             body: bytes.into(),
             is_relayed: false,
         };
-        let response = api::schemas::call(&shared, Some(&origin), request.clone()).await;
-        let warning = api::schemas::warning(&request, response.status);
+        let response = schemas::call(&shared, Some(&origin), request.clone()).await;
+        let warning = schemas::warning(&request, response.status);
         drop((request, reserved));
         let reserved = self.reserve(response.body.len(), 0)?;
         let text = Bytes::from_owner(Counted(response.body, reserved));

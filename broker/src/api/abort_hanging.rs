@@ -16,10 +16,11 @@ use highwater_replica::refusal::Refusal;
 use highwater_storage::OpenTransaction;
 use tokio::time::{Instant, timeout};
 
-use super::acknowledgement::{Wait, acknowledged};
-use super::transactions::Leader;
+use super::transactions::{self, Leader};
 use super::verification::refusal_of;
-use super::{Answer, Call, Handle, Peer, coordinated, refusal, transactions};
+use super::{Answer, Call, Handle, Peer, coordinated};
+use crate::service::acknowledgement::{Wait, acknowledged};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.

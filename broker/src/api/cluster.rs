@@ -8,10 +8,10 @@ use highwater_coordination::quorum_members::Members;
 use highwater_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use highwater_replica::refusal::Refusal;
 
-use super::controlled::Asker;
 use super::metadata::reachable_host;
 use super::{Answer, Call, Handle};
 use crate::controller::describe_cluster;
+use crate::service::controller::Asker;
 use crate::shared::Shared;
 
 /// Time limit for the controller's response, which adds last heartbeats and disk space.

@@ -1,46 +1,11 @@
 //! Requests that any broker accepts and the active controller answers.
-//!
-//! A broker never forwards a request that another broker has forwarded: two brokers that each take
-//! the other for the controller would send it back and forth.
-//!
-//! The response to a change waits until this broker has applied the change, so that the client sees
-//! the change on the broker that confirmed it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::ControllerError;
-use highwater_protocol::ids::MetadataVersion;
-use highwater_protocol::messages::DescribeQuorumRequest;
-use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
-
-use super::{Answer, Call, refusal};
-use crate::access::{Guarded, Rights};
-use crate::auth::caller::Origin;
+use super::{Answer, Call};
+use crate::access::Guarded;
 use crate::controller::client::ControllerRequest;
-use crate::controller::{IsAllowed, Mandate};
-use crate::shared::Shared;
-
-/// Time limit for the controller and its quorum to make a change.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Time limit for the controller to name its commit index.
-const INDEX_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Time limit for this broker to apply a committed change.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The sender of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asker {
-    /// A client or an administrator.
-    Client,
-    /// A broker that reports about itself, or forwards a client's request.
-    Broker,
-}
+use crate::service::controller::pass_on_for;
 
 /// Handles every API that the controller answers.
 pub(super) fn answer<R: ControllerRequest + Guarded>(request: R, call: Call<'_, R>) -> Answer
@@ -61,129 +26,18 @@ where
     call.later(pass_on_for(shared, request, asker, origin))
 }
 
-/// Forwards a request that the rules have allowed. The controller checks the rights of its origin again, on arrival and when it
-/// decides.
-pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
-    shared: Arc<Shared>,
-    request: R,
-    asker: Asker,
-    origin: Origin,
-) -> impl Future<Output = Result<R::Response, Refusal>>
-where
-    R::Response: Send + Sync,
-{
-    let is_restricted = shared.config.security_mode() == SecurityMode::On
-        && matches!(origin.caller.principal, Principal::User(_));
-    let is_allowed = is_restricted.then(|| {
-        // Weak: a turn outlives its request, and must not keep the broker open.
-        let (shared, origin, request) = (Arc::downgrade(&shared), origin.clone(), request.clone());
-        Box::new(move || {
-            let shared = shared.upgrade();
-            shared.is_some_and(|shared| Rights::still_allow(&shared, &origin, request.clone()))
-        }) as IsAllowed
-    });
-    let caller = Arc::clone(&origin.caller);
-    let mandate = Mandate::new(caller, &shared.quorum.applied().image, is_allowed);
-    mandate.govern(call_controller(shared, request, asker, Some(origin)))
-}
-
-/// Forwards a request to the controller. Without an origin, this broker vouches for it.
-pub(super) async fn call_controller<R: ControllerRequest>(
-    shared: Arc<Shared>,
-    request: R,
-    asker: Asker,
-    origin: Option<Origin>,
-) -> Result<R::Response, Refusal>
-where
-    R::Response: Send + Sync,
-{
-    let image = shared.metadata.image();
-    check_in_force(request.since(), &image)?;
-    let is_visible = request.is_visible(&image);
-    let response = match asker {
-        Asker::Broker => shared.controller_client.here(request).await?,
-        Asker::Client => {
-            let client = &shared.controller_client;
-            client
-                .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
-                .await?
-        }
-    };
-    if let Some(is_visible) = is_visible {
-        let is_applied = |image: &ClusterImage| is_visible(&response, image);
-        let catches_up = R::CATCHES_UP && asker == Asker::Client;
-        until_applied(&shared, catches_up, &is_applied).await;
-    }
-    Ok(response)
-}
-
-fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Refusal> {
-    let in_force = image.metadata_version();
-    if in_force < since {
-        let what = "requests of this kind";
-        let refused = ControllerError::NotInForce {
-            what,
-            since,
-            in_force,
-        };
-        return Err(refusal(refused.code(), refused.to_string()));
-    }
-    Ok(())
-}
-
-async fn until_applied(
-    shared: &Shared,
-    catches_up: bool,
-    is_visible: &(dyn Fn(&ClusterImage) -> bool + Sync),
-) {
-    // A broker that does not serve clients yet does not wait for the change.
-    if shared.check_serves_clients().is_err() {
-        return;
-    }
-    let metadata = &shared.metadata;
-    let within = shared.peers.stretched(APPLY_TIMEOUT);
-    let mut is_applied = metadata.wait_for(is_visible, within).await;
-    if is_applied
-        && catches_up
-        && let Some(index) = commit_index(shared).await
-    {
-        is_applied = metadata
-            .wait_for(|_| metadata.index() >= index, within)
-            .await;
-    }
-    if !is_applied {
-        // The change is committed. This client's next request waits for it.
-        tracing::warn!("this broker has not applied a committed metadata change in time");
-    }
-}
-
-/// An index in the metadata log that covers every change that a controller has confirmed to this broker. A heartbeat
-/// names one too, but its answer may wait for the quorum's next round.
-async fn commit_index(shared: &Shared) -> Option<u64> {
-    let request = DescribeQuorumRequest { reserved: false };
-    match shared.controller_client.call(request, INDEX_TIMEOUT).await {
-        Ok(quorum) => Some(quorum.commit_index),
-        Err(refused) => {
-            tracing::warn!(
-                reason = refused.message,
-                "this broker cannot check that its metadata is up to date"
-            );
-            None
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
+    use std::time::Duration;
 
     use highwater_protocol::messages::DeleteTopicsRequest;
     use tokio::time::timeout;
 
-    use super::*;
     use crate::EmbeddedBroker;
     use crate::api::test_peer::call;
     use crate::api::test_requests::create_topic;
+    use crate::service::controller::APPLY_TIMEOUT;
 
     /// A client repeats a deletion on a broker that still lists the topic. That commits nothing, so the image stays behind.
     #[tokio::test]

@@ -9,41 +9,33 @@
 //!
 //! A large commit or assignment holds the lock of its shard for long. Requests for that shard wait without their thread.
 
-use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use highwater_coordination::shard::Machine;
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::TopicName;
-use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome, Shard, check_lease, not_coordinator};
+use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::verification::{check_partitions, check_partitions_for_kafka};
-use super::{Answer, Call, Peer, refusal};
-use crate::api::decisions::{Now, ask};
+use super::{Answer, Call, Peer};
+use crate::service::coordinators::{COMMIT_TIMEOUT, outcomes, until_free};
+use crate::service::decisions::{Now, ask};
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
-
-/// Time limit for a change to be committed. The client repeats the request afterwards.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of parts of a request.
 pub(crate) const PARTS_MAX: usize = 1000;
 
 /// Memory of the replies to a request, in bytes, above which its other parts are refused.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-
-/// Pause between two looks at a shard that is occupied.
-const OCCUPIED_PAUSE: Duration = Duration::from_millis(2);
 
 /// A request that coordinators answer.
 pub(super) trait CoordinatorRequest: Request + 'static {
@@ -113,12 +105,6 @@ where
     match carry_out_parts::<R>(call.shared, parts, held_max) {
         Ok(response) => call.later(response),
         Err(refusal) => call.refuse(refusal),
-    }
-}
-
-async fn until_free<M: Machine>(shard: &Shard<M>) {
-    while shard.is_occupied() {
-        sleep(OCCUPIED_PAUSE).await;
     }
 }
 
@@ -201,28 +187,6 @@ async fn in_transaction<R: CoordinatorRequest>(
     R::respond(&shared, ids.into_iter().zip(outcomes).collect())
 }
 
-/// Lets the coordinator of one id decide on a request that Highwater's own protocol does not have. `held_max` is the longest
-/// time for which it holds the response to wait for others.
-pub(crate) async fn ask_one<M>(
-    shared: &Arc<Shared>,
-    shards: fn(&Coordinators) -> &Arc<Shards<M>>,
-    id: &str,
-    request: M::Request,
-    held_max: Duration,
-) -> Result<M::Reply, Refusal>
-where
-    M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
-{
-    shared.check_serves_clients()?;
-    let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image());
-    if let Ok(shard) = &shard {
-        until_free(shard).await;
-    }
-    let accepted = shard.and_then(|shard| ask(shared, &shard, request, &Now::of(shared)));
-    let mut outcomes = outcomes(shared, vec![accepted], held_max).await;
-    outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))
-}
-
 /// Like [`ask_one`], for a request of a Kafka client that is part of a transaction.
 pub(crate) async fn ask_one_in_transaction<M>(
     shared: &Arc<Shared>,
@@ -258,55 +222,4 @@ pub(super) fn only<T>(outcomes: Vec<(String, Result<T, Refusal>)>) -> Result<T, 
         message: "the request has no part".to_owned(),
     })?;
     outcome
-}
-
-/// Waits for the outcomes of accepted requests, and checks the lease last.
-pub(super) fn outcomes<M: Machine<Reply: Send> + 'static>(
-    shared: &Arc<Shared>,
-    accepted: Vec<Result<Accepted<M>, Refusal>>,
-    held_max: Duration,
-) -> impl Future<Output = Vec<Outcome<M>>> + Send + use<M> {
-    let deadline = Instant::now() + held_max + shared.peers.stretched(COMMIT_TIMEOUT);
-    let is_held = !held_max.is_zero();
-    let shared = Arc::clone(shared);
-    async move {
-        let waiting = accepted.into_iter().map(|accepted| async {
-            let outcome = accepted?.outcome;
-            tokio::select! {
-                biased;
-                outcome = outcome => outcome.unwrap_or_else(|_| Err(not_coordinator())),
-                () = shared.draining.cancelled(), if is_held => Err(Refusal {
-                    code: ErrorCode::ShuttingDown,
-                    message: "the broker is shutting down".to_owned(),
-                }),
-                () = sleep_until(deadline) => Err(Refusal {
-                    code: ErrorCode::CoordinatorUnavailable,
-                    message: "not committed in time; a change may be made all the same".to_owned(),
-                }),
-            }
-        });
-        let outcomes = join_all(waiting).await;
-        let has_lease = shared.lease.is_valid();
-        let checked = outcomes
-            .into_iter()
-            .map(|outcome| check_lease(outcome, has_lease));
-        checked.collect()
-    }
-}
-
-/// Refuses records of clients for the topics of coordinators, and their deletion.
-pub(super) fn check_not_internal(topic: &TopicName) -> Result<(), Refusal> {
-    if is_internal(topic.as_str()) {
-        let message = format!(
-            "topic {topic} is internal: only coordinators write to it and delete its records"
-        );
-        return Err(refusal(ErrorCode::InvalidTopic, message));
-    }
-    Ok(())
-}
-
-/// A coordinator's reply does not belong to the kind of the request.
-pub(super) fn unexpected(reply: &dyn fmt::Debug) -> Refusal {
-    let message = format!("unexpected response from the coordinator: {reply:?}");
-    refusal(ErrorCode::Internal, message)
 }

@@ -21,8 +21,9 @@ use highwater_replica::{record_protection, storage_error};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::coordinated::check_not_internal;
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
+use crate::service::coordinators::check_not_internal;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Time limit for the followers. It is longer than the default session, after which a dead follower is no longer in sync, and

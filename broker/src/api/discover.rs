@@ -6,7 +6,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use highwater_protocol::principal::Principal;
 
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 impl Handle for DiscoverRequest {

@@ -18,9 +18,10 @@ use uuid::Uuid;
 
 use super::session_wait::{FetchLimits, circumstances, is_due, wait};
 use super::surveys::{Lane, answer_in_session};
-use super::{Answer, Call, Peer, Reply, WAIT_MS_MAX, refusal, translated};
+use super::{Answer, Call, Peer, Reply, WAIT_MS_MAX, translated};
 use crate::access::Rights;
 use crate::cluster::lease;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::consumer_sessions::{Asked, Claim, Session, Size, TopicRef};
 

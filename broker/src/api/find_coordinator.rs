@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_coordination::controller::internal_topics::internal_topic;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
-use highwater_protocol::internal_topics::partition_of_id;
 use highwater_protocol::messages::{
-    BrokerEndpoint, Coordinator, CoordinatorKind, CreateInternalTopicRequest,
-    FindCoordinatorRequest, FindCoordinatorResponse,
+    BrokerEndpoint, Coordinator, CreateInternalTopicRequest, FindCoordinatorRequest,
+    FindCoordinatorResponse,
 };
 use highwater_replica::refusal::Refusal;
 
-use super::controlled::{Asker, call_controller};
 use super::coordinated::{PARTS_MAX, in_parts};
 use super::metadata::{knows_leaders, reachable_host};
 use super::{Answer, Call, Handle};
+use crate::service::controller::{Asker, call_controller};
+use crate::service::coordinators::{find, unavailable};
 
 impl Handle for FindCoordinatorRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -51,32 +50,6 @@ impl Handle for FindCoordinatorRequest {
                 coordinators: coordinators.collect(),
             })
         })
-    }
-}
-
-/// The coordinator of an id, according to the metadata.
-pub(super) fn find(
-    image: &ClusterImage,
-    kind: CoordinatorKind,
-    id: &str,
-) -> Result<(BrokerEndpoint, LeaderEpoch), Refusal> {
-    let topic: &TopicImage = image
-        .topic(kind.topic())
-        .ok_or_else(|| unavailable("the cluster is creating the coordinators"))?;
-    // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
-    let index = partition_of_id(id, topic.partitions.len() as u32);
-    let leader = topic.partition(index).and_then(|partition| {
-        let leader = partition.leader?;
-        let broker = image.broker(leader)?;
-        Some((broker.endpoint(leader), partition.leader_epoch))
-    });
-    leader.ok_or_else(|| unavailable("no replica of the coordinator's log can lead"))
-}
-
-fn unavailable(reason: &str) -> Refusal {
-    Refusal {
-        code: ErrorCode::CoordinatorUnavailable,
-        message: format!("{reason}; try again"),
     }
 }
 

@@ -12,10 +12,11 @@ use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call, Handle, Peer, dispatch, refusal};
+use super::{Answer, Call, Handle, Peer, dispatch};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
 use crate::resources::admission::Budget;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 fn invalid(message: impl Into<String>) -> Refusal {

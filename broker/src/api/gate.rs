@@ -11,7 +11,8 @@ use highwater_protocol::ids::NodeId;
 use highwater_replica::refusal::Refusal;
 
 use super::Peer;
-use crate::api::{login, refusal};
+use crate::api::login;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows this API. The connection ends after a refusal.

@@ -11,13 +11,15 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{CoordinatorRequest, PARTS_MAX, carry_out, only, outcomes, unexpected};
+use super::coordinated::{CoordinatorRequest, PARTS_MAX, carry_out, only};
 use super::queues::{is_queue, reminders};
 use super::transactions::{first_active, leaders, not_begun};
-use super::{Answer, Call, Handle, Peer, refusal};
+use super::{Answer, Call, Handle, Peer};
 use crate::access::undescribed::undescribed_group;
-use crate::api::decisions::{Now, ask};
 use crate::auth::caller::Caller;
+use crate::service::coordinators::{outcomes, unexpected};
+use crate::service::decisions::{Now, ask};
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 

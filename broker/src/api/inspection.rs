@@ -15,8 +15,9 @@ use highwater_protocol::messages::{
 };
 
 use self::scrape::scrape;
-use super::{Answer, Call, Handle, Refusal, log_level, refusal};
+use super::{Answer, Call, Handle, Refusal, log_level};
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
 

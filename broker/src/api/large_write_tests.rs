@@ -15,12 +15,12 @@ use highwater_protocol::messages as m;
 use tokio::time::timeout;
 
 use super::compacted_topic_tests::{batch, create};
-use super::coordinated::ask_one;
 use super::produce::FEW_PARTITIONS;
 use super::{dispatch, test_requests};
 use crate::EmbeddedBroker;
 use crate::access::tests::{World, administrator, decoded, frame, peer};
 use crate::auth::caller::Caller;
+use crate::service::coordinators::ask_one;
 use crate::shared::coordinators::Coordinators;
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -5,7 +5,8 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResponse};
 
-use super::{Answer, Call, Handle, Refusal, refusal};
+use super::{Answer, Call, Handle, Refusal};
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::telemetry::log_filter::LogFilter;
 use crate::telemetry::log_level;

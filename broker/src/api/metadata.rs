@@ -4,10 +4,9 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{ClusterId, NodeId, PartitionId, TopicName};
+use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{
     BrokerEndpoint, MetadataRequest, MetadataResponse, PartitionMetadata, TopicMetadata,
@@ -83,11 +82,6 @@ fn endpoints(
             endpoint.host = reachable_host(shared, peer.local, node_id, &endpoint.host);
             endpoint
         })
-}
-
-/// The cluster id as Kafka writes it: in base64, for URLs and without padding.
-pub(crate) fn kafka_cluster_id(id: ClusterId) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(id.into_bytes())
 }
 
 /// The address at which a client reaches a broker. If this broker listens on a wildcard address and

@@ -8,7 +8,8 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
-use super::{Peer, refusal};
+use super::Peer;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Checks that a peer is the node that it names, in Hello or to join the cluster. `None` asks for any id.

@@ -12,7 +12,8 @@ use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Maximum number of transactions of a partition in a response.

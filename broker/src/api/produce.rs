@@ -33,12 +33,13 @@ use self::in_transaction::{Transaction, Unwritten};
 use self::inspection::{Inspected, Rules, inspect};
 use self::postponed::Postponed;
 pub(super) use self::rejection::Rejection;
-use super::acknowledgement::{Wait, acknowledged};
 use super::append_times::AppendTimes;
-use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
-use super::{Answer, Call, Handle, Peer, Reply, refusal};
+use super::{Answer, Call, Handle, Peer, Reply};
 use crate::access::Rights;
+use crate::service::acknowledgement::{Wait, acknowledged};
+use crate::service::coordinators::check_not_internal;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 mod in_transaction;

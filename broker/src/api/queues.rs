@@ -18,10 +18,11 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{self, CoordinatorRequest, only, unexpected};
-use super::decisions::{Now, ask};
+use super::coordinated::{self, CoordinatorRequest, only};
 use super::groups::list;
 use super::{Answer, Call, Handle, Peer};
+use crate::service::coordinators::{outcomes, unexpected};
+use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -188,7 +189,7 @@ impl Handle for m::QueueHoldsRequest {
         let shard = call.shared.coordinators.groups().get(self.shard);
         let accepted =
             shard.and_then(|shard| ask(call.shared, &shard, request, &Now::of(call.shared)));
-        let outcomes = coordinated::outcomes(call.shared, vec![accepted], Duration::ZERO);
+        let outcomes = outcomes(call.shared, vec![accepted], Duration::ZERO);
         call.later(async move {
             let outcome = outcomes
                 .await

@@ -25,13 +25,13 @@ use highwater_replica::test_replica::{
     batch, begin_transaction, end_transaction, guard_for, transactional,
 };
 
-use super::acknowledgement::{Wait, acknowledged};
 use super::compacted_topic_tests::until;
 use super::test_peer::{FOLLOWER, call, call_as};
 use super::*;
 use crate::EmbeddedBroker;
 use crate::api::test_requests as requests;
 use crate::cluster::lease;
+use crate::service::acknowledgement::{Wait, acknowledged};
 
 /// As the leader knows it: earlier than any that the controller gives.
 const REGISTRATION: BrokerEpoch = BrokerEpoch::new(2);

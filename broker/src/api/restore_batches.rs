@@ -19,9 +19,10 @@ use highwater_replica::storage_error::read_refusal;
 use highwater_tier::Miss;
 use tokio::time::Instant;
 
-use super::acknowledgement::{Wait, acknowledged};
 use super::produce::{append_refusal, check_disk, check_lease, check_storage};
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
+use crate::service::acknowledgement::{Wait, acknowledged};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Bytes of the log that one request reads back.
@@ -54,7 +55,7 @@ impl Handle for RestoreBatchesRequest {
                 .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
             if !shared.lease.is_valid() {
-                let message = super::acknowledgement::OVER_AFTER_APPEND;
+                let message = crate::service::acknowledgement::OVER_AFTER_APPEND;
                 return Err(refusal(ErrorCode::NotLeader, message));
             }
             Ok(RestoreBatchesResponse { end, stored })

@@ -12,9 +12,10 @@ use highwater_protocol::messages::{
 use highwater_replica::record_protection;
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 use crate::telemetry::metrics::TierScrape;

@@ -12,8 +12,9 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 use highwater_tier::{Host, StoreError};
 
-use super::{Answer, Call, Handle, refusal};
+use super::{Answer, Call, Handle};
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 

@@ -15,12 +15,13 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{CoordinatorRequest, only, outcomes, unexpected};
+use super::coordinated::{CoordinatorRequest, only};
 use super::{Answer, Call, Handle, Peer};
 use crate::access::Rights;
 use crate::access::undescribed::undescribed_transaction;
-use crate::api::decisions::{Now, ask};
 use crate::auth::caller::Origin;
+use crate::service::coordinators::{outcomes, unexpected};
+use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 

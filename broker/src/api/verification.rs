@@ -16,7 +16,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Peer, coordinated, find_coordinator};
+use super::{Peer, coordinated};
 use crate::shared::Shared;
 
 /// Pause before the coordinator is asked again.
@@ -109,7 +109,8 @@ async fn ask_coordinator(
 ) -> Result<(), Refusal> {
     let image = shared.metadata.image();
     let kind = CoordinatorKind::Transaction;
-    let (coordinator, _) = find_coordinator::find(&image, kind, &request.transactional_id)?;
+    let (coordinator, _) =
+        crate::service::coordinators::find(&image, kind, &request.transactional_id)?;
     if coordinator.node_id == shared.node_id {
         let response = coordinated::carry_out(shared, &Peer::default(), request.clone())?;
         return response.await.map(|_| ());

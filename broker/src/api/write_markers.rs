@@ -20,10 +20,11 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
 use tokio::time::{Instant, timeout_at};
 
-use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
-use super::coordinated::{check_not_internal, unexpected};
-use super::{Answer, Call, Handle, refusal};
-use crate::api::decisions::{Now, ask};
+use super::{Answer, Call, Handle};
+use crate::service::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
+use crate::service::coordinators::{check_not_internal, unexpected};
+use crate::service::decisions::{Now, ask};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Time limit for markers to be committed. The coordinator sends the others again. Short, because the transactions whose

@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration};
 use highwater_storage::layout;
 use highwater_storage::pinned::reach;
@@ -241,6 +243,11 @@ pub(crate) fn give_to_owner_of(data_dir: &Path, path: &Path) -> io::Result<()> {
         io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput => Ok(()),
         _ => Err(error),
     })
+}
+
+/// The cluster id as Kafka writes it: in base64, for URLs and without padding.
+pub(crate) fn kafka_cluster_id(id: ClusterId) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(id.into_bytes())
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ use highwater_protocol::ids::NodeId;
 use super::acls::authorized_operations;
 use super::{Call, Translate};
 use crate::access::CLUSTER;
-use crate::api::{Answer, Peer, kafka_cluster_id, reachable_host};
+use crate::api::{Answer, Peer, reachable_host};
+use crate::cluster::identity::kafka_cluster_id;
 use crate::shared::Shared;
 
 /// A broker with its address on the listener through which the client came.

@@ -12,7 +12,7 @@ use super::broker_loggers::BROKER_LOGGER;
 use super::cluster::{Entrance, endpoints};
 use super::configs::{BROKER, GROUP, TOPIC};
 use super::{Deferred, Handlers};
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 
 /// The remaining type of resources.
 const CLIENT_METRICS: i8 = 16;

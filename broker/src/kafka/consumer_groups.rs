@@ -21,9 +21,10 @@ use super::groups::{
     RESPONSE_BYTES_MAX, WRONG_REPLY, distinct, rebalance_timeout, state_of_consumers,
 };
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
+use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
-use crate::api::{Answer, refusal};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Clients of this protocol leave the session timeout to the broker.

@@ -16,7 +16,7 @@ use highwater_replica::refusal::Refusal;
 use super::Handlers;
 use super::configs::{DEFAULT, DELETE, SET, entry};
 use super::topics::Refused;
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 
 /// Tells a mirror where to read a queue. It is no setting, so only a request for nothing else gets it.
 const NATIVE_PORT: &str = "highwater.port";

@@ -47,8 +47,9 @@ use uuid::Uuid;
 use super::acls::authorized_operations;
 use super::cluster::{Entrance, endpoints, node_number};
 use super::{Deferred, Handlers, epoch_number, known};
-use crate::api::coordinated::{PARTS_MAX, ask_one};
-use crate::api::refusal;
+use crate::api::coordinated::PARTS_MAX;
+use crate::service::coordinators::ask_one;
+use crate::service::refusal;
 use crate::shared::coordinators::Coordinators;
 
 /// Time for a response on its way, besides the time for which it is held.

@@ -24,7 +24,8 @@ use super::cluster::{Entrance, endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
 use crate::access::{CLUSTER, Rights};
-use crate::api::{Answer, kafka_cluster_id};
+use crate::api::Answer;
+use crate::cluster::identity::kafka_cluster_id;
 use crate::shared::Shared;
 
 impl Translate for MetadataRequest {

@@ -25,7 +25,8 @@ use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::append_times::AppendTimes;
 use crate::api::gaps::Gaps;
-use crate::api::{Answer, Response, refusal, translated};
+use crate::api::{Answer, Response, translated};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// The first version whose clients leave it to the broker to add partitions to a transaction.

@@ -152,7 +152,7 @@ impl Guarded for k::produce::ProduceRequest {
         use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
         let error_code = as_producer(rights, super::produce::transactional_id(self)?)?;
         let message = "the client may not write with its transactional id";
-        let denied = crate::api::refusal(ErrorCode::NotAuthorized, message);
+        let denied = crate::service::refusal(ErrorCode::NotAuthorized, message);
         let topics = self.topic_data.iter().map(|topic| {
             for _ in &topic.partition_data {
                 rights.note_refused_batch(&topic.name, &denied);

@@ -15,7 +15,7 @@ use super::acls::authorized_operations;
 use super::consumer_groups::{JOIN, LEAVE, assignment, described_assignment, valid_names};
 use super::groups::{RESPONSE_BYTES_MAX, distinct, state_of_queue};
 use super::{Deferred, Handlers, epoch_number, known};
-use crate::api::refusal;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 impl Handlers {

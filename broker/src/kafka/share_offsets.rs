@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::share_fetch::at;
 use super::{Deferred, Handlers, epoch_number, known, offset_number, uuid};
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 
 /// A topic that the client may use in this way, or the error; and its id for the response.
 fn find(

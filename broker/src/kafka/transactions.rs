@@ -47,9 +47,10 @@ use super::group_offsets::{Committed, Committer, commit, commit_response, remove
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
-use crate::api::coordinated::{PARTS_MAX, ask_one};
-use crate::api::transactions as native;
-use crate::api::{Answer, refusal};
+use crate::api::coordinated::PARTS_MAX;
+use crate::api::{Answer, transactions as native};
+use crate::service::coordinators::ask_one;
+use crate::service::refusal;
 use crate::shared::coordinators::Coordinators;
 
 /// The longest time for which a request waits, for example until the last transaction of its producer has ended. Clients then

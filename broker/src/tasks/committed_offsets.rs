@@ -8,7 +8,7 @@ use highwater_protocol::messages::OffsetSpec;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
 
 /// Pause between two looks at the log starts.

@@ -17,9 +17,9 @@ use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use super::{committed_offsets, group_watch, idle_queues, markers, unclean_elections};
-use crate::api::decisions::{Now, lend_id};
 use crate::controller::millis;
 use crate::resources::spawn::{self, Threads};
+use crate::service::decisions::{Now, lend_id};
 use crate::shared::Shared;
 
 /// Interval at which coordinators check sessions and timeouts, and compute assignments.

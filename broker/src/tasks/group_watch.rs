@@ -14,7 +14,7 @@ use highwater_replica::key::Key;
 use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
 use crate::telemetry::lag::{
     Commit, GroupLag, GroupLags, KnownRecords, LAGS_MAX, Lag, committed, uncommitted,

@@ -17,9 +17,9 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::api::cluster_client::ClusterClient;
-use crate::api::decisions::Now;
 use crate::api::queues::{ask_broker, reminders};
+use crate::service::cluster_client::ClusterClient;
+use crate::service::decisions::Now;
 use crate::shared::Shared;
 
 /// Pause between two rounds.

@@ -15,9 +15,9 @@ use highwater_transport::RequestError;
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::api::decisions::{Now, ask};
 use crate::api::write_markers;
 use crate::cluster::lease;
+use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
 
 /// Time limit for a response, above the time for which a leader waits until markers are committed.

@@ -15,9 +15,9 @@ use highwater_replica::key::Key;
 use highwater_storage::pinned::reach;
 use tracing::{error, info, warn};
 
-use crate::api::cluster_client::ClusterClient;
 use crate::cluster::identity::BEFORE_REJOIN;
 use crate::resources::spawn;
+use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
 
 /// Time for a person to look at the files that a rejoin has replaced. They have the keys of passwords, and can have records.

@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::api::cluster_client::ClusterClient;
-use crate::api::decisions::{Now, ask};
+use crate::service::cluster_client::ClusterClient;
+use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
 
 /// Consumers wait for new leaders and coordinators too, so these are tried often for some time after a change of the metadata.

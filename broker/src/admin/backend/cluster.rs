@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
 
 use crate::admin::{AdminError, ClusterView};
 use crate::api;
-use crate::api::controlled::Asker;
+use crate::service::controller::Asker;
 use crate::shared::Shared;
 
 /// Time limit for the controller's response.

@@ -6,8 +6,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
-use highwater_protocol::messages as m;
-use highwater_protocol::messages::{CoordinatorKind, OffsetSpec, TopicPartition};
+use highwater_protocol::messages::{self as m, CoordinatorKind, OffsetSpec, TopicPartition};
 use highwater_protocol::views::{
     Bounds, GroupDescription, GroupPosition, GroupSummary, GroupView, Reset, ResetOffset,
 };
@@ -16,8 +15,8 @@ use highwater_replica::refusal::Refusal;
 
 use super::{check, only, refusal};
 use crate::admin::{GroupReset, GroupsView, ResetTo, ResetView};
-use crate::api::cluster_client::ClusterClient;
 use crate::api::coordinated::PARTS_MAX;
+use crate::service::cluster_client::ClusterClient;
 use crate::telemetry::lag::{self, Commit, LAGS_MAX, Lag};
 
 pub(crate) const KIND: CoordinatorKind = CoordinatorKind::Group;

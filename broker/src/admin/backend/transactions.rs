@@ -7,8 +7,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
-use highwater_protocol::messages as m;
-use highwater_protocol::messages::CoordinatorKind;
+use highwater_protocol::messages::{self as m, CoordinatorKind};
 use highwater_protocol::views::{
     HangingTransaction, OpenInPartitions, TransactionDescription, TransactionPages,
     TransactionSummary, TransactionView,
@@ -18,7 +17,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::{check, only, refusal};
 use crate::admin::{HangingAbort, HangingView, TransactionsView};
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 
 const KIND: CoordinatorKind = CoordinatorKind::Transaction;
 

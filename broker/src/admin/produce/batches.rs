@@ -18,7 +18,7 @@ use highwater_schemas::rest::Failure;
 
 use super::codes;
 use super::delivery::{Failed, Outcome};
-use crate::api::refusal;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Memory for the place of a record, and for its entry in the response.

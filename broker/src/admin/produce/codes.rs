@@ -6,7 +6,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::refusal::Refusal;
 use highwater_schemas::rest::Failure;
 
-use crate::api::refusal;
+use crate::service::refusal;
 
 pub(super) const BAD_REQUEST: u32 = 400;
 const NOT_LOGGED_IN: u32 = 40101;

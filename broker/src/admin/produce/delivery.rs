@@ -21,11 +21,12 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use super::batches::{Batches, Load, Place};
-use crate::api::acknowledgement::may_have_appended;
-use crate::api::{Peer, carry_out, refusal};
+use crate::api::{Peer, carry_out};
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
+use crate::service::acknowledgement::may_have_appended;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// The pause before the first repetition. It doubles with each further one.
@@ -265,7 +266,7 @@ fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::acknowledgement::{DEPOSED_AFTER_APPEND, OVER_AFTER_APPEND};
+    use crate::service::acknowledgement::{DEPOSED_AFTER_APPEND, OVER_AFTER_APPEND};
 
     #[test]
     fn batches_from_http_are_sent_again_only_if_they_cannot_have_been_appended() {

@@ -77,7 +77,7 @@ mod tests {
 
     use super::super::delivery::Failed;
     use super::*;
-    use crate::api::refusal;
+    use crate::service::refusal;
 
     #[test]
     fn only_a_bounded_number_of_failed_chunks_and_lines_is_remembered() {

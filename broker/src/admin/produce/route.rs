@@ -7,7 +7,7 @@ use highwater_schemas::rest::Failure;
 
 use super::codes;
 use super::data::Format;
-use crate::api::kafka_cluster_id;
+use crate::cluster::identity::kafka_cluster_id;
 
 const V2: &str = "application/vnd.kafka.v2+json";
 const V2_JSON: &str = "application/vnd.kafka.json.v2+json";

@@ -2,8 +2,7 @@
 
 use highwater_protocol::batch_builder::HeaderPair;
 use highwater_protocol::ids::{ClusterId, PartitionId, Timestamp, TopicName};
-use highwater_protocol::time::When;
-use highwater_protocol::time::format_timestamp;
+use highwater_protocol::time::{When, format_timestamp};
 use highwater_schemas::rest::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -15,7 +14,7 @@ use super::delivery::Outcome;
 use super::list::List;
 use super::object::Object;
 use super::{Reply, codes};
-use crate::api::kafka_cluster_id;
+use crate::cluster::identity::kafka_cluster_id;
 
 const FORM: &str = r#"one record without a schema, such as {"value":{"type":"JSON","data":...}}"#;
 

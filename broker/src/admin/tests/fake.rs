@@ -28,8 +28,8 @@ use crate::admin::{
     HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView, ReadinessView,
     ResetTo, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
 };
-use crate::api::cluster_client::ClusterClient;
 use crate::auth::caller::Origin;
+use crate::service::cluster_client::ClusterClient;
 
 const NODE: NodeId = NodeId::new(1);
 const ID: TopicId = TopicId::from_bytes([1; 16]);

@@ -6,7 +6,7 @@ use highwater_protocol::ids::{Timestamp, TopicName};
 use highwater_protocol::messages::{CoordinatorKind, DescribeQueueResponse};
 use highwater_protocol::views::{QueuePartitionView, QueueView};
 
-use crate::api::cluster_client::ClusterClient;
+use crate::service::cluster_client::ClusterClient;
 
 /// Asks the leaders about all partitions of these queues at once.
 pub(crate) async fn measure(

@@ -21,9 +21,9 @@ use highwater_security::scram::{ServerChallenged, ServerStart, decoy_keys};
 use tracing::{debug, warn};
 
 use super::{Progress, Proof, Session};
-use crate::api::refusal;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// A refusal waits for this time, and for up to twice as long in addition.

@@ -29,8 +29,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{Outcomes, Place, check_disk, check_lease};
 use crate::api::Peer;
 use crate::api::producer_turns::{Fingerprint, Turn};
-use crate::api::refusal;
 use crate::api::verification::{check_partitions, check_partitions_for_kafka};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.

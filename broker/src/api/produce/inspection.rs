@@ -26,8 +26,9 @@ use highwater_replica::partition::Partition;
 
 use super::validation::{Demand, QuickCheck};
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
+use crate::api::Peer;
 use crate::api::decompression::{MESSAGE_BYTES_FOR_ANY_BATCH, Opened};
-use crate::api::{Peer, refusal};
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// The timestamp of a record that has none.

@@ -21,8 +21,9 @@ use super::{
 };
 use crate::api::decompression::Decompression;
 use crate::api::surveys::{Lane, go_on_aside};
-use crate::api::{Answer, Peer, ProducerTurns, Reply, Response, refusal};
+use crate::api::{Answer, Peer, ProducerTurns, Reply, Response};
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// The batches for one partition.

@@ -29,7 +29,7 @@ use self::judge::{Findings, Judge, Rules, has_known_ids};
 use super::postponed::on_own_thread;
 use super::{REJECTED_MAX, Rejection, batch_bytes_max};
 use crate::api::decompression::Decompression;
-use crate::api::refusal;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
 

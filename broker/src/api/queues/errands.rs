@@ -23,9 +23,10 @@ use highwater_transport::RequestError;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response, refusal};
+use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Leases and waits end at most this much late.

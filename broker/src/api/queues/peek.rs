@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep};
 
 use super::errands;
 use super::work::no_lease;
-use crate::api::{Answer, Call, Handle, refusal};
+use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Time limit for the partition to be loaded.

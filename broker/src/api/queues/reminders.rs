@@ -1,6 +1,6 @@
 //! Reminders: how a coordinator makes sure that no leader still leases by the state that a queue had before a change.
 //!
-//! A leader uses its settings for at most [`SETTINGS_VALID_MS`], so waiting that long after the commit is always enough. Reminders
+//! A leader uses its settings for at most [`REMINDER_WAIT_MAX`], so waiting that long after the commit is always enough. Reminders
 //! only shorten the wait. They go to every broker, because the coordinator may not know the newest leaders.
 
 use std::io::ErrorKind;
@@ -12,7 +12,6 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
-use highwater_replica::queues::SETTINGS_VALID_MS;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::{ConnectError, RequestError};
 use tokio::time::{sleep, timeout};
@@ -21,10 +20,8 @@ use tracing::debug;
 use super::errands;
 use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
+use crate::service::cluster_client::REMINDER_WAIT_MAX;
 use crate::shared::Shared;
-
-/// Longest time for which the response to a change waits after its commit.
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(SETTINGS_VALID_MS);
 
 /// Pause before a reminder is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -59,7 +56,7 @@ pub(crate) async fn remind_all(shared: &Shared, queues: &[String]) {
             waits.push(until_reminded_or_fenced(shared, node, queues));
         }
     }
-    if timeout(WAIT_MAX, join_all(waits)).await.is_err() {
+    if timeout(REMINDER_WAIT_MAX, join_all(waits)).await.is_err() {
         debug!("a broker has not confirmed the change of a queue, but its settings have expired");
     }
 }
@@ -89,7 +86,7 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
         return false;
     };
     let reminder = request(queue, Vec::new());
-    match links.call(node, &reminder, WAIT_MAX).await {
+    match links.call(node, &reminder, REMINDER_WAIT_MAX).await {
         Ok(_) => true,
         // A broker that has shut down stays unfenced until its session ends. Neither sign proves the stop alone: a broker
         // still leases while it shuts down, and a firewall can refuse connections to one that runs.

@@ -19,8 +19,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::errands::{self, time};
-use crate::api::{Answer, Call, Handle, Peer, refusal};
+use crate::api::{Answer, Call, Handle, Peer};
 use crate::cluster::lease;
+use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Longest wait for records. A worker that is silent for twice as long is forgotten.

@@ -15,8 +15,9 @@ use highwater_tier::owner::Standing;
 use highwater_tier::{TierError, catalog};
 
 use super::store_problem;
-use crate::api::{Answer, Call, Handle, refusal};
+use crate::api::{Answer, Call, Handle};
 use crate::resources::spawn;
+use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 

@@ -4,9 +4,9 @@ use highwater_coordination::shard::At;
 use highwater_protocol::messages::{DescribeQueueRequest, DescribeQueueResponse};
 use highwater_protocol::views::QueueView;
 
-use crate::api::cluster_client::ClusterClient;
 use crate::api::inspection::queues::measure;
 use crate::cluster::lease;
+use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
 use crate::telemetry::lag::{LAGS_MAX, QueueBacklog};
 

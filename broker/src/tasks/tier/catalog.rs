@@ -22,8 +22,8 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::api::cluster_client::ClusterClient;
 use crate::api::queues::ask_broker;
+use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

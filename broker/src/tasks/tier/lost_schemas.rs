@@ -8,7 +8,7 @@ use highwater_schemas::rest::Entry;
 use highwater_schemas::transfer::{Dump, dump, key, restore};
 use highwater_tier::{Host as _, schemas};
 
-use crate::api::own_registry::OwnRegistry;
+use crate::service::own_registry::OwnRegistry;
 use crate::shared::Shared;
 
 /// Returns whether the registry has all of the newest copy. Only the controller's broker adds what it lacks.

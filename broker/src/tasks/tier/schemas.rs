@@ -8,7 +8,7 @@ use highwater_schemas::rest::{Api, STATE, State};
 use highwater_schemas::transfer::dump;
 use highwater_tier::schemas::{add, list};
 
-use crate::api::own_registry::OwnRegistry;
+use crate::service::own_registry::OwnRegistry;
 use crate::shared::Shared;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);

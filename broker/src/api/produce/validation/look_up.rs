@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use super::judge::Part;
-use crate::api::own_registry::OwnRegistry;
 use crate::resources::spawn;
+use crate::service::own_registry::OwnRegistry;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Knowledge, Subjects, Versions};
 

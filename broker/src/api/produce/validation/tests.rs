@@ -21,9 +21,9 @@ use uuid::Uuid;
 use super::*;
 use crate::EmbeddedBroker;
 use crate::api::compacted_topic_tests::{produce, until};
-use crate::api::own_registry::OwnRegistry;
 use crate::api::test_peer::call;
 use crate::api::test_requests as requests;
+use crate::service::own_registry::OwnRegistry;
 
 const VALUES: &str = "value.schema.validation";
 const KAFKA_VERSION: i16 = 9;

@@ -36,12 +36,12 @@ pub(crate) fn may_have_appended(refusal: &Refusal) -> bool {
 
 /// An append that is not acknowledged yet.
 #[derive(Debug, Clone)]
-pub(super) struct Wait<P> {
-    pub(super) partition: Arc<Partition>,
-    pub(super) epoch: LeaderEpoch,
-    pub(super) when: AckWhen,
+pub(crate) struct Wait<P> {
+    pub(crate) partition: Arc<Partition>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) when: AckWhen,
     /// Position of its result in the response.
-    pub(super) place: P,
+    pub(crate) place: P,
 }
 
 /// The appends that no longer wait.
@@ -57,7 +57,7 @@ struct Ended<P> {
 ///
 /// A short lapse of the lease is waited out. The broker mostly goes on leading and keeps the records, so the retry of a
 /// producer without idempotence would store them twice.
-pub(super) async fn acknowledged<P: Copy>(
+pub(crate) async fn acknowledged<P: Copy>(
     shared: &Shared,
     mut waits: Vec<Wait<P>>,
     deadline: Instant,

@@ -18,12 +18,12 @@ use highwater_protocol::messages::{
     ListOffsetsRequest, ListOffsetsTopic, OffsetSpec,
 };
 use highwater_replica::key::Key;
+use highwater_replica::queues::SETTINGS_VALID_MS;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use crate::api::queues::reminders;
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::metadata::Metadata;
@@ -34,6 +34,9 @@ use crate::telemetry::lag::{FirstRecord, KnownRecords, Lag};
 
 /// Time limit for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Longest time for which the response to a change of a queue waits after its commit, while its leaders are told.
+pub(crate) const REMINDER_WAIT_MAX: Duration = Duration::from_millis(SETTINGS_VALID_MS);
 
 /// A coordinator that moves or loads is asked again for this time.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -113,7 +116,7 @@ impl ClusterClient {
         request: &R,
     ) -> Result<R::Response, Refusal> {
         let timeout = match R::API {
-            Api::AlterQueue | Api::DeleteGroups => TIMEOUT + reminders::WAIT_MAX,
+            Api::AlterQueue | Api::DeleteGroups => TIMEOUT + REMINDER_WAIT_MAX,
             _ => TIMEOUT,
         };
         let timeout = self.peers.stretched(timeout);

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::identity::Source;
 use super::routes::Asked;
 use super::{Reply, json};
-use crate::api::kafka_cluster_id;
+use crate::cluster::identity::kafka_cluster_id;
 
 /// Maximum size of the schemas in a list, in bytes.
 const LIST_BYTES_MAX: usize = 8 << 20;
