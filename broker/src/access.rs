@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The dispatcher demands a rule of every API. Requests with Kafka's protocol have a table of their own
-//! (`kafka/rules.rs`), and meet this one again when they are translated.
+//! (`kafka/rules.rs`), and meet this one again when they are translated. The topics of Produce and Fetch are checked in
+//! `service/topics.rs`, for every protocol.
 
 mod parts;
 mod rules;
@@ -41,6 +42,9 @@ pub(crate) const CLUSTER: Resource<'static> = (ResourceKind::Cluster, Acl::ANY);
 
 /// A name in a refusal is cut to this length: it is repeated for each partition, and logged.
 const NAME_BYTES_MAX: usize = 255;
+
+/// Refusals of one request that have a message. Otherwise a short name could cost a hundred times its size.
+pub(crate) const MESSAGES_MAX: usize = 100;
 
 /// Changes of one request that get a line each in the audit log. Further ones are counted.
 const CHANGES_MAX: usize = 1000;
@@ -169,12 +173,6 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Counts and logs the refusal of a producer's records, which no handler will see.
-    pub(crate) fn note_refused_batch(&self, topic: &str, refusal: &Refusal) {
-        let metrics = &self.shared.metrics;
-        metrics.batch_refused(topic, self.origin.address, refusal);
-    }
-
     /// Whether the caller may still make all of a request that was allowed earlier. Only a refusal is recorded.
     pub(crate) fn still_allow<R: Guarded>(
         shared: &'a Shared,
@@ -198,7 +196,7 @@ impl<'a> Rights<'a> {
     }
 
     /// The index in the metadata log of the rules. While it is the same, so are the rights.
-    fn index(&self) -> u64 {
+    pub(crate) fn index(&self) -> u64 {
         self.applied.as_ref().map_or(0, |applied| applied.index)
     }
 

@@ -1,19 +1,16 @@
-//! Kafka's protocol: a second way to the same handlers.
+//! Kafka's protocol. The crate `highwater-kafka` has its messages and error codes.
 //!
 //! ```text
-//! connection.rs -> kafka::dispatch    the request of a Kafka client (crate kafka: its messages and error codes)
-//!   -> kafka/...                      translated into requests of Highwater's own protocol: names become ids
-//!     -> api/...                      the handlers, which serve both protocols
-//!   <- kafka/...                      their responses, translated back
+//! net/connection.rs -> kafka::dispatch
+//!   Produce and Fetch:  decode -> service/ -> encode
+//!   other requests:     translate into Highwater's own protocol -> its handler in api/ -> translate back
 //! ```
 //!
-//! Nothing here reads records, decides for a group, or changes metadata. What a client cannot have of Highwater's own
-//! protocol, it cannot have here. The handlers see none of Kafka's messages. Where Kafka's clients need other behaviour,
-//! such as a fetch without empty batches, a handler recognizes them by `Peer::kafka_listener`.
+//! Nothing here reads records, decides for a group, or changes metadata. Nothing below knows that the client is Kafka's. Where
+//! such a client needs other behaviour, the code here asks for it, with a parameter or with a variant of a handler.
 //!
 //! A client may send requests without waiting for responses, and relies on the order of their effects. So the connection
-//! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
-//! whose batches cannot be overtaken (`api/gaps.rs`).
+//! handles one request after the other, and sends the responses in order. Only produce requests overlap.
 
 mod acls;
 mod broker_configs;
@@ -21,6 +18,7 @@ mod broker_loggers;
 mod cluster;
 mod config_resources;
 mod configs;
+mod connection;
 mod consumer_groups;
 mod fetch;
 mod group_configs;
@@ -55,27 +53,32 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use highwater_config::SecurityMode;
 use highwater_kafka::api::{
     ApiKey, Request, encode_response, read_body, read_client, read_start, skip_client,
 };
 use highwater_kafka::codec::Reader;
-use highwater_kafka::error;
-use highwater_kafka::messages as k;
+use highwater_kafka::{error, messages as k};
 use highwater_protocol::codec::DecodeError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
+use highwater_replica::fetch::ConsumerNeeds;
 use highwater_replica::refusal::Refusal;
 use tracing::debug;
 use uuid::Uuid;
 
+use self::cluster::Entrance;
+pub(crate) use self::connection::KafkaConnection;
 use self::rules::Guarded;
 use crate::access::Rights;
-use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, knows_leaders, translated};
+use crate::api::{
+    Answer, Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders,
+    translated,
+};
 use crate::auth::audit::NOT_LOGGED_IN;
 use crate::auth::caller::Origin;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Stalls;
 
@@ -104,15 +107,11 @@ where
 {
     fn answer(self, call: Call<'_>) -> Answer {
         let handlers = call.handlers();
-        let mut answer = call.later::<Self>(async move { self.respond(&handlers).await });
-        // No wake-up is lost, because the connection polls every new request with its own waker.
-        if Self::BEGINS_AT_DISPATCH
-            && let Answer::Later(work, _) = &mut answer
-            && let Some(response) = work.as_mut().now_or_never()
-        {
-            return Answer::Now(response);
+        let answer = call.later::<Self>(async move { self.respond(&handlers).await });
+        match Self::BEGINS_AT_DISPATCH {
+            true => Eventual::from(answer).polled_once().into(),
+            false => answer,
         }
-        answer
     }
 }
 
@@ -156,6 +155,7 @@ const CLOSE: Answer = Answer::Now(Response::closing());
 pub(crate) fn dispatch(
     shared: &Arc<Shared>,
     peer: &mut Peer,
+    connection: &mut KafkaConnection,
     frame: Bytes,
     received: Instant,
 ) -> Answer {
@@ -210,12 +210,13 @@ pub(crate) fn dispatch(
         }
     };
     let held = body.remaining().saturating_mul(4);
-    let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
+    let handle = move |shared: &Arc<Shared>, peer: &mut Peer, connection: &mut KafkaConnection| {
         let call = Call {
             shared,
             origin: peer.origin(),
             api,
             peer,
+            connection,
             to,
             held,
         };
@@ -225,9 +226,12 @@ pub(crate) fn dispatch(
         }
     };
     if is_survey {
-        crate::api::surveys::answer(shared, peer, surveys::lane(api), held, handle)
+        let mut connection = connection.for_one_request();
+        let handle =
+            move |shared: &Arc<Shared>, peer: &mut Peer| handle(shared, peer, &mut connection);
+        crate::api::surveys::answer(shared, peer, surveys::class(api), held, handle)
     } else {
-        handle(shared, peer)
+        handle(shared, peer, connection)
     }
 }
 
@@ -244,8 +248,7 @@ fn read_header(
     let (name, body) = read_client(api, version, rest, REQUEST_ELEMENTS_MAX)?;
     peer.client = Some(Client {
         name: cut(&name.unwrap_or_default()),
-        version: String::new(),
-        node_id: None,
+        ..Client::default()
     });
     Ok(body)
 }
@@ -287,11 +290,6 @@ fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
 }
 
-/// Whether a request may begin while earlier ones wait: a produce request behind produce requests.
-pub(crate) fn may_overlap(frame: &[u8]) -> bool {
-    frame.starts_with(&ApiKey::Produce.number().to_be_bytes())
-}
-
 /// The client that waits for a response.
 #[derive(Debug, Clone, Copy)]
 struct Recipient {
@@ -321,6 +319,7 @@ impl Recipient {
 struct Call<'a> {
     shared: &'a Arc<Shared>,
     peer: &'a mut Peer,
+    connection: &'a mut KafkaConnection,
     to: Recipient,
     origin: Origin,
     api: ApiKey,
@@ -331,6 +330,19 @@ struct Call<'a> {
 impl Call<'_> {
     fn rights(&self) -> Rights<'_> {
         Rights::of(self.shared, &self.origin, self.api.name())
+    }
+
+    fn entrance(&self) -> Entrance {
+        Entrance::of(self.peer, self.connection)
+    }
+
+    fn reader(&self) -> crate::service::fetch::Reader {
+        crate::service::fetch::Reader {
+            needs: ConsumerNeeds::ALL,
+            // The client would ask the leader again about a broker without its listener.
+            listener: Some(Arc::clone(&self.connection.listener)),
+            ..self.peer.reader()
+        }
     }
 
     /// Responds at once.
@@ -348,11 +360,22 @@ impl Call<'_> {
         R: Request,
         N: Answered,
     {
+        self.translated_with::<R, N>(N::answer, request, translate)
+    }
+
+    /// The same with a variant of the handler.
+    fn translated_with<R: Request, N: Answered>(
+        self,
+        handler: Handler<N>,
+        request: N,
+        translate: impl FnOnce(Result<N::Response, Refusal>) -> R::Response + Send + 'static,
+    ) -> Answer {
         let (to, held) = (self.to, self.held);
         translated(
             self.shared,
             self.peer,
             held,
+            handler,
             request,
             move |shared, result| to.respond::<R>(shared, &translate(result)),
         )
@@ -365,7 +388,7 @@ impl Call<'_> {
     {
         let (shared, to) = (Arc::clone(self.shared), self.to);
         let answer = async move { to.respond::<R>(&shared, &work.await) };
-        Answer::Later(Box::pin(answer), self.held)
+        Answer::later(answer, self.held)
     }
 
     /// Makes requests to this broker's handlers after the call has returned.
@@ -373,6 +396,7 @@ impl Call<'_> {
         Handlers {
             shared: Arc::clone(self.shared),
             peer: self.peer.for_one_request(),
+            entrance: self.entrance(),
             to: self.to,
             origin: self.origin.clone(),
             api: self.api,
@@ -384,6 +408,7 @@ impl Call<'_> {
 struct Handlers {
     shared: Arc<Shared>,
     peer: Peer,
+    entrance: Entrance,
     to: Recipient,
     origin: Origin,
     api: ApiKey,
@@ -399,6 +424,18 @@ impl Handlers {
         R::Response: Send + 'static,
     {
         carry_out(&self.shared, self.peer.for_one_request(), request).await
+    }
+
+    /// The same with a variant of the handler.
+    async fn ask_with<R: Answered>(
+        &self,
+        handler: Handler<R>,
+        request: R,
+    ) -> Result<R::Response, Refusal>
+    where
+        R::Response: Send + 'static,
+    {
+        carry_out_with(&self.shared, self.peer.for_one_request(), handler, request).await
     }
 }
 

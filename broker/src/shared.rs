@@ -9,6 +9,7 @@ pub(crate) mod readiness;
 pub(crate) mod registry;
 pub(crate) mod share_sessions;
 pub(crate) mod tier;
+pub(crate) mod topic_ref;
 pub(crate) mod used_queues;
 
 use std::net::IpAddr;
@@ -26,7 +27,7 @@ use highwater_protocol::messages::{JoinClusterRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::Quorum;
 use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
-use highwater_replica::fetch::{FetchSessions, Fetches};
+use highwater_replica::fetch::{ConsumerNeeds, FetchSessions, Fetches};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
@@ -63,7 +64,7 @@ use crate::resources::disk_space::{DiskSpace, Writers};
 use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::Limits;
 use crate::resources::quotas::Accounts;
-use crate::resources::spawn::Aside;
+use crate::resources::spawn::WorkerPools;
 use crate::telemetry::foreign::ForeignPeers;
 use crate::telemetry::load::{Load, Sources};
 use crate::telemetry::metrics::Metrics;
@@ -113,18 +114,7 @@ pub(crate) struct Shared {
     /// The connections for those of their requests that need other brokers.
     pub(crate) kafka_peers: OnceLock<Arc<Peers>>,
     pub(crate) disk_turns: DiskTurns,
-    /// Runs the requests that cost more as the cluster grows.
-    pub(crate) surveys: Aside,
-    /// The same for metadata, which new clients wait for.
-    pub(crate) large_metadata: Aside,
-    /// The same for commits of offsets.
-    pub(crate) large_commits: Aside,
-    /// The same for consumers' fetches.
-    pub(crate) large_consumer_fetches: Aside,
-    /// The same for followers' fetches, which producers wait for.
-    pub(crate) large_follower_fetches: Aside,
-    /// The same for appends to many partitions.
-    pub(crate) large_produces: Aside,
+    pub(crate) worker_pools: WorkerPools,
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) witness: Arc<OwnWitness>,
@@ -246,7 +236,7 @@ impl Shared {
             sessions: &self.fetch_sessions,
             bytes_max: self.config.network.frame_bytes_max,
             lag_time_max: self.config.replication.lag_time_max,
-            skips_empty_batches: false,
+            needs: ConsumerNeeds::default(),
             tier: Some(&self.tier),
             reader: 0,
         }

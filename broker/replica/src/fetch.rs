@@ -45,14 +45,13 @@ mod tail_tests;
 mod tests;
 mod tier;
 
+use look::Found;
 #[doc(hidden)]
 pub use outlook::Outlook;
 pub use route::{Route, divergence};
 pub use session::FetchSessions;
-pub use tier::{TierRead, TierReads};
-
-use look::Found;
 use session::Session;
+pub use tier::{TierRead, TierReads};
 
 /// A bit of [`Fetches::reader`]: the reader jumps back and forth, as a queue does.
 pub const JUMPS: u64 = 1 << 63;
@@ -61,6 +60,30 @@ pub const JUMPS: u64 = 1 << 63;
 /// caller must then call [`Fetch::locate`].
 #[doc(hidden)]
 pub const NEVER_WAITS: u64 = 1 << 62;
+
+/// What a broker does for a consumer that cannot do it itself.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ConsumerNeeds {
+    /// The answer begins behind batches without records. Some clients advance by one offset, or not at all, after an answer
+    /// that has no others.
+    pub skipped_empty_batches: bool,
+    /// The broker verifies every batch that it reads from the disk.
+    pub verified_batches: bool,
+    /// The answer says where the log diverges from the consumer's last leader epoch.
+    pub divergence: bool,
+    /// The limit of each partition is as strict as that of the answer.
+    pub strict_partition_limits: bool,
+}
+
+impl ConsumerNeeds {
+    /// All of them.
+    pub const ALL: Self = Self {
+        skipped_empty_batches: true,
+        verified_batches: true,
+        divergence: true,
+        strict_partition_limits: true,
+    };
+}
 
 /// The parts of a broker that answer fetches.
 #[derive(Debug, Clone, Copy)]
@@ -74,9 +97,8 @@ pub struct Fetches<'a> {
     pub bytes_max: u32,
     /// `replica.lag.time.max`
     pub lag_time_max: Duration,
-    /// Whether a consumer's answer begins behind batches without records. Some of Kafka's clients advance by one offset, or
-    /// not at all, after an answer that has no others. So this marks Kafka's clients, which need not verify checksums either.
-    pub skips_empty_batches: bool,
+    /// What the consumer cannot do for itself.
+    pub needs: ConsumerNeeds,
     /// Where consumers get evicted records.
     pub tier: Option<&'a dyn TierReads>,
     /// Identifies the connection: readers of the tier take turns.
@@ -112,18 +134,14 @@ pub struct Answer {
 }
 
 impl Fetches<'_> {
-    /// Whether a reader that is no follower is a consumer of Highwater's own protocol: neither a client of Kafka nor a queue.
-    const fn is_for_own_consumer(&self) -> bool {
+    /// Whether a reader that is no follower verifies the checksums of what it gets.
+    const fn verifies_checksums(&self) -> bool {
         let is_queue = self.reader & JUMPS != 0;
-        !self.is_for_kafka_client() && !is_queue
+        !self.needs.verified_batches && !is_queue
     }
 
     const fn may_wait(&self) -> bool {
         self.reader & NEVER_WAITS == 0
-    }
-
-    const fn is_for_kafka_client(&self) -> bool {
-        self.skips_empty_batches
     }
 
     /// Reads what is there for a request.

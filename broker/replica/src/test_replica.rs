@@ -34,7 +34,7 @@ use highwater_storage::{
 };
 use tempfile::TempDir;
 
-use crate::fetch::{FetchSessions, Fetches};
+use crate::fetch::{ConsumerNeeds, FetchSessions, Fetches};
 use crate::key::Key;
 use crate::leaders::Leaders;
 use crate::partition::{
@@ -420,7 +420,7 @@ impl Replica {
             sessions: &self.sessions,
             bytes_max: 1 << 20,
             lag_time_max: Duration::from_millis(LAG_MS),
-            skips_empty_batches: false,
+            needs: ConsumerNeeds::default(),
             tier: None,
             reader: 0,
         }

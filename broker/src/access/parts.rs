@@ -5,10 +5,7 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::codec::{ApiVersion, Encoder, Wire};
 use highwater_replica::refusal::Refusal;
 
-use super::{Guard, Rights};
-
-/// Refusals of one request that have a message. Otherwise a short name could cost a hundred times its size.
-const MESSAGES_MAX: usize = 100;
+use super::{Guard, MESSAGES_MAX, Rights};
 
 /// The results of the parts that were taken out of a request, each with its position.
 pub(super) struct Refused<U>(Vec<(usize, U)>);

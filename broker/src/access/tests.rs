@@ -108,8 +108,8 @@ pub(crate) fn peer(caller: Caller, link: Option<NodeId>) -> Peer {
         remote: Some(([10, 0, 0, 9], 50_000).into()),
         client: Some(Client {
             name: "test".to_owned(),
-            version: String::new(),
             node_id: link,
+            ..Client::default()
         }),
         ..Peer::default()
     }
@@ -124,7 +124,7 @@ pub(crate) fn frame<R: Request>(request: &R) -> Bytes {
 async fn awaited(answer: Answer) -> Bytes {
     let response = match answer {
         Answer::Now(response) | Answer::Last(response) => response,
-        Answer::Later(response, _) => tokio::time::timeout(PATIENCE, response).await.unwrap(),
+        Answer::Later(response) => tokio::time::timeout(PATIENCE, response).await.unwrap(),
         Answer::Never => panic!("no response"),
     };
     let frame = Bytes::from(response.into_slices().concat());
@@ -543,7 +543,7 @@ async fn check_every_api<P: Protocol>() {
         };
         let response = match P::dispatch(&world, peer(caller, link), frame.clone()) {
             // It has reached its handler. Carrying out the messages of a made-up broker would disturb the quorum.
-            Answer::Later(..) if link.is_some() => continue,
+            Answer::Later(_) if link.is_some() => continue,
             answer => P::shown(*api, awaited(answer).await),
         };
         assert!(!P::refuses(&response, None), "{case}: {response}");

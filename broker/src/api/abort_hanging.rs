@@ -17,10 +17,10 @@ use highwater_storage::OpenTransaction;
 use tokio::time::{Instant, timeout};
 
 use super::transactions::{self, Leader};
-use super::verification::refusal_of;
 use super::{Answer, Call, Handle, Peer, coordinated};
 use crate::service::acknowledgement::{Wait, acknowledged};
 use crate::service::refusal;
+use crate::service::transactions::refusal_of;
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.
@@ -74,8 +74,8 @@ async fn abort(
     };
     let deadline = Instant::now() + shared.peers.stretched(ANSWER_MAX);
     let failed = acknowledged(&shared, vec![wait], deadline).await;
-    if let Some(((), refusal)) = failed.into_iter().next() {
-        return Err(refusal);
+    if let Some(((), error)) = failed.into_iter().next() {
+        return Err(error.into());
     }
     Ok(m::AbortHangingTransactionResponse { offset })
 }

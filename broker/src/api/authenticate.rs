@@ -26,6 +26,6 @@ impl Handle for AuthenticateRequest {
                 Err(refusal) => reply.refuse(&shared, refusal).and_close(),
             }
         };
-        Answer::Later(Box::pin(answer), call.held)
+        Answer::later(answer, call.held)
     }
 }

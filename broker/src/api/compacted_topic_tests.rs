@@ -18,7 +18,7 @@ use crate::EmbeddedBroker;
 use crate::api::test_requests as requests;
 use crate::telemetry::metrics::Scrape;
 
-pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(Instant::now() < deadline, "{what}");
@@ -48,7 +48,7 @@ pub(crate) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<
 }
 
 /// A batch with a record for each key.
-pub(super) fn batch(
+pub(crate) fn batch(
     shared: &Shared,
     codec: Compression,
     keys: &[Option<&str>],
@@ -62,7 +62,7 @@ pub(super) fn batch(
     builder.build()
 }
 
-pub(super) async fn produce(
+pub(crate) async fn produce(
     shared: &Arc<Shared>,
     topic_id: TopicId,
     records: Bytes,

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use highwater_config::{MIRROR_ID, TopicSetting, TopicSettingSource, kafka};
+use highwater_config::{TopicSetting, TopicSettingSource, kafka};
 use highwater_coordination::controller::ControllerError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
@@ -16,13 +16,7 @@ use crate::shared::Shared;
 
 impl Handle for DescribeConfigsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let mut described = describe(call.shared, &self);
-        // Kafka's tools would copy it to other topics, or try to remove it. `highwater mirror` asks for it by name.
-        if call.peer.kafka_listener.is_some() && self.keys.is_none() {
-            for topic in &mut described.topics {
-                topic.configs.retain(|config| config.key != MIRROR_ID);
-            }
-        }
+        let described = describe(call.shared, &self);
         call.now(described)
     }
 }

@@ -17,17 +17,18 @@ use highwater_coordination::shard::Machine;
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::CommitInTransaction;
-use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
+use highwater_replica::shard::{Accepted, Outcome};
 use highwater_replica::shards::Shards;
 use tokio::time::Instant;
 
-use super::verification::{check_partitions, check_partitions_for_kafka};
 use super::{Answer, Call, Peer};
+use crate::resources::spawn::is_on_worker_pool;
 use crate::service::coordinators::{COMMIT_TIMEOUT, outcomes, until_free};
 use crate::service::decisions::{Now, ask};
+use crate::service::eventual::Eventual;
 use crate::service::refusal;
+use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -80,27 +81,39 @@ where
 {
     if let Some(transaction) = request.transaction().cloned() {
         let (shared, parts) = (Arc::clone(call.shared), request.parts(call.peer));
-        let version = call.peer.transactions;
-        return call.later(in_transaction::<R>(shared, transaction, version, parts));
+        return call.later(in_transaction::<R>(shared, transaction, parts));
     }
     let held_max = request.held_max();
-    let parts = request.parts(call.peer);
+    answer_parts(request.parts(call.peer), held_max, call)
+}
+
+/// The same for these parts of a request that is not part of a transaction.
+pub(super) fn answer_parts<R: CoordinatorRequest>(
+    parts: Vec<(String, <R::Machine as Machine>::Request)>,
+    held_max: Duration,
+    call: Call<'_, R>,
+) -> Answer
+where
+    R::Response: Send,
+{
     let shards = R::shards(&call.shared.coordinators);
-    // A thread aside may block, and its connection would not wait for the decision.
+    // A thread of a worker pool may block, and its connection would not wait for the decision.
     let occupied = parts
         .first()
-        .filter(|_| !call.peer.is_aside())
+        .filter(|_| !is_on_worker_pool())
         .and_then(|(id, _)| shards.of_id(id, &call.shared.metadata.image()).ok())
         .filter(|shard| shard.is_occupied());
     if let Some(shard) = occupied {
         let shared = Arc::clone(call.shared);
-        let (give_back, turns) = call.peer.lend_turns();
-        return call.later(async move {
+        let decided = async move {
             until_free(&shard).await;
-            let response = carry_out_parts::<R>(&shared, parts, held_max);
-            let _ = give_back.send(turns);
-            response?.await
-        });
+            match carry_out_parts::<R>(&shared, parts, held_max) {
+                Ok(response) => Eventual::pending(response, 0),
+                Err(refusal) => Eventual::Ready(Err(refusal)),
+            }
+        };
+        let held = call.held;
+        return call.respond(Eventual::delayed(decided, held));
     }
     match carry_out_parts::<R>(call.shared, parts, held_max) {
         Ok(response) => call.later(response),
@@ -169,7 +182,6 @@ fn decide<R: CoordinatorRequest>(
 async fn in_transaction<R: CoordinatorRequest>(
     shared: Arc<Shared>,
     transaction: CommitInTransaction,
-    version: TransactionVersion,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
 ) -> Result<R::Response, Refusal> {
     let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
@@ -178,35 +190,20 @@ async fn in_transaction<R: CoordinatorRequest>(
         let shards = R::shards(&shared.coordinators);
         let shard = shards.of_id(&id, &shared.metadata.image())?;
         let partitions = vec![shard.partition().key()];
-        check_partitions(&shared, &transaction, version, partitions, deadline).await?;
+        check_partitions(
+            &shared,
+            &transaction,
+            TransactionRules::default(),
+            partitions,
+            deadline,
+        )
+        .await?;
         until_free(&shard).await;
         accepted.push(ask(&shared, &shard, part, &Now::of(&shared)));
         ids.push(id);
     }
     let outcomes = outcomes(&shared, accepted, Duration::ZERO).await;
     R::respond(&shared, ids.into_iter().zip(outcomes).collect())
-}
-
-/// Like [`ask_one`], for a request of a Kafka client that is part of a transaction.
-pub(crate) async fn ask_one_in_transaction<M>(
-    shared: &Arc<Shared>,
-    shards: fn(&Coordinators) -> &Arc<Shards<M>>,
-    id: &str,
-    request: M::Request,
-    (transaction, version): (&CommitInTransaction, TransactionVersion),
-) -> Result<M::Reply, Refusal>
-where
-    M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
-{
-    shared.check_serves_clients()?;
-    let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
-    let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image())?;
-    let partitions = vec![shard.partition().key()];
-    check_partitions_for_kafka(shared, transaction, version, partitions, deadline).await?;
-    until_free(&shard).await;
-    let accepted = ask(shared, &shard, request, &Now::of(shared));
-    let mut outcomes = outcomes(shared, vec![accepted], Duration::ZERO).await;
-    outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))
 }
 
 /// Refuses a request that asks for too much at once.

@@ -47,10 +47,25 @@ struct Accepted {
 
 impl Handle for DeleteRecordsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
-        let may_restore = call.peer.kafka_listener.is_none();
-        call.later(delete(shared, own, self, may_restore))
+        answer(self, call, true)
     }
+}
+
+/// The handler for clients that know nothing of restores and mirrors, and must not delete records of such topics.
+pub(crate) fn delete_live_records(
+    request: DeleteRecordsRequest,
+    call: Call<'_, DeleteRecordsRequest>,
+) -> Answer {
+    answer(request, call, false)
+}
+
+fn answer(
+    request: DeleteRecordsRequest,
+    call: Call<'_, DeleteRecordsRequest>,
+    may_restore: bool,
+) -> Answer {
+    let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+    call.later(delete(shared, own, request, may_restore))
 }
 
 async fn delete(

@@ -64,14 +64,14 @@ impl Handle for ForwardRequest {
             client.node_id = None;
         }
         let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
-        if let (Api::Produce, Answer::Later(_, held)) = (api, &answer) {
+        if let (Api::Produce, Answer::Later(pending)) = (api, &answer) {
             // Batches that are in the log no longer take memory.
-            call.held = *held;
+            call.held = pending.held_bytes;
         }
         call.later(async move {
             let response = match answer {
                 Answer::Now(response) | Answer::Last(response) => response,
-                Answer::Later(response, _) => response.await,
+                Answer::Later(response) => response.await,
                 Answer::Never => return Err(invalid("the request has no response")),
             };
             let frame = Bytes::from(response.into_slices().concat());

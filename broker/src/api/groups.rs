@@ -11,7 +11,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{CoordinatorRequest, PARTS_MAX, carry_out, only};
+use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
 use super::queues::{is_queue, reminders};
 use super::transactions::{first_active, leaders, not_begun};
 use super::{Answer, Call, Handle, Peer};
@@ -110,19 +110,36 @@ impl CoordinatorRequest for m::OffsetCommitRequest {
     }
 }
 
+/// Answers OffsetFetch with [`GroupRequest::FetchClassic`].
+pub(crate) fn fetch_offsets_classic(
+    request: m::OffsetFetchRequest,
+    call: Call<'_, m::OffsetFetchRequest>,
+) -> Answer {
+    let stable_only = request.stable_only;
+    let parts = request.groups.into_iter();
+    let parts = parts.map(|group| {
+        (
+            group.group_id.clone(),
+            GroupRequest::FetchClassic { group, stable_only },
+        )
+    });
+    answer_parts(parts.collect(), Duration::ZERO, call)
+}
+
 impl CoordinatorRequest for m::OffsetFetchRequest {
     coordinated_by_groups!();
 
-    fn parts(self, peer: &Peer) -> Vec<(String, GroupRequest)> {
+    fn parts(self, _: &Peer) -> Vec<(String, GroupRequest)> {
         let stable_only = self.stable_only;
-        let parts = self.groups.into_iter().map(|group| {
-            let id = group.group_id.clone();
-            match peer.kafka_listener {
-                Some(_) => (id, GroupRequest::FetchClassic { group, stable_only }),
-                None => (id, GroupRequest::Fetch { group, stable_only }),
-            }
-        });
-        parts.collect()
+        let parts = self.groups.into_iter();
+        parts
+            .map(|group| {
+                (
+                    group.group_id.clone(),
+                    GroupRequest::Fetch { group, stable_only },
+                )
+            })
+            .collect()
     }
 
     fn respond(
@@ -211,15 +228,23 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
     }
 }
 
+/// Answers OffsetDelete with [`GroupRequest::DeleteOffsetsClassic`].
+pub(crate) fn delete_offsets_classic(
+    request: m::OffsetDeleteRequest,
+    call: Call<'_, m::OffsetDeleteRequest>,
+) -> Answer {
+    let part = (
+        request.group_id.clone(),
+        GroupRequest::DeleteOffsetsClassic(request),
+    );
+    answer_parts(vec![part], Duration::ZERO, call)
+}
+
 impl CoordinatorRequest for m::OffsetDeleteRequest {
     coordinated_by_groups!();
 
-    fn parts(self, peer: &Peer) -> Vec<(String, GroupRequest)> {
-        let id = self.group_id.clone();
-        match peer.kafka_listener {
-            Some(_) => vec![(id, GroupRequest::DeleteOffsetsClassic(self))],
-            None => vec![(id, GroupRequest::DeleteOffsets(self))],
-        }
+    fn parts(self, _: &Peer) -> Vec<(String, GroupRequest)> {
+        vec![(self.group_id.clone(), GroupRequest::DeleteOffsets(self))]
     }
 
     fn respond(

@@ -33,9 +33,7 @@ impl Handle for HelloRequest {
 impl Peer {
     /// Whether it says that it is the console or the command line.
     pub(crate) fn is_tool(&self) -> bool {
-        let client = self.client.as_ref();
-        self.kafka_listener.is_none()
-            && client.is_some_and(|client| TOOLS.contains(&client.name.as_str()))
+        self.client.as_ref().is_some_and(|client| client.is_tool)
     }
 
     pub(crate) fn is_command_line(&self) -> bool {
@@ -45,9 +43,9 @@ impl Peer {
 
     /// Whether it has asked to be told when a quota holds it back.
     pub(crate) fn wants_hold_notices(&self) -> bool {
-        let client = self.client.as_ref();
-        self.kafka_listener.is_none()
-            && client.is_some_and(|client| client.version.ends_with(hold_notice::WANTED))
+        self.client
+            .as_ref()
+            .is_some_and(|client| client.wants_hold_notices)
     }
 
     /// A client that waits for quotas fetches one second's allowance at a time. After a larger response, the heartbeats of
@@ -130,6 +128,8 @@ fn greet(
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),
         node_id: request.node_id,
+        is_tool: TOOLS.contains(&request.client_name.as_str()),
+        wants_hold_notices: cut(&request.client_version).ends_with(hold_notice::WANTED),
     });
     let network = &shared.config.network;
     let response = HelloResponse {

@@ -29,7 +29,7 @@ async fn fetch(shared: &Arc<Shared>) -> Vec<Bytes> {
     };
     match send_frame(shared, Peer::default(), frame_in(VERSION, &request)) {
         Answer::Now(answer) => answer.into_slices(),
-        Answer::Later(answer, _) => answer.await.into_slices(),
+        Answer::Later(answer) => answer.await.into_slices(),
         other => panic!("{other:?}"),
     }
 }

@@ -47,7 +47,7 @@ async fn response(answer: Answer, version: i16) -> FetchResponse {
     let patience = Duration::from_secs(10);
     let response = match answer {
         Answer::Now(response) => response,
-        Answer::Later(response, _) => tokio::time::timeout(patience, response).await.unwrap(),
+        Answer::Later(response) => tokio::time::timeout(patience, response).await.unwrap(),
         other => panic!("{other:?}"),
     };
     let frame = Bytes::from(response.into_slices().concat()).slice(4..);
@@ -178,7 +178,7 @@ async fn a_fetch_session_waits_for_its_minimum_of_bytes() {
     };
     scene.append(0, 10).await;
     let waiting = scene.send("owner", VERSION, &request);
-    assert!(matches!(waiting, Answer::Later(..)));
+    assert!(matches!(waiting, Answer::Later(_)));
     scene.append(0, 1000).await;
     let woken = response(waiting, VERSION).await;
     assert_eq!(outline(&woken), [(0, NONE, 2, true)]);
@@ -188,7 +188,7 @@ async fn a_fetch_session_waits_for_its_minimum_of_bytes() {
         ..scene.next(&[(0, 2)])
     };
     let waiting = scene.send("owner", VERSION, &request);
-    assert!(matches!(waiting, Answer::Later(..)));
+    assert!(matches!(waiting, Answer::Later(_)));
     scene.append(0, 1).await;
     let woken = response(waiting, VERSION).await;
     assert_eq!(outline(&woken), [(0, NONE, 3, true)]);

@@ -14,11 +14,12 @@ use tokio::time::timeout;
 
 use super::compacted_topic_tests::{batch, create, produce};
 use super::surveys::is_survey;
-use super::test_peer::{FOLLOWER, call_as};
+use super::test_peer::{FOLLOWER, call_as, take_barrier};
 use super::{dispatch, test_requests};
 use crate::EmbeddedBroker;
 use crate::access::tests::{decoded, frame, peer};
 use crate::auth::caller::Caller;
+use crate::resources::spawn::RequestClass;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -38,12 +39,16 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
     let mut request = fetch_of(topic_id, 5_000);
     request.wait_ms_max = 300_000;
     let mut polls = Vec::new();
-    for _ in 0..=shared.large_consumer_fetches.free_places() {
+    for _ in 0..=shared
+        .worker_pools
+        .of(RequestClass::Consumers)
+        .free_places()
+    {
         let mut consumer = peer(Caller::default(), None);
-        let answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        let handled = take_barrier(&mut answer).unwrap();
         polls.push(tokio::spawn(answer.into_response()));
-        let handled = consumer.lent_turns.take().unwrap();
-        assert!(timeout(PATIENCE, handled).await.unwrap().is_ok());
+        timeout(PATIENCE, handled).await.unwrap();
     }
     let records = batch(shared, Compression::None, &[None], b"3.20");
     produce(shared, topic_id, records).await;
@@ -64,10 +69,11 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     let (topic_id, _) = create(shared, "delete").await;
     // Each piece of work blocks until its sender is dropped.
     let (mut blocked, mut releases) = (Vec::new(), Vec::new());
-    for lane in [&shared.large_consumer_fetches, &shared.surveys] {
-        for _ in 0..lane.free_places() {
+    for class in [RequestClass::Consumers, RequestClass::Lists] {
+        let pool = shared.worker_pools.of(class);
+        for _ in 0..pool.free_places() {
             let (release, released) = mpsc::channel::<()>();
-            let mut work = Box::pin(lane.run(move || released.recv()));
+            let mut work = Box::pin(pool.run(move || released.recv()));
             let begun = tokio::task::unconstrained(&mut work).now_or_never();
             assert!(begun.is_none());
             blocked.push(work);
@@ -76,8 +82,8 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     }
     let request = fetch_of(topic_id, 5_000);
     let mut link = peer(Caller::default(), Some(FOLLOWER));
-    drop(dispatch(shared, &mut link, frame(&request), Instant::now()));
-    assert!(link.lent_turns.is_some());
+    let mut answer = dispatch(shared, &mut link, frame(&request), Instant::now());
+    assert!(take_barrier(&mut answer).is_some());
     let fetched = timeout(PATIENCE, call_as(Some(FOLLOWER), shared, &request)).await;
     assert!(!fetched.unwrap().unwrap().topics.is_empty());
     drop((releases, blocked));
@@ -109,8 +115,8 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
         request.topics.clear();
 
         let mut consumer = peer(Caller::default(), None);
-        let answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
-        assert_eq!(consumer.lent_turns.is_some(), goes_aside);
+        let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        assert_eq!(take_barrier(&mut answer).is_some(), goes_aside);
         let response = timeout(PATIENCE, answer.into_response()).await.unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let fetched = decoded::<FetchRequest>(response).unwrap();

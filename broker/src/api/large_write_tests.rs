@@ -15,12 +15,13 @@ use highwater_protocol::messages as m;
 use tokio::time::timeout;
 
 use super::compacted_topic_tests::{batch, create};
-use super::produce::FEW_PARTITIONS;
+use super::test_peer::take_barrier;
 use super::{dispatch, test_requests};
 use crate::EmbeddedBroker;
 use crate::access::tests::{World, administrator, decoded, frame, peer};
 use crate::auth::caller::Caller;
 use crate::service::coordinators::ask_one;
+use crate::service::produce::FEW_PARTITIONS;
 use crate::shared::coordinators::Coordinators;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,11 +43,12 @@ async fn many_partitions_are_appended_aside_and_before_the_next_request_begins()
         request.topics[0].partitions[0].records = first.clone();
         let (before, mut producer) = (end(), peer(Caller::default(), None));
         let after = before + count as u64;
-        let answer = dispatch(shared, &mut producer, frame(&request), Instant::now());
+        let mut answer = dispatch(shared, &mut producer, frame(&request), Instant::now());
         assert_eq!(end(), if count == many { before } else { after });
+        let barrier = take_barrier(&mut answer);
         let response = tokio::spawn(answer.into_response());
-        if let Some(turns) = producer.lent_turns.take() {
-            assert!(timeout(PATIENCE, turns).await.unwrap().is_ok());
+        if let Some(barrier) = barrier {
+            timeout(PATIENCE, barrier).await.unwrap();
         }
         assert_eq!(end(), after, "the next request may begin");
         let response = timeout(PATIENCE, response).await.unwrap().unwrap();
@@ -89,11 +91,14 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
         }],
     };
     let mut client = peer(administrator(), None);
-    let answer = dispatch(shared, &mut client, frame(&commit), Instant::now());
+    let mut answer = dispatch(shared, &mut client, frame(&commit), Instant::now());
+    let mut barrier = take_barrier(&mut answer).unwrap();
     let mut committed = Box::pin(answer.into_response());
     assert!(committed.as_mut().now_or_never().is_none());
-    let mut turns = client.lent_turns.take().unwrap();
-    assert!(turns.try_recv().is_err(), "the next request waits");
+    assert!(
+        (&mut barrier).now_or_never().is_none(),
+        "the next request waits"
+    );
     // The requests of Kafka's clients take this way.
     let describe = GroupRequest::Describe(GROUP.to_owned());
     let described = ask_one(
@@ -110,7 +115,7 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
     assert_eq!(holder.join().unwrap(), Some(Ok(())));
     assert!(timeout(PATIENCE, described).await.unwrap().is_ok());
     let response = timeout(PATIENCE, committed).await.unwrap();
-    assert!(turns.try_recv().is_ok());
+    assert!(barrier.now_or_never().is_some());
     let response = Bytes::from(response.into_slices().concat()).slice(4..);
     let response = decoded::<m::OffsetCommitRequest>(response).unwrap();
     assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None);

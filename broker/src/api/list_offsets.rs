@@ -19,7 +19,8 @@ use highwater_tier::Wanted;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, Call, Handle, pause};
+use super::{Answer, Call, Handle};
+use crate::service::fetch::pause;
 use crate::shared::Shared;
 
 /// Maximum number of different offsets of one partition that a request may look up. Clients need
@@ -38,7 +39,7 @@ const STORE_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Asker {
     connection: u64,
-    is_kafka: bool,
+    needs_final_offsets: bool,
     deadline: Instant,
 }
 
@@ -47,24 +48,37 @@ type Lookup = (Key, Option<LeaderEpoch>, OffsetSpec);
 
 impl Handle for ListOffsetsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let shared = Arc::clone(call.shared);
-        let wait = match call.peer.kafka_listener {
-            Some(_) => shared.tier.reads.timeout,
-            None => shared.tier.reads.timeout.min(STORE_WAIT),
-        };
         let asker = Asker {
             connection: call.peer.connection,
-            is_kafka: call.peer.kafka_listener.is_some(),
-            deadline: Instant::now() + wait,
+            needs_final_offsets: false,
+            deadline: Instant::now() + call.shared.tier.reads.timeout.min(STORE_WAIT),
         };
-        if is_in_memory(&self) {
-            let results = lookups(&self).map(|lookup| one(&shared, &(lookup, asker)));
-            let response = respond(&self, results);
-            return call.now(response);
-        }
-        let own = Arc::clone(&call.peer.disk_turn);
-        call.later(list(shared, own, asker, self))
+        answer(self, call, asker)
     }
+}
+
+/// The handler for clients that take the first response as final. They wait for the store, and for the end of a restore.
+pub(crate) fn list_final_offsets(
+    request: ListOffsetsRequest,
+    call: Call<'_, ListOffsetsRequest>,
+) -> Answer {
+    let asker = Asker {
+        connection: call.peer.connection,
+        needs_final_offsets: true,
+        deadline: Instant::now() + call.shared.tier.reads.timeout,
+    };
+    answer(request, call, asker)
+}
+
+fn answer(request: ListOffsetsRequest, call: Call<'_, ListOffsetsRequest>, asker: Asker) -> Answer {
+    let shared = Arc::clone(call.shared);
+    if is_in_memory(&request) {
+        let results = lookups(&request).map(|lookup| one(&shared, &(lookup, asker)));
+        let response = respond(&request, results);
+        return call.now(response);
+    }
+    let own = Arc::clone(&call.peer.disk_turn);
+    call.later(list(shared, own, asker, request))
 }
 
 async fn list(
@@ -240,7 +254,7 @@ fn find(
         });
     }
     // Kafka's consumers start at the end by default, and would take the rest of a restore for new records.
-    if asker.is_kafka && !matches!(spec, OffsetSpec::Earliest) {
+    if asker.needs_final_offsets && !matches!(spec, OffsetSpec::Earliest) {
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
     }
     let (wanted, from) = match spec {

@@ -14,6 +14,7 @@ use highwater_protocol::messages::{
 use highwater_replica::partitions::Hosted;
 
 use super::{Answer, Call, Handle, Peer};
+use crate::resources::spawn::is_on_worker_pool;
 use crate::shared::Shared;
 
 impl Handle for MetadataRequest {
@@ -26,7 +27,7 @@ impl Handle for MetadataRequest {
 fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> MetadataResponse {
     let image = shared.metadata.image();
     // A look at each replica would be half of the cost of a large response.
-    let may_be_offline = !peer.is_aside() || shared.partitions.offline_count() > 0;
+    let may_be_offline = !is_on_worker_pool() || shared.partitions.offline_count() > 0;
     let describe = |topic: &Arc<TopicImage>| described(shared, topic, may_be_offline);
     let mut seen = HashSet::new();
     let mut topics: Vec<TopicMetadata> = match &request.topics {

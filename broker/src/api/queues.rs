@@ -31,7 +31,7 @@ mod peek;
 pub(crate) mod reminders;
 #[cfg(test)]
 mod tests;
-mod work;
+pub(crate) mod work;
 
 pub(crate) use errands::ask_broker;
 

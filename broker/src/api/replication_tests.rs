@@ -260,7 +260,7 @@ async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorC
         return waiting
             .await
             .iter()
-            .map(|(_, failed)| failed.code)
+            .map(|(_, failed)| failed.code())
             .collect();
     }
     panic!("appends are acknowledged without a lease");

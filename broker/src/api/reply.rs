@@ -13,7 +13,6 @@ use highwater_replica::refusal::Refusal;
 use super::{Repeatable, Response};
 use crate::access::{Amend, Rights};
 use crate::auth::caller::Origin;
-use crate::resources::quotas::Payers;
 use crate::shared::Shared;
 
 /// A client that waits for a response in Highwater's protocol.
@@ -44,8 +43,6 @@ pub(crate) struct Reply<R: Request> {
     to: To<R>,
     /// What the rule of the API changes in the response.
     amendment: Option<(Origin, Amend<R::Response>)>,
-    /// The accounts that pay for the records of a fetch.
-    pub(super) payers: Payers,
 }
 
 enum To<R: Request> {
@@ -59,7 +56,6 @@ impl<R: Request> Reply<R> {
         Self {
             to: To::Client(sender),
             amendment: None,
-            payers: Payers::NONE,
         }
     }
 
@@ -70,7 +66,6 @@ impl<R: Request> Reply<R> {
         Self {
             to: To::Translator(Box::new(translate)),
             amendment: None,
-            payers: Payers::NONE,
         }
     }
 

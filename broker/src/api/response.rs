@@ -10,6 +10,7 @@ use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_storage::FileRange;
 
+use crate::service::fetch::Transfer;
 use crate::telemetry::metrics::Delivery;
 
 /// Memory overhead of a slice.
@@ -27,10 +28,8 @@ pub(crate) struct Response {
     held: usize,
     /// Set if the request may be repeated, so that "try again later" can replace the response.
     repeatable: Option<Repeatable>,
-    /// What the response to a consumer's fetch has added to the metrics.
-    delivery: Option<Delivery>,
-    /// It must not answer the identical request of another client.
-    is_personal: bool,
+    /// See [`Transfer::shareable`].
+    shareable: Option<Delivery>,
     /// Whether the connection ends with it.
     pub(crate) closes: bool,
 }
@@ -56,8 +55,7 @@ impl Response {
             files: Vec::new(),
             held,
             repeatable: None,
-            delivery: None,
-            is_personal: false,
+            shareable: None,
             closes: false,
         }
     }
@@ -69,8 +67,7 @@ impl Response {
             files: Vec::new(),
             held: 0,
             repeatable: None,
-            delivery: None,
-            is_personal: false,
+            shareable: None,
             closes: false,
         }
     }
@@ -82,8 +79,7 @@ impl Response {
             files: Vec::new(),
             held: 0,
             repeatable: None,
-            delivery: None,
-            is_personal: false,
+            shareable: None,
             closes: true,
         }
     }
@@ -105,35 +101,18 @@ impl Response {
         Self::new(encode_error_response(code, message, correlation))
     }
 
-    /// Excludes bytes in mapped segments from the accounting: the kernel can reclaim their
-    /// memory.
-    pub(super) fn with_mapped(mut self, mapped: usize) -> Self {
-        self.held = self.held.saturating_sub(mapped);
-        self
-    }
-
-    /// Names the places of mapped slices in their files, in the order of the slices. A place without a slice is ignored, and
-    /// so are all later ones.
-    pub(super) fn with_files(mut self, files: Vec<FileRange>) -> Self {
-        self.files = files;
-        self
-    }
-
-    /// The same response, to a consumer's fetch that was counted in this way.
-    pub(super) const fn with_delivery(mut self, delivery: Delivery) -> Self {
-        self.delivery = Some(delivery);
-        self
-    }
-
-    /// Keeps the response from other clients if the condition holds.
-    pub(crate) const fn personal_if(mut self, condition: bool) -> Self {
-        self.is_personal |= condition;
+    /// The same response, with the records of a fetch in it. Mapped ones are not accounted for, because the kernel can reclaim
+    /// their memory. A range of a file without a slice is ignored, and so are all later ones.
+    pub(crate) fn with_transfer(mut self, transfer: Transfer) -> Self {
+        self.held = self.held.saturating_sub(transfer.mapped_bytes);
+        self.files = transfer.files;
+        self.shareable = transfer.shareable;
         self
     }
 
     /// What each copy adds to the metrics. `None` unless the response may also answer identical fetches that wait.
-    pub(crate) fn delivery(&self) -> Option<Delivery> {
-        self.delivery.filter(|_| !self.is_personal)
+    pub(crate) const fn delivery(&self) -> Option<Delivery> {
+        self.shareable
     }
 
     /// The response to a fetch with Kafka's protocol, with another correlation id. Only the first slice is copied, which has

@@ -19,9 +19,11 @@ use highwater_replica::storage_error::read_refusal;
 use highwater_tier::Miss;
 use tokio::time::Instant;
 
-use super::produce::{append_refusal, check_disk, check_lease, check_storage};
 use super::{Answer, Call, Handle};
-use crate::service::acknowledgement::{Wait, acknowledged};
+use crate::service::acknowledgement::{AckError, Wait, acknowledged};
+use crate::service::produce::preconditions::{
+    append_refusal, check_disk, check_lease, check_storage,
+};
 use crate::service::refusal;
 use crate::shared::Shared;
 
@@ -46,8 +48,8 @@ impl Handle for RestoreBatchesRequest {
         // The batches are in the log, and are not kept while the request waits.
         call.held = WAIT_BYTES;
         call.later(async move {
-            if let Some(((), refusal)) = acknowledged(&shared, vec![wait], deadline).await.pop() {
-                return Err(refusal);
+            if let Some(((), error)) = acknowledged(&shared, vec![wait], deadline).await.pop() {
+                return Err(error.into());
             }
             let mut stored = shared
                 .disk_turns
@@ -55,8 +57,7 @@ impl Handle for RestoreBatchesRequest {
                 .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
             if !shared.lease.is_valid() {
-                let message = crate::service::acknowledgement::OVER_AFTER_APPEND;
-                return Err(refusal(ErrorCode::NotLeader, message));
+                return Err(AckError::LeaseExpired.into());
             }
             Ok(RestoreBatchesResponse { end, stored })
         })

@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 use highwater_config::{MIRROR_ID, Protection, RESTORE_ID};
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::code as kafka_code;
+use highwater_kafka::messages::{delete_records, describe_configs};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::compression::Compression;
@@ -18,6 +21,7 @@ use crate::EmbeddedBroker;
 use crate::api::compacted_topic_tests::{batch, produce, until};
 use crate::api::test_peer::{call, call_as};
 use crate::api::test_requests as requests;
+use crate::kafka::test_client::ask_in;
 
 const ID: u64 = 7;
 
@@ -155,19 +159,14 @@ async fn delete_records_from_a_kafka_client_is_refused_while_the_topic_is_being_
     let shared = broker.running().shared();
     let (topic_id, partition) = create(shared).await;
     assert_eq!(restore(shared, (topic_id, ID), at(shared, 0)).await, Ok(1));
-    let request = requests::delete_records(topic_id, None);
-    for (listener, error, start) in [
-        (Some("kafka"), ErrorCode::Busy, 0),
-        (None, ErrorCode::None, 1),
-    ] {
-        let peer = crate::api::Peer {
-            kafka_listener: listener.map(Arc::from),
-            ..crate::api::Peer::default()
-        };
-        let deleted = crate::api::carry_out(shared, peer, request.clone()).await;
-        assert_eq!(deleted.unwrap().topics[0].partitions[0].error, error);
-        assert_eq!(partition.log().log_start(), Offset::new(start));
-    }
+    assert_eq!(
+        delete_as_kafka_client(shared, -1).await,
+        kafka_code(ErrorCode::Busy, ApiKey::DeleteRecords, 2)
+    );
+    assert_eq!(partition.log().log_start(), Offset::ZERO);
+    let deleted = call(shared, &requests::delete_records(topic_id, None)).await;
+    assert_eq!(deleted.topics[0].partitions[0].error, ErrorCode::None);
+    assert_eq!(partition.log().log_start(), Offset::new(1));
 }
 
 #[tokio::test]
@@ -239,17 +238,14 @@ async fn delete_records_on_a_mirrored_topic_is_allowed_for_native_clients_but_no
     let shared = broker.running().shared();
     let (topic_id, partition) = create_with(shared, MIRROR_ID).await;
     assert_eq!(restore(shared, (topic_id, ID), at(shared, 0)).await, Ok(1));
-    for (listener, before, error, start) in [
-        (Some("kafka"), 1, ErrorCode::InvalidTopic, 0),
-        (None, 2, ErrorCode::OffsetOutOfRange, 0),
-        (None, 1, ErrorCode::None, 1),
-    ] {
-        let peer = crate::api::Peer {
-            kafka_listener: listener.map(Arc::from),
-            ..crate::api::Peer::default()
-        };
+    assert_eq!(
+        delete_as_kafka_client(shared, 1).await,
+        kafka_code(ErrorCode::InvalidTopic, ApiKey::DeleteRecords, 2)
+    );
+    assert_eq!(partition.log().log_start(), Offset::ZERO);
+    for (before, error, start) in [(2, ErrorCode::OffsetOutOfRange, 0), (1, ErrorCode::None, 1)] {
         let request = requests::delete_records(topic_id, Some(Offset::new(before)));
-        let trimmed = crate::api::carry_out(shared, peer, request).await.unwrap();
+        let trimmed = call(shared, &request).await;
         assert_eq!(trimmed.topics[0].partitions[0].error, error);
         assert_eq!(partition.log().log_start(), Offset::new(start));
     }
@@ -319,17 +315,42 @@ async fn describe_configs_hides_the_mirror_id_setting_from_kafka_clients() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     create_with(shared, MIRROR_ID).await;
-    for (listener, entries) in [(Some("kafka"), 0), (None, 1)] {
-        let peer = crate::api::Peer {
-            kafka_listener: listener.map(Arc::from),
-            ..crate::api::Peer::default()
-        };
-        let request = m::DescribeConfigsRequest {
-            topics: vec!["orders".to_owned()],
-            keys: None,
-        };
-        let described = crate::api::carry_out(shared, peer, request).await.unwrap();
-        let configs = described.topics[0].configs.iter();
-        assert_eq!(configs.filter(|one| one.key == MIRROR_ID).count(), entries);
-    }
+    let request = m::DescribeConfigsRequest {
+        topics: vec!["orders".to_owned()],
+        keys: None,
+    };
+    let described = call(shared, &request).await;
+    assert!(
+        described.topics[0]
+            .configs
+            .iter()
+            .any(|one| one.key == MIRROR_ID)
+    );
+    let request = describe_configs::DescribeConfigsRequest {
+        resources: vec![describe_configs::DescribeConfigsResource {
+            resource_type: 2,
+            resource_name: "orders".to_owned(),
+            configuration_keys: None,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let described = ask_in(shared, 4, &request).await;
+    let configs = &described.results[0].configs;
+    assert!(!configs.is_empty() && configs.iter().all(|one| one.name != MIRROR_ID));
+}
+
+/// Kafka's error code for a deletion up to this offset.
+async fn delete_as_kafka_client(shared: &Arc<Shared>, offset: i64) -> i16 {
+    let request = delete_records::DeleteRecordsRequest {
+        topics: vec![delete_records::DeleteRecordsTopic {
+            name: "orders".to_owned(),
+            partitions: vec![delete_records::DeleteRecordsPartition {
+                partition_index: 0,
+                offset,
+            }],
+        }],
+        timeout_ms: 60_000,
+    };
+    ask_in(shared, 2, &request).await.topics[0].partitions[0].error_code
 }

@@ -2,15 +2,18 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use highwater_protocol::api::AskedBy;
+use highwater_protocol::ids::NodeId;
 
 use super::*;
 use crate::access::tests::{decoded, frame, peer};
+use crate::auth::caller::Caller;
+use crate::service::eventual::Barrier;
 
 /// The other node of the tests.
-pub(super) const FOLLOWER: NodeId = NodeId::new(77);
+pub(crate) const FOLLOWER: NodeId = NodeId::new(77);
 
 /// What a client is answered or, where only brokers ask, a follower.
-pub(super) async fn call<R: Request>(shared: &Arc<Shared>, request: &R) -> R::Response {
+pub(crate) async fn call<R: Request>(shared: &Arc<Shared>, request: &R) -> R::Response {
     let node = match R::API.asked_by() {
         AskedBy::Clients => None,
         AskedBy::Brokers | AskedBy::Both => Some(FOLLOWER),
@@ -19,7 +22,7 @@ pub(super) async fn call<R: Request>(shared: &Arc<Shared>, request: &R) -> R::Re
 }
 
 /// What a peer is answered that said Hello as this node, or as a client.
-pub(super) async fn call_as<R: Request>(
+pub(crate) async fn call_as<R: Request>(
     node_id: Option<NodeId>,
     shared: &Arc<Shared>,
     request: &R,
@@ -28,9 +31,17 @@ pub(super) async fn call_as<R: Request>(
     peer.remote = None;
     let answer = match dispatch(shared, &mut peer, frame(request), Instant::now()) {
         Answer::Now(answer) => answer,
-        Answer::Later(answer, _) => answer.await,
+        Answer::Later(answer) => answer.await,
         other => panic!("{other:?}"),
     };
     let response = Bytes::from(answer.into_slices().concat()).slice(4..);
     decoded::<R>(response).map_err(|(code, _)| code)
+}
+
+/// What the next request of the connection would have to wait for.
+pub(crate) fn take_barrier(answer: &mut Answer) -> Option<Barrier> {
+    match answer {
+        Answer::Later(pending) => pending.barrier.take(),
+        _ => None,
+    }
 }

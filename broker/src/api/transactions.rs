@@ -4,13 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::transactions::{
-    Identity, Listed, ProducerRequest, Reply, Request, TopicPartition, Transactions,
-};
+use highwater_coordination::transactions::{Listed, ProducerRequest, Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
-use highwater_protocol::transaction_record::{Transaction, TransactionTopic, TransactionVersion};
+use highwater_protocol::transaction_record::{Transaction, TransactionVersion};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
@@ -22,27 +20,14 @@ use crate::access::undescribed::undescribed_transaction;
 use crate::auth::caller::Origin;
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
+use crate::service::transactions::{HELD_MAX, done, identity, verification};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
-
-/// The longest time for which a request waits until the last transaction of its producer has ended.
-const HELD_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of transactional ids in a list.
 const LISTED_MAX: usize = 1000;
 /// Maximum size of the ids in one page of a list, in bytes.
 const LISTED_BYTES_MAX: usize = 1 << 20;
-
-/// The reply of a coordinator that has carried out the request.
-pub(crate) fn done(outcome: Outcome<Transactions>) -> Result<Reply, Refusal> {
-    match outcome? {
-        Reply::Refused(refusal) => Err(Refusal {
-            code: refusal.code,
-            message: refusal.message,
-        }),
-        reply => Ok(reply),
-    }
-}
 
 /// The identity that a producer uses from now on.
 fn new_identity(
@@ -55,21 +40,6 @@ fn new_identity(
         }),
         other => Err(unexpected(&other)),
     }
-}
-
-pub(crate) fn identity(of: &m::ProducerIdentity) -> Identity {
-    Identity {
-        producer_id: of.producer_id,
-        epoch: of.producer_epoch,
-    }
-}
-
-fn partitions(topics: &[TransactionTopic]) -> Vec<TopicPartition> {
-    let topics = topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|partition| (topic.topic_id, *partition))
-    });
-    topics.collect()
 }
 
 /// A request with one part, about one transactional id.
@@ -169,20 +139,7 @@ impl CoordinatorRequest for m::VerifyTransactionRequest {
     }
 
     fn parts(self, _: &Peer) -> Vec<(String, Request)> {
-        let (identity, partitions) = (identity(&self.identity), partitions(&self.topics));
-        let request = if self.is_addition {
-            ProducerRequest::Add {
-                identity,
-                version: self.version,
-                partitions,
-            }
-        } else {
-            ProducerRequest::Verify {
-                identity,
-                partitions,
-            }
-        };
-        about(self.transactional_id, request)
+        vec![(self.transactional_id.clone(), verification(self))]
     }
 
     fn respond(

@@ -21,7 +21,7 @@ use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Call, Handle};
-use crate::service::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
+use crate::service::acknowledgement::{AckError, Wait, acknowledged};
 use crate::service::coordinators::{check_not_internal, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::service::refusal;
@@ -81,7 +81,7 @@ pub(crate) fn write(
             markers::fail(&mut response, place, refusal);
         }
         if !shared.lease.is_valid() {
-            let over = refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND);
+            let over = AckError::LeaseExpired.into();
             markers::fail_all(&mut response, &over);
         }
         response
@@ -102,7 +102,7 @@ async fn not_committed(
         open.insert(place);
         commits.push(Either::Left(async move {
             let failed = acknowledged(shared, vec![wait], deadline).await.pop();
-            (place, failed.map(|(_, refusal)| refusal))
+            (place, failed.map(|(_, error)| error.into()))
         }));
     }
     for (place, Accepted { outcome, .. }) in of_groups {

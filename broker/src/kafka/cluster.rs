@@ -16,7 +16,7 @@ use highwater_kafka::messages::describe_log_dirs::{
 use highwater_protocol::ids::NodeId;
 
 use super::acls::authorized_operations;
-use super::{Call, Translate};
+use super::{Call, KafkaConnection, Translate};
 use crate::access::CLUSTER;
 use crate::api::{Answer, Peer, reachable_host};
 use crate::cluster::identity::kafka_cluster_id;
@@ -42,10 +42,10 @@ pub(super) struct Entrance {
 }
 
 impl Entrance {
-    pub(super) fn of(peer: &Peer) -> Self {
+    pub(super) fn of(peer: &Peer, connection: &KafkaConnection) -> Self {
         Self {
             local: peer.local,
-            listener: peer.kafka_listener.clone(),
+            listener: Some(Arc::clone(&connection.listener)),
         }
     }
 }
@@ -119,7 +119,7 @@ impl Translate for DescribeClusterRequest {
                 ..DescribeClusterResponse::default()
             });
         }
-        let entrance = Entrance::of(call.peer);
+        let entrance = call.entrance();
         let brokers =
             endpoints_with(call.shared, &entrance, |_| self.include_fenced_brokers).into_iter();
         let brokers = brokers.map(|broker| DescribeClusterBroker {

@@ -9,7 +9,7 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{ListQueuesRequest, ResourceKind};
 
 use super::broker_loggers::BROKER_LOGGER;
-use super::cluster::{Entrance, endpoints};
+use super::cluster::endpoints;
 use super::configs::{BROKER, GROUP, TOPIC};
 use super::{Deferred, Handlers};
 use crate::service::cluster_client::ClusterClient;
@@ -31,7 +31,7 @@ impl Deferred for ListConfigResourcesRequest {
             return response;
         }
         if wanted.contains(&BROKER) {
-            let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
+            let brokers = endpoints(&handlers.shared, &handlers.entrance).into_iter();
             let brokers = brokers.map(|broker| ConfigResource {
                 resource_name: broker.node_id.to_string(),
                 resource_type: BROKER,

@@ -272,7 +272,8 @@ async fn topic_configs(
     topic: &str,
     keys: Option<&[String]>,
 ) -> Result<Vec<m::ConfigDescription>, Refused> {
-    // Only a request for nothing else gets `mirror.id`.
+    // Only a request for nothing else gets `mirror.id`. Kafka's tools would copy it to other topics, or try to remove it.
+    // `highwater mirror` asks for it by name.
     let keys = keys.filter(|keys| matches!(keys, [key] if key == m::MIRROR_ID));
     let request = m::DescribeConfigsRequest {
         topics: vec![topic.to_owned()],
@@ -285,7 +286,12 @@ async fn topic_configs(
     let found = handlers.ask(request).await;
     let found = found.map_err(|refusal| refused(refusal.code, refusal.message))?;
     match found.topics.into_iter().next() {
-        Some(topic) if topic.error == ErrorCode::None => Ok(topic.configs),
+        Some(mut topic) if topic.error == ErrorCode::None => {
+            topic
+                .configs
+                .retain(|config| keys.is_some() || config.key != m::MIRROR_ID);
+            Ok(topic.configs)
+        }
         Some(topic) => Err(refused(topic.error, topic.message.unwrap_or_default())),
         None => Ok(Vec::new()),
     }

@@ -1,156 +1,304 @@
-//! Fetch: reads record batches, which are not copied.
+//! Fetch in Kafka's protocol: decodes the request, calls [the service](crate::service::fetch), and encodes its result.
 
-mod in_session;
-mod read_replicas;
-
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use highwater_kafka::api::{ApiKey, encode_response};
-use highwater_kafka::error::codes::NONE;
+use highwater_kafka::error::codes::{
+    FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR, INVALID_FETCH_SESSION_EPOCH, NONE,
+};
 use highwater_kafka::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse,
     FetchableTopicResponse, PartitionData,
 };
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{LeaderEpoch, Offset, TopicId};
+use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId};
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::key::Key;
 
-use self::read_replicas::ReadReplicas;
 use super::cluster::{Entrance, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic, Use, by_topic};
-use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time};
-use crate::api::session_wait::FetchLimits;
-use crate::api::{Answer, Peer, Repeatable, Response, WAIT_MS_MAX, translated};
-use crate::cluster::lease;
+use super::partitions::{Topic, partition_id, topic_ref};
+use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time, uuid};
+use crate::api::{Answer, Repeatable, Response};
+use crate::service::eventual::Eventual;
+use crate::service::fetch::{
+    FetchError, FetchLimits, FetchParams, Fetched, FetchedTopic, Reader, SessionParams, fetch,
+};
+use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
-use crate::shared::consumer_sessions::{Asked, Session};
+use crate::shared::consumer_sessions::SessionError;
+use crate::shared::topic_ref::TopicRef;
 
 /// The pause of a client whose response found no memory.
 const NO_MEMORY_THROTTLE_MS: i32 = 500;
 
+/// The epoch of a request that names all of its partitions and asks for a new session (KIP-227), whatever its session id.
+const NEW_SESSION: i32 = 0;
+/// The same for a request that wants no session.
+pub(super) const NO_SESSION: i32 = -1;
+
+/// The first version that names topics by their ids.
+const TOPIC_IDS_FROM: i16 = 13;
+
 impl Translate for FetchRequest {
-    fn answer(self, mut call: Call<'_>) -> Answer {
-        let mut limits = FetchLimits {
-            wait_ms_max: known::<u32>(self.max_wait_ms).unwrap_or(0).min(WAIT_MS_MAX),
-            bytes_min: known(self.min_bytes).unwrap_or(0),
-            bytes_max: known(self.max_bytes).unwrap_or(0),
-            isolation: match self.isolation_level {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let (shared, to, entrance) = (call.shared, call.to, call.entrance());
+        let (sessions, principal) = (&shared.consumer_sessions, &call.peer.caller.principal);
+        if self.session_epoch == NO_SESSION {
+            sessions.close(self.session_id, principal);
+            return without_session(shared, call.reader(), to, entrance, self)
+                .0
+                .into();
+        }
+        let last_session = Arc::clone(&call.connection.fetch_session);
+        if self.session_epoch == NEW_SESSION {
+            // Some clients ask for a new session in every request, and would fill the table.
+            sessions.close(last_session.load(Ordering::Relaxed), principal);
+        }
+        let params = params(self, to.version);
+        let isolation = params.limits.isolation;
+        let fetched = fetch(shared, call.reader(), params).fetched;
+        let respond = move |shared: &Shared, fetched: Result<Fetched, FetchError>| {
+            if let Ok(fetched) = &fetched {
+                last_session.store(fetched.session_id.unwrap_or(0), Ordering::Relaxed);
+            }
+            respond(shared, to, &entrance, isolation, fetched)
+        };
+        fetched.map(shared, respond).into()
+    }
+}
+
+/// Answers a request that wants no session. Also returns whether it waits for new records.
+pub(super) fn without_session(
+    shared: &Arc<Shared>,
+    reader: Reader,
+    to: Recipient,
+    entrance: Entrance,
+    request: FetchRequest,
+) -> (Eventual<Response>, bool) {
+    let params = params(request, to.version);
+    let isolation = params.limits.isolation;
+    let begun = fetch(shared, reader, params);
+    let respond =
+        move |shared: &Shared, fetched| respond(shared, to, &entrance, isolation, fetched);
+    (begun.fetched.map(shared, respond), begun.is_long_poll)
+}
+
+fn params(request: FetchRequest, version: i16) -> FetchParams {
+    let topics = request.topics.into_iter().map(|topic| TopicPartitions {
+        partitions: topic.partitions.iter().map(partition_params).collect(),
+        topic: topic_ref(topic.topic, topic.topic_id),
+    });
+    let mut topics: Vec<_> = topics.collect();
+    let mut forgotten = Vec::new();
+    if request.session_epoch != NEW_SESSION && request.session_epoch != NO_SESSION {
+        forgotten.extend(
+            request
+                .forgotten_topics_data
+                .into_iter()
+                .map(|topic| TopicPartitions {
+                    partitions: topic.partitions.iter().copied().map(partition_id).collect(),
+                    topic: topic_ref(topic.topic, topic.topic_id),
+                }),
+        );
+    }
+    keep_once(&mut topics, &forgotten, request.session_epoch == NO_SESSION);
+    FetchParams {
+        limits: FetchLimits {
+            wait_ms_max: known(request.max_wait_ms).unwrap_or(0),
+            bytes_min: known(request.min_bytes).unwrap_or(0),
+            bytes_max: known(request.max_bytes).unwrap_or(0),
+            isolation: match request.isolation_level {
                 0 => m::Isolation::ReadUncommitted,
                 _ => m::Isolation::ReadCommitted,
             },
-        };
-        match in_session::take(&self, &mut call, limits) {
-            Ok(None) => {}
-            Ok(Some(session)) => return in_session::answer(self, call, limits, session),
-            Err(code) => return in_session::refuse(call, code),
-        }
-        let topics = self.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|one| asked(&one));
-            (Topic::new(topic.topic, topic.topic_id), partitions)
-        });
-        let plan = call
-            .plan(Use::Translated(m::AclOperation::Read), topics)
-            .once();
-        if plan.has_unknown() {
-            limits.wait_ms_max = 0;
-        }
-        read(
-            call.shared,
-            call.peer,
-            call.to,
-            limits,
-            self.rack_id,
-            plan,
-            None,
-        )
+        },
+        rack: request.rack_id,
+        topics,
+        session: (request.session_epoch != NO_SESSION).then_some(SessionParams {
+            id: request.session_id,
+            epoch: request.session_epoch,
+            uses_topic_ids: version >= TOPIC_IDS_FROM,
+            reports_all_named: false,
+            forgotten,
+        }),
     }
 }
 
-fn asked(partition: &FetchPartition) -> (i32, Asked) {
-    let asked = Asked {
-        leader_epoch: known(partition.current_leader_epoch).map(LeaderEpoch::new),
+fn partition_params(one: &FetchPartition) -> m::FetchPartition {
+    m::FetchPartition {
+        partition: partition_id(one.partition),
+        leader_epoch: known(one.current_leader_epoch).map(LeaderEpoch::new),
         // A negative offset is beyond every log, so that the answer is "out of range".
-        offset: known(partition.fetch_offset).map_or(Offset::MAX, Offset::new),
-        last_epoch: known(partition.last_fetched_epoch)
-            .filter(|_| partition.fetch_offset >= 0)
+        offset: known(one.fetch_offset).map_or(Offset::MAX, Offset::new),
+        last_epoch: known(one.last_fetched_epoch)
+            .filter(|_| one.fetch_offset >= 0)
             .map(LeaderEpoch::new),
-        bytes_max: known(partition.partition_max_bytes).unwrap_or(0),
-    };
-    (partition.partition, asked)
+        durable_end: None,
+        log_start: None,
+        bytes_max: known(one.partition_max_bytes).unwrap_or(0),
+        clean_end: None,
+    }
 }
 
-/// Reads the partitions of the plan, and responds. With a session, they are its pending ones.
-fn read(
-    shared: &Arc<Shared>,
-    peer: &mut Peer,
+/// Leaves out the partitions that the request also forgets, or has named before. Otherwise a small request could have a very
+/// large response. A session has each partition once anyway, so repetitions matter only `without_session`.
+fn keep_once(
+    topics: &mut [TopicPartitions<m::FetchPartition>],
+    forgotten: &[TopicPartitions<PartitionId>],
+    without_session: bool,
+) {
+    // The usual request needs no hash table: ascending numbers cannot repeat.
+    let cannot_repeat = matches!(topics, [only] if only.partitions.is_sorted_by(|one, next| one.partition < next.partition));
+    if forgotten.is_empty() && (cannot_repeat || !without_session) {
+        return;
+    }
+    let mut named: HashMap<&TopicRef, HashSet<PartitionId>> = HashMap::new();
+    for one in forgotten {
+        named.entry(&one.topic).or_default().extend(&one.partitions);
+    }
+    for TopicPartitions { topic, partitions } in topics {
+        let named = named.entry(topic).or_default();
+        partitions.retain(|one| named.insert(one.partition));
+    }
+}
+
+fn respond(
+    shared: &Shared,
     to: Recipient,
-    limits: FetchLimits,
-    rack: String,
-    plan: Plan<Asked>,
-    session: Option<Box<Session>>,
-) -> Answer {
-    let mut request = m::FetchRequest {
-        replica: None,
-        wait_ms_max: limits.wait_ms_max,
-        bytes_min: limits.bytes_min,
-        bytes_max: limits.bytes_max,
-        isolation: limits.isolation,
-        topics: plan.request(
-            |partition, asked| asked.of(partition),
-            |topic_id, partitions| m::FetchTopic {
-                topic_id,
-                partitions,
-            },
-        ),
-        ..m::FetchRequest::default()
-    };
-    let has_rack = !rack.is_empty();
-    request.rack = has_rack.then_some(rack);
-    let held = plan.bytes();
-    let entrance = Entrance::of(peer);
-    translated(shared, peer, held, request, move |shared, result| {
-        let redirects = result.iter().flat_map(|found| &found.redirects);
-        let replicas = has_rack.then(|| ReadReplicas::new(shared, redirects));
-        let result = result.map(|found| with_deletions(shared, found));
-        let mut response = FetchResponse {
-            throttle_time_ms: throttle_time(
-                result.as_ref().map_or(0, |response| response.throttle_ms),
-            ),
-            responses: translate(to, plan, limits.isolation, replicas.as_ref(), result),
-            ..FetchResponse::default()
-        };
-        if let Some(mut session) = session {
-            session.keep_news(&mut response.responses);
-            response.session_id = session.id();
-            shared.consumer_sessions.keep(session, lease::now());
+    entrance: &Entrance,
+    isolation: m::Isolation,
+    fetched: Result<Fetched, FetchError>,
+) -> Response {
+    let fetched = match fetched {
+        Ok(fetched) => fetched,
+        Err(FetchError::Session(error)) => {
+            let response = FetchResponse {
+                error_code: session_error_code(error),
+                ..FetchResponse::default()
+            };
+            return to.respond::<FetchRequest>(shared, &response);
         }
-        let moved = moved(&mut response.responses);
-        response.node_endpoints = name_leaders(shared, &entrance, moved);
-        to.respond::<FetchRequest>(shared, &response)
-            .personal_if(is_personal(&response))
-            .repeatable(Repeatable::KafkaFetch {
-                version: to.version,
-                correlation_id: to.correlation_id,
-                throttled,
-            })
-    })
+        // Kafka has no error of a whole fetch that clients take as a reason to repeat it.
+        Err(FetchError::Other(_)) => return Response::closing(),
+    };
+    // The preferred read replicas (KIP-392). After `NotLeader` alone, franz-go stays with a follower unless the leader epoch has
+    // changed. It does follow a preferred replica, as librdkafka does, and Java's client ignores one that comes with an error.
+    let preferred = fetched.redirects.iter().chain(&fetched.returns_to_leader);
+    let preferred: HashMap<Key, NodeId> = preferred
+        .map(|one| ((one.topic_id, one.partition), one.node_id))
+        .collect();
+    let topics = fetched.topics.into_iter();
+    let mut response = FetchResponse {
+        throttle_time_ms: throttle_time(fetched.throttle_ms),
+        session_id: fetched.session_id.unwrap_or(0),
+        responses: topics
+            .map(|topic| encode_topic(shared, to, isolation, &preferred, topic))
+            .collect(),
+        ..FetchResponse::default()
+    };
+    response.node_endpoints = name_leaders(shared, entrance, moved(&mut response.responses));
+    let mut transfer = fetched.transfer;
+    transfer.shareable.take_if(|_| is_personal(&response));
+    to.respond::<FetchRequest>(shared, &response)
+        .with_transfer(transfer)
+        .repeatable(Repeatable::KafkaFetch {
+            version: to.version,
+            correlation_id: to.correlation_id,
+            throttled,
+        })
 }
 
-/// Replaces `NotLeader` by `UnknownTopicId` for deleted topics, so that clients do not look for another leader. A deletion ends
-/// the leadership, and so wakes waiting fetches, before the metadata that requests see has changed.
-fn with_deletions(shared: &Shared, mut found: m::FetchResponse) -> m::FetchResponse {
-    for topic in &mut found.topics {
-        for result in &mut topic.partitions {
-            if result.error == ErrorCode::NotLeader
-                && shared.quorum.applied().image.was_deleted(topic.topic_id)
-            {
-                result.error = ErrorCode::UnknownTopicId;
+const fn session_error_code(error: SessionError) -> i16 {
+    match error {
+        SessionError::NotFound => FETCH_SESSION_ID_NOT_FOUND,
+        SessionError::WrongEpoch => INVALID_FETCH_SESSION_EPOCH,
+        SessionError::OtherTopicNaming => FETCH_SESSION_TOPIC_ID_ERROR,
+        SessionError::Emptied => NONE,
+    }
+}
+
+fn encode_topic(
+    shared: &Shared,
+    to: Recipient,
+    isolation: m::Isolation,
+    preferred: &HashMap<Key, NodeId>,
+    topic: FetchedTopic,
+) -> FetchableTopicResponse {
+    let partitions = topic.partitions.into_iter().map(|result| {
+        // A deletion ends the leadership, and so wakes waiting fetches, before the metadata that requests see has changed.
+        // Clients must not look for another leader then.
+        let was_deleted = |id| shared.quorum.applied().image.was_deleted(id);
+        if result.error == ErrorCode::NotLeader && topic.id.is_some_and(was_deleted) {
+            return encode_error(to, result.partition, ErrorCode::UnknownTopicId);
+        }
+        let node = topic
+            .id
+            .and_then(|id| preferred.get(&(id, result.partition)).copied());
+        PartitionData {
+            preferred_read_replica: node.map_or(-1, node_number),
+            ..match result.error {
+                ErrorCode::None => encode_records(isolation, result),
+                error => encode_error(to, result.partition, error),
             }
         }
+    });
+    let partitions = partitions.collect();
+    let (topic, id) = topic.topic.into_parts();
+    FetchableTopicResponse {
+        topic,
+        topic_id: uuid(id),
+        partitions,
     }
-    found
+}
+
+fn encode_records(isolation: m::Isolation, result: m::FetchPartitionResult) -> PartitionData {
+    let aborted = || {
+        let aborted = result.aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: i64::try_from(aborted.producer_id.get()).unwrap_or(i64::MAX),
+            first_offset: offset_number(aborted.first_offset),
+        });
+        let mut aborted: Vec<_> = aborted.collect();
+        // Clients go through the list once.
+        aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
+        aborted
+    };
+    let diverging = result.diverging.as_ref().map(|found| EpochEndOffset {
+        epoch: epoch_number(found.epoch),
+        end_offset: offset_number(found.end),
+    });
+    let lists_aborted = isolation == m::Isolation::ReadCommitted && diverging.is_none();
+    PartitionData {
+        partition_index: result.partition.get().cast_signed(),
+        error_code: NONE,
+        high_watermark: offset_number(result.high_watermark),
+        last_stable_offset: offset_number(result.last_stable),
+        log_start_offset: offset_number(result.log_start),
+        aborted_transactions: lists_aborted.then(aborted),
+        diverging_epoch: diverging.unwrap_or_default(),
+        records: Some(result.records),
+        ..PartitionData::default()
+    }
+}
+
+#[cold]
+fn encode_error(to: Recipient, partition: PartitionId, error: ErrorCode) -> PartitionData {
+    // Kafka has an empty list for what it refuses without a look at a log.
+    let is_unread = matches!(
+        error,
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::NotAuthorized
+    );
+    PartitionData {
+        partition_index: partition.get().cast_signed(),
+        error_code: to.code::<FetchRequest>(error),
+        high_watermark: -1,
+        aborted_transactions: is_unread.then(Vec::new),
+        preferred_read_replica: -1,
+        records: Some(bytes::Bytes::new()),
+        ..PartitionData::default()
+    }
 }
 
 /// Whether a response may depend on the rights, the quota or the address of its client.
@@ -188,78 +336,80 @@ fn moved(topics: &mut [FetchableTopicResponse]) -> impl Iterator<Item = Moved<'_
     })
 }
 
-fn translate(
-    to: Recipient,
-    plan: Plan<Asked>,
-    isolation: m::Isolation,
-    replicas: Option<&ReadReplicas>,
-    result: Result<m::FetchResponse, Refusal>,
-) -> Vec<FetchableTopicResponse> {
-    let with_ids = |topic: m::FetchTopicResult| {
-        let ids = std::iter::repeat(topic.topic_id);
-        ids.zip(topic.partitions)
-    };
-    plan.respond(
-        by_topic(result.map(|found| found.topics), with_ids),
-        |partition_index, asked, result: Result<(TopicId, m::FetchPartitionResult), ErrorCode>| {
-            let preferred = match (replicas, &result) {
-                (Some(replicas), Ok((id, result))) => replicas.preferred(*id, &asked, result),
-                _ => None,
-            };
-            let preferred_read_replica = preferred.map_or(-1, node_number);
-            let result = match result.map(|(_, result)| result) {
-                Ok(result) if result.error == ErrorCode::None => result,
-                Ok(m::FetchPartitionResult { error, .. }) | Err(error) => {
-                    // Kafka has an empty list for what it refuses without a look at a log.
-                    let is_unread = matches!(
-                        error,
-                        ErrorCode::UnknownTopicOrPartition
-                            | ErrorCode::UnknownTopicId
-                            | ErrorCode::NotAuthorized
-                    );
-                    return PartitionData {
-                        partition_index,
-                        error_code: to.code::<FetchRequest>(error),
-                        high_watermark: -1,
-                        aborted_transactions: is_unread.then(Vec::new),
-                        preferred_read_replica,
-                        records: Some(bytes::Bytes::new()),
-                        ..PartitionData::default()
-                    };
-                }
-            };
-            let aborted = || {
-                let aborted = result.aborted.iter().map(|aborted| AbortedTransaction {
-                    producer_id: i64::try_from(aborted.producer_id.get()).unwrap_or(i64::MAX),
-                    first_offset: offset_number(aborted.first_offset),
-                });
-                let mut aborted: Vec<_> = aborted.collect();
-                // Clients go through the list once.
-                aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
-                aborted
-            };
-            let diverging = result.diverging.as_ref().map(|found| EpochEndOffset {
-                epoch: epoch_number(found.epoch),
-                end_offset: offset_number(found.end),
-            });
-            let lists_aborted = isolation == m::Isolation::ReadCommitted && diverging.is_none();
-            PartitionData {
-                partition_index,
-                error_code: NONE,
-                high_watermark: offset_number(result.high_watermark),
-                last_stable_offset: offset_number(result.last_stable),
-                log_start_offset: offset_number(result.log_start),
-                aborted_transactions: lists_aborted.then(aborted),
-                diverging_epoch: diverging.unwrap_or_default(),
-                preferred_read_replica,
-                records: Some(result.records),
-                ..PartitionData::default()
-            }
-        },
-        |topic, partitions| FetchableTopicResponse {
-            topic: topic.name,
-            topic_id: topic.id,
-            partitions,
-        },
-    )
+#[cfg(test)]
+mod tests {
+    use highwater_kafka::messages::fetch::{FetchTopic, ForgottenTopic};
+
+    use super::*;
+
+    /// The topics and partitions that the service is asked for.
+    fn requested(
+        session_epoch: i32,
+        named: &[(&str, &[i32])],
+        forgotten: &[i32],
+    ) -> Vec<(String, Vec<u32>)> {
+        let partition = |partition: &i32| FetchPartition {
+            partition: *partition,
+            ..FetchPartition::default()
+        };
+        let topics = named.iter().map(|(name, partitions)| FetchTopic {
+            topic: (*name).to_owned(),
+            partitions: partitions.iter().map(partition).collect(),
+            ..FetchTopic::default()
+        });
+        let request = FetchRequest {
+            session_epoch,
+            topics: topics.collect(),
+            forgotten_topics_data: vec![ForgottenTopic {
+                topic: "a".to_owned(),
+                partitions: forgotten.to_vec(),
+                ..ForgottenTopic::default()
+            }],
+            ..FetchRequest::default()
+        };
+        let topics = params(request, 12).topics.into_iter();
+        topics
+            .map(|one| {
+                (
+                    one.topic.to_string(),
+                    one.partitions
+                        .iter()
+                        .map(|one| one.partition.get())
+                        .collect(),
+                )
+            })
+            .collect()
+    }
+
+    /// Repeating a partition in a small request must not keep a network thread busy.
+    #[test]
+    fn duplicate_partitions_in_a_request_are_dropped() {
+        let of = |name: &str, partitions: &[u32]| (name.to_owned(), partitions.to_vec());
+        let request = requested(
+            NO_SESSION,
+            &[("a", &[2, 0, 2]), ("b", &[2]), ("a", &[0, 1])],
+            &[],
+        );
+        assert_eq!(request, [of("a", &[2, 0]), of("b", &[2]), of("a", &[1])]);
+        for partitions in [&[0, 1][..], &[0, 1, 1], &[0, 1, 0]] {
+            assert_eq!(
+                requested(NO_SESSION, &[("a", partitions)], &[]),
+                [of("a", &[0, 1])]
+            );
+        }
+    }
+
+    #[test]
+    fn a_partition_that_is_both_named_and_forgotten_leaves_only_an_existing_session() {
+        for (epoch, expected) in [
+            (NO_SESSION, vec![0, 1]),
+            (NEW_SESSION, vec![0, 1]),
+            (1, vec![1]),
+        ] {
+            assert_eq!(
+                requested(epoch, &[("a", &[0, 1])], &[0]),
+                [("a".to_owned(), expected)]
+            );
+        }
+    }
 }

@@ -32,8 +32,9 @@ use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
 use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
 use crate::api::Answer;
-use crate::api::coordinated::ask_one_in_transaction;
+use crate::api::groups::{delete_offsets_classic, fetch_offsets_classic};
 use crate::cluster::lease;
+use crate::service::transactions::{TransactionRules, ask_one_in_transaction};
 use crate::shared::coordinators::Coordinators;
 
 /// Longest text beside a committed offset, in bytes.
@@ -78,7 +79,7 @@ pub(super) async fn commit(
     handlers: &Handlers,
     group_id: String,
     committer: Committer,
-    transaction: Option<m::CommitInTransaction>,
+    transaction: Option<(m::CommitInTransaction, TransactionRules)>,
     plan: &Plan<Committed>,
 ) -> Result<Vec<Vec<m::GroupPartitionResult>>, ErrorCode> {
     let removed = plan.request(
@@ -115,10 +116,9 @@ pub(super) async fn commit(
     let request = m::OffsetCommitRequest {
         group_id: group_id.clone(),
         member,
-        transaction,
+        transaction: transaction.as_ref().map(|(named, _)| named.clone()),
         topics,
     };
-    let transaction = request.transaction.clone();
     let request = GroupRequest::CommitClassic {
         request,
         removed,
@@ -126,11 +126,10 @@ pub(super) async fn commit(
         verified_from: transaction.as_ref().map(|_| lease::now()),
     };
     let committed = match &transaction {
-        Some(transaction) => {
+        Some((transaction, rules)) => {
             let shared = &handlers.shared;
-            let transaction = (transaction, handlers.peer.transactions);
             let groups = Coordinators::groups;
-            ask_one_in_transaction(shared, groups, &group_id, request, transaction).await
+            ask_one_in_transaction(shared, groups, &group_id, request, transaction, *rules).await
         }
         None => handlers.ask_group(&group_id, request, Duration::ZERO).await,
     };
@@ -330,7 +329,7 @@ async fn fetch(
         groups: vec![asked],
         stable_only,
     };
-    let found = match handlers.ask(request).await {
+    let found = match handlers.ask_with(fetch_offsets_classic, request).await {
         Ok(mut found) => found.groups.pop().ok_or(ErrorCode::Internal),
         Err(refusal) => Err(refusal.code),
     };
@@ -440,7 +439,7 @@ impl Translate for OffsetDeleteRequest {
             group_id: self.group_id,
             topics: plan.partitions(),
         };
-        call.translated::<Self, _>(request, move |result| {
+        call.translated_with::<Self, _>(delete_offsets_classic, request, move |result| {
             let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             if let Err(error) = results {
                 return OffsetDeleteResponse {
@@ -514,7 +513,7 @@ mod tests {
         };
         let response = match answer {
             Answer::Now(response) => response,
-            Answer::Later(work, _) => tokio::time::timeout(Duration::from_secs(60), work)
+            Answer::Later(work) => tokio::time::timeout(Duration::from_secs(60), work)
                 .await
                 .unwrap(),
             other => panic!("{other:?}"),

@@ -45,7 +45,7 @@ use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::acls::authorized_operations;
-use super::cluster::{Entrance, endpoints, node_number};
+use super::cluster::{endpoints, node_number};
 use super::{Deferred, Handlers, epoch_number, known};
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::coordinators::ask_one;
@@ -109,7 +109,7 @@ impl Deferred for FindCoordinatorRequest {
                 "only groups and transactional ids have coordinators",
             )),
         };
-        let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
+        let brokers = endpoints(&handlers.shared, &handlers.entrance).into_iter();
         let brokers: HashMap<i32, _> = brokers.map(|broker| (broker.node_id, broker)).collect();
         let coordinator = |key: String, node: Result<NodeId, (i16, Option<String>)>| {
             let node = node.and_then(|node| {

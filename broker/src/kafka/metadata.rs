@@ -106,7 +106,7 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         Some(names) if request.allow_auto_topic_creation => create_missing(handlers, names).await,
         _ => Vec::new(),
     };
-    let entrance = Entrance::of(&handlers.peer);
+    let entrance = handlers.entrance.clone();
     let active = endpoints(shared, &entrance);
     let nodes: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
     let failed_ones = endpoints_with_failed(shared, &entrance, FAILED_LISTED).into_iter();
@@ -304,6 +304,7 @@ mod tests {
     use crate::EmbeddedBroker;
     use crate::api::Peer;
     use crate::api::compacted_topic_tests::create;
+    use crate::kafka::KafkaConnection;
     use crate::kafka::test_client::{frame_in, send_frame};
 
     /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.
@@ -312,10 +313,7 @@ mod tests {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let (index, image) = shared.metadata.with_index();
-        let entrance = Entrance::of(&Peer {
-            kafka_listener: Some(Arc::from("kafka")),
-            ..Peer::default()
-        });
+        let entrance = Entrance::of(&Peer::default(), &KafkaConnection::new("kafka"));
         let change = |fenced, shutting_down| {
             let broker_epoch = image.broker(shared.node_id).unwrap().epoch().unwrap();
             let changed = MetadataRecord::BrokerChanged {
@@ -360,9 +358,10 @@ mod tests {
             ..MetadataRequest::default()
         };
         let answer = send_frame(shared, Peer::default(), frame_in(12, &request));
-        let Answer::Later(mut answer, _) = answer else {
+        let Answer::Later(answer) = answer else {
             panic!("{answer:?}");
         };
+        let mut answer = answer.into_future();
         let early = answer.as_mut().now_or_never();
         shared.metadata.publish(index, image);
         let answer = match early {

@@ -21,6 +21,8 @@ use highwater_protocol::messages as m;
 use super::partitions::{Topic, Use, by_topic};
 use super::{Call, Translate, epoch_number, known, offset_number};
 use crate::api::Answer;
+use crate::api::delete_records::delete_live_records;
+use crate::api::list_offsets::list_final_offsets;
 use crate::shared::Shared;
 
 /// In place of a time: the first offset on the leader's disk, and the last one in the store.
@@ -164,7 +166,7 @@ impl Translate for ListOffsetsRequest {
             ),
         };
         let shared = Arc::clone(call.shared);
-        call.translated::<Self, _>(request, move |result| {
+        call.translated_with::<Self, _>(list_final_offsets, request, move |result| {
             let results = by_topic(result.map(|found| found.topics), |topic| {
                 let results = match is_bounded {
                     true => below_last_stable(topic.partitions),
@@ -286,7 +288,7 @@ impl Translate for DeleteRecordsRequest {
                 },
             ),
         };
-        call.translated::<Self, _>(request, move |result| {
+        call.translated_with::<Self, _>(delete_live_records, request, move |result| {
             let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             let topics = plan.respond(
                 results,

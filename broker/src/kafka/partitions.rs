@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::{Call, Handlers};
 use crate::access::Rights;
+use crate::shared::topic_ref::TopicRef;
 
 /// A topic as the client has named it: one of the two is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,10 +22,6 @@ pub(super) struct Topic {
 }
 
 impl Topic {
-    pub(super) fn key(&self) -> (&str, Uuid) {
-        (&self.name, self.id)
-    }
-
     pub(super) const fn new(name: String, id: Uuid) -> Self {
         Self { name, id }
     }
@@ -42,17 +39,19 @@ impl Topic {
         };
         found.map(|topic| topic.id).ok_or(error)
     }
+}
 
-    /// The id, if the topic exists and the client may read it. A refusal is neither counted nor logged.
-    pub(super) fn find_readable(
-        &self,
-        image: &ClusterImage,
-        rights: &Rights<'_>,
-    ) -> Option<TopicId> {
-        let topic = image.topic_by_id(self.find(image).ok()?)?;
-        let resource = (ResourceKind::Topic, topic.name.as_str());
-        rights.may(AclOperation::Read, resource).then_some(topic.id)
+/// The topic that a client has named in one of two ways.
+pub(super) fn topic_ref(name: String, id: Uuid) -> TopicRef {
+    match id.is_nil() {
+        true => TopicRef::Name(name),
+        false => TopicRef::Id(TopicId::from_bytes(id.into_bytes())),
     }
+}
+
+/// A negative index becomes a number that no partition has, and keeps its bits for the response.
+pub(super) const fn partition_id(index: i32) -> PartitionId {
+    PartitionId::new(index.cast_unsigned())
 }
 
 /// What a client does with the topics of a request.
@@ -175,13 +174,9 @@ impl<P> Plan<P> {
         self
     }
 
-    /// Memory of the plan, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        let topics = self.topics.iter().map(|planned| {
-            let partitions = planned.partitions.len() * size_of::<(i32, P)>();
-            size_of::<PlannedTopic<P>>() + planned.topic.name.len() + partitions
-        });
-        topics.sum()
+    /// Whether some topics do not exist, or are refused.
+    pub(super) fn has_unknown(&self) -> bool {
+        self.topics.iter().any(|planned| planned.found.is_err())
     }
 
     /// Whether the client may not use some topics.
@@ -189,11 +184,6 @@ impl<P> Plan<P> {
         self.topics
             .iter()
             .any(|planned| planned.found == Err(ErrorCode::NotAuthorized))
-    }
-
-    /// Whether some topics do not exist, or are refused.
-    pub(super) fn has_unknown(&self) -> bool {
-        self.topics.iter().any(|planned| planned.found.is_err())
     }
 
     /// Takes partitions out of the plan. Returns the position of the topic and the number of each.
@@ -221,22 +211,6 @@ impl<P> Plan<P> {
             let found = topic.find(image).ok().and_then(|id| image.topic_by_id(id));
             found.is_some_and(|topic| number(index).and_then(|at| topic.partition(at)).is_none())
         })
-    }
-
-    /// The same partitions, with a part of what the client says about them.
-    pub(super) fn map<Q>(self, part: impl Fn(&P) -> Q) -> Plan<Q> {
-        let topics = self.topics.into_iter().map(|planned| PlannedTopic {
-            topic: planned.topic,
-            found: planned.found,
-            partitions: planned
-                .partitions
-                .into_iter()
-                .map(|(index, asked)| (index, part(&asked)))
-                .collect(),
-        });
-        Plan {
-            topics: topics.collect(),
-        }
     }
 
     /// The request to the handlers, without the topics that do not exist.

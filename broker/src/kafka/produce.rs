@@ -1,217 +1,207 @@
-//! Produce: appends record batches, which are not copied.
+//! Produce in Kafka's protocol: decodes the request, calls [the service](crate::service::produce), and encodes its result.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
 use highwater_kafka::error::codes::{
-    INVALID_REQUIRED_ACKS, NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER,
+    INVALID_REQUIRED_ACKS, NONE, NOT_LEADER_OR_FOLLOWER, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 };
 use highwater_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
 };
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, PartitionId};
-use highwater_protocol::messages as m;
-use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
-use highwater_protocol::transaction_record::TransactionVersion;
-use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
+use highwater_protocol::ids::{PartitionId, Timestamp};
+use highwater_protocol::messages::Acks;
+use highwater_protocol::record_batch::BatchHeader;
 
-use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic, Use};
-use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
-use crate::api::append_times::AppendTimes;
-use crate::api::gaps::Gaps;
-use crate::api::{Answer, Response, translated};
+use super::partitions::{Topic, partition_id, topic_ref};
+use super::transactions::transaction_rules;
+use super::{Call, Recipient, Translate, offset_number, throttle_time, uuid};
+use crate::api::{Answer, Response};
+use crate::service::produce::{
+    Malformed, PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, Producer,
+    TransactionParams, produce,
+};
 use crate::service::refusal;
+use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::topic_ref::TopicRef;
 
-/// The first version whose clients leave it to the broker to add partitions to a transaction.
-const VERSION_TWO_FROM: i16 = 12;
+/// The first version whose clients leave it to the broker to add partitions to a transaction (KIP-890).
+const TRANSACTION_VERSION_TWO_FROM: i16 = 12;
 
-const AFTER_GAP: &str = "an earlier batch of the producer was refused";
-
-/// The transactional id, which counts only if a batch is part of a transaction. Erlang's clients always send an empty one.
-pub(super) fn transactional_id(request: &ProduceRequest) -> Option<&str> {
-    let id = request.transactional_id.as_deref()?;
-    let topics = request.topic_data.iter();
-    let partitions = topics.flat_map(|topic| &topic.partition_data);
-    let mut headers =
-        partitions.filter_map(|asked| BatchHeader::parse(asked.records.as_ref()?).ok());
-    headers.any(|header| header.is_transactional).then_some(id)
-}
+/// Kafka's timeout bounds only the wait for followers, so it may be 0.
+const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 impl Translate for ProduceRequest {
     fn answer(self, call: Call<'_>) -> Answer {
-        let (to, client) = (call.to, call.peer.remote);
-        let transactional_id = transactional_id(&self).map(str::to_owned);
-        let is_silent = self.acks == 0;
-        let topics = self.topic_data.into_iter().map(|topic| {
-            let partitions = topic.partition_data.into_iter();
-            let partitions =
-                partitions.map(|asked| (asked.index, asked.records.unwrap_or_default()));
-            (Topic::new(topic.name, topic.topic_id), partitions)
-        });
-        let mut plan = call.plan(Use::Translated(m::AclOperation::Write), topics);
+        let (to, is_silent) = (call.to, self.acks == 0);
         let acks = match self.acks {
-            -1 => m::Acks::All,
+            -1 => Acks::All,
             // With 0 there is no response, but an error closes the connection: nothing else makes such a client look for
             // the new leader.
-            0 | 1 => m::Acks::Leader,
-            _ => {
-                let invalid = refusal(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
-                let refused = plan.respond_with_topics(
-                    Err::<Vec<Vec<()>>, _>(invalid.code),
-                    |topic, index, _, _| {
-                        count(call.shared, topic, client, &invalid);
-                        failed(index, INVALID_REQUIRED_ACKS, None)
-                    },
-                    of_topic,
-                );
-                return call.now::<Self>(&response(refused));
-            }
+            0 | 1 => Acks::Leader,
+            _ => return refuse_acks(self, call),
         };
-        let gaps = Arc::clone(&call.peer.gaps);
-        let held_back = hold_back(call.shared, client, &mut plan, &mut gaps.lock());
-        call.peer.has_unappended |= plan.has_unknown();
-        let request = m::ProduceRequest {
-            acks,
-            timeout_ms: u32::try_from(self.timeout_ms).unwrap_or(0),
-            topics: plan.request(
-                |partition, records| m::ProducePartition {
-                    partition,
-                    leader_epoch: None,
-                    records: records.clone(),
-                },
-                |topic_id, partitions| m::ProduceTopic {
-                    topic_id,
-                    partitions,
-                },
-            ),
-            transactional_id,
+        let (gaps, entrance) = (Arc::clone(&call.connection.gaps), call.entrance());
+        let producer = Producer {
+            gaps: Some(Arc::clone(&gaps)),
+            ..call.peer.producer()
         };
-        // The records must not stay in memory until they are acknowledged.
-        let plan = plan.map(producer);
-        let held = plan.bytes() + size_of_val(&held_back[..]);
-        // Clients before KIP-890 have added the partitions to their transaction already.
-        let version = match to.version {
-            ..VERSION_TWO_FROM => TransactionVersion::One,
-            VERSION_TWO_FROM.. => TransactionVersion::Two,
-        };
-        call.peer.transactions = version;
-        let append_times = Arc::new(AppendTimes::default());
-        call.peer.append_times = Some(Arc::clone(&append_times));
-        let entrance = Entrance::of(call.peer);
-        translated(
-            call.shared,
-            call.peer,
-            held,
-            request,
-            move |shared, result| {
-                let throttle_ms = result.as_ref().map_or(0, |response| response.throttle_ms);
-                let mut gaps = gaps.lock();
-                let mut responses = translate(shared, (to, client), plan, &mut gaps, result);
-                for (topic, index) in held_back {
-                    responses[topic].partition_responses.push(behind_gap(index));
-                }
-                if !is_silent {
-                    tell_append_times(shared, &append_times, &mut responses);
-                    let mut response = response(responses);
-                    response.throttle_time_ms = throttle_time(throttle_ms);
-                    let moved = moved(&mut response.responses);
-                    response.node_endpoints = name_leaders(shared, &entrance, moved);
-                    let mut response = to.respond::<Self>(shared, &response);
-                    response.closes = gaps.has_overflowed();
-                    return response;
-                }
-                let mut results = responses
-                    .iter()
-                    .flat_map(|topic| &topic.partition_responses);
-                match results.all(|result| result.error_code == NONE) {
+        let begun = produce(call.shared, producer, params(self, acks, to.version));
+        call.peer.time_slice_bytes += begun.decompressed_bytes;
+        let respond = move |shared: &Shared, produced: Produced| {
+            if is_silent {
+                let mut results = produced.topics.iter().flat_map(|topic| &topic.partitions);
+                return match results.all(|one| one.result.is_ok()) {
                     true => Response::none(),
                     false => Response::closing(),
-                }
-            },
-        )
-    }
-}
-
-/// Counts a refusal that the handler has not seen.
-#[cold]
-fn count(shared: &Shared, topic: &Topic, client: Option<SocketAddr>, refusal: &Refusal) {
-    if topic.id.is_nil() {
-        shared.metrics.batch_refused(&topic.name, client, refusal);
-    } else {
-        let id = topic.id.to_string();
-        shared.metrics.batch_refused(&id, client, refusal);
-    }
-}
-
-/// The partition, if this broker leads it.
-fn led(shared: &Shared, topic: &Topic, index: i32) -> Option<Arc<Partition>> {
-    let topic_id = topic.find(&shared.metadata.image()).ok()?;
-    let partition = known(index).map(PartitionId::new)?;
-    shared.leader((topic_id, partition), None).ok()
-}
-
-/// Producers report these times to the application in place of their own.
-fn tell_append_times(shared: &Shared, times: &AppendTimes, topics: &mut [TopicProduceResponse]) {
-    let times = times.take();
-    if times.is_empty() {
-        return;
-    }
-    let image = shared.metadata.image();
-    for of_topic in topics {
-        let topic = Topic::new(of_topic.name.clone(), of_topic.topic_id);
-        let Ok(topic_id) = topic.find(&image) else {
-            continue;
-        };
-        for result in &mut of_topic.partition_responses {
-            // A result with an error has no offset.
-            if let Some(partition) = known(result.index).map(PartitionId::new)
-                && let Some(offset) = known(result.base_offset).map(Offset::new)
-                && let Some(time) = times.get(&((topic_id, partition), offset))
-            {
-                result.log_append_time_ms = time.millis();
+                };
             }
-        }
+            let mut response = encode(shared, to, produced);
+            response.node_endpoints =
+                name_leaders(shared, &entrance, moved(&mut response.responses));
+            let mut response = to.respond::<Self>(shared, &response);
+            response.closes = gaps.lock().has_overflowed();
+            response
+        };
+        begun.produced.map(call.shared, respond).into()
     }
 }
 
-/// The producer of the first batch, if it is an idempotent one.
-fn producer(records: &Bytes) -> Option<ProducerStamp> {
-    BatchHeader::parse(records).ok()?.producer
-}
-
-/// Takes the batches that follow a gap out of the plan.
-fn hold_back(
-    shared: &Shared,
-    client: Option<SocketAddr>,
-    plan: &mut Plan<Bytes>,
-    gaps: &mut Gaps,
-) -> Vec<(usize, i32)> {
-    if gaps.is_empty() {
-        return Vec::new();
-    }
-    plan.remove(|topic, index, records| {
-        let is_held = producer(records)
-            .is_some_and(|batch| gaps.holds_back(topic.key(), index, batch))
-            && !led(shared, topic, index).is_some_and(|led| led.log().notices_gap_before(records));
-        if is_held {
-            let refused = refusal(ErrorCode::OutOfOrderSequence, AFTER_GAP);
-            count(shared, topic, client, &refused);
+fn params(request: ProduceRequest, acks: Acks, version: i16) -> ProduceParams {
+    let topics = request.topic_data.into_iter().map(|topic| {
+        let partitions = topic
+            .partition_data
+            .into_iter()
+            .map(|one| PartitionBatches {
+                partition: partition_id(one.index),
+                leader_epoch: None,
+                records: one.records.unwrap_or_default(),
+            });
+        TopicPartitions {
+            topic: topic_ref(topic.name, topic.topic_id),
+            partitions: partitions.collect(),
         }
-        is_held
-    })
+    });
+    let topics: Vec<_> = topics.collect();
+    // The id counts only if a batch is part of a transaction. Erlang's clients always send an empty one.
+    let transactional_id = request.transactional_id.filter(|_| {
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        partitions
+            .any(|one| BatchHeader::parse(&one.records).is_ok_and(|header| header.is_transactional))
+    });
+    ProduceParams {
+        acks,
+        timeout: Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)),
+        local_timeout_min: LOCAL_TIMEOUT_MIN,
+        // Kafka does, and some of its clients rely on that.
+        corrects_timestamps: true,
+        transaction: transactional_id.map(|transactional_id| TransactionParams {
+            transactional_id,
+            rules: transaction_rules(version >= TRANSACTION_VERSION_TWO_FROM),
+        }),
+        topics,
+    }
 }
 
-fn response(responses: Vec<TopicProduceResponse>) -> ProduceResponse {
-    ProduceResponse {
-        responses,
+#[cold]
+fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Answer {
+    let invalid = refusal(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
+    let responses = request.topic_data.into_iter().map(|topic| {
+        let name = topic_ref(topic.name.clone(), topic.topic_id).to_string();
+        let partitions = topic.partition_data.iter().map(|one| {
+            call.shared
+                .metrics
+                .batch_refused(&name, call.peer.remote, &invalid);
+            failed(one.index, INVALID_REQUIRED_ACKS, None)
+        });
+        TopicProduceResponse {
+            partition_responses: partitions.collect(),
+            name: topic.name,
+            topic_id: topic.topic_id,
+        }
+    });
+    let response = ProduceResponse {
+        responses: responses.collect(),
         ..ProduceResponse::default()
+    };
+    call.now::<ProduceRequest>(&response)
+}
+
+fn encode(shared: &Shared, to: Recipient, produced: Produced) -> ProduceResponse {
+    let responses = produced
+        .topics
+        .into_iter()
+        .map(|TopicPartitions { topic, partitions }| {
+            let of_partition = |one: &PartitionResult| match &one.result {
+                // Producers report the time of the append to the application in place of their own.
+                Ok(written) => PartitionProduceResponse {
+                    index: one.partition.get().cast_signed(),
+                    error_code: NONE,
+                    base_offset: offset_number(written.base_offset),
+                    log_start_offset: offset_number(written.log_start),
+                    log_append_time_ms: written.append_time.map_or(-1, Timestamp::millis),
+                    ..PartitionProduceResponse::default()
+                },
+                Err(error) => encode_error(shared, to, &topic, one.partition, error),
+            };
+            let partition_responses = partitions.iter().map(of_partition).collect();
+            let (name, id) = topic.into_parts();
+            TopicProduceResponse {
+                name,
+                topic_id: uuid(id),
+                partition_responses,
+            }
+        });
+    ProduceResponse {
+        responses: responses.collect(),
+        throttle_time_ms: throttle_time(produced.throttle_ms),
+        ..ProduceResponse::default()
+    }
+}
+
+#[cold]
+fn encode_error(
+    shared: &Shared,
+    to: Recipient,
+    topic: &TopicRef,
+    partition: PartitionId,
+    error: &ProduceError,
+) -> PartitionProduceResponse {
+    let (index, message) = (partition.get().cast_signed(), || {
+        Some(error.message().to_owned())
+    });
+    let code = match error {
+        ProduceError::TransactionalIdNotAuthorized(_) => {
+            return failed(index, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, None);
+        }
+        // All clients retry after this code, and know that nothing was appended.
+        ProduceError::AfterGap => return failed(index, NOT_LEADER_OR_FOLLOWER, message()),
+        // Clients repeat a batch after `CorruptBatch` until their time is over, and all later batches wait. So a batch that was
+        // written wrongly gets the final error that Kafka gives it.
+        ProduceError::Malformed {
+            fault: Malformed::Content,
+            ..
+        } => ErrorCode::InvalidBatch,
+        ProduceError::Malformed {
+            fault: Malformed::OffsetDeltas {
+                is_compressed: true,
+            },
+            ..
+        } => ErrorCode::Internal,
+        error => error.code(),
+    };
+    // Kafka has no message for what it refuses without a look at a topic.
+    if matches!(error, ProduceError::Topic(_)) || code == ErrorCode::UnknownTopicId || index < 0 {
+        return failed(index, to.code::<ProduceRequest>(code), None);
+    }
+    PartitionProduceResponse {
+        record_errors: record_errors(error),
+        log_start_offset: log_start(shared, topic, partition, code),
+        ..failed(index, to.code::<ProduceRequest>(code), message())
     }
 }
 
@@ -230,85 +220,8 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
     })
 }
 
-/// The results for the client. Refusals open gaps, and acknowledgements close them.
-fn translate(
-    shared: &Shared,
-    (to, client): (Recipient, Option<SocketAddr>),
-    plan: Plan<Option<ProducerStamp>>,
-    gaps: &mut Gaps,
-    result: Result<m::ProduceResponse, Refusal>,
-) -> Vec<TopicProduceResponse> {
-    let code = |error| to.code::<ProduceRequest>(error);
-    let (results, message) = match result {
-        Ok(response) => {
-            let topics = response.topics.into_iter();
-            (Ok(topics.map(|topic| topic.partitions)), None)
-        }
-        Err(refusal) => (Err(refusal.code), Some(refusal.message)),
-    };
-    let of_partition =
-        |topic: &Topic, index, result: Result<m::ProducePartitionResult, ErrorCode>| match result {
-            Ok(result) if result.error == ErrorCode::None => PartitionProduceResponse {
-                index,
-                error_code: NONE,
-                base_offset: result.base_offset.map_or(-1, offset_number),
-                log_start_offset: result.log_start.map_or(-1, offset_number),
-                ..PartitionProduceResponse::default()
-            },
-            Ok(result) => PartitionProduceResponse {
-                record_errors: record_errors(&result),
-                log_start_offset: log_start(shared, topic, index, result.error),
-                ..failed(index, code(result.error), result.message)
-            },
-            Err(error) => {
-                let reason = match error {
-                    ErrorCode::NotAuthorized => "the client may not write to the topic",
-                    ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => {
-                        "the topic or the partition does not exist"
-                    }
-                    _ => message.as_deref().unwrap_or_default(),
-                };
-                count(shared, topic, client, &refusal(error, reason));
-                failed(index, code(error), message.clone())
-            }
-        };
-    plan.respond_with_topics(
-        results,
-        |topic, index, batch, result| {
-            let response = of_partition(topic, index, result);
-            let Some(batch) = batch else {
-                return response;
-            };
-            if response.error_code == NONE {
-                gaps.close(topic.key(), index, batch);
-                return response;
-            }
-            let is_behind_gap = response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
-                && gaps.is_open(topic.key(), index, batch);
-            gaps.open(topic.key(), index, batch);
-            match is_behind_gap {
-                true => behind_gap(index),
-                false => response,
-            }
-        },
-        of_topic,
-    )
-}
-
-fn of_topic(
-    topic: Topic,
-    partition_responses: Vec<PartitionProduceResponse>,
-) -> TopicProduceResponse {
-    TopicProduceResponse {
-        name: topic.name,
-        topic_id: topic.id,
-        partition_responses,
-    }
-}
-
 /// Kafka tells the log start with the errors that its log finds in a batch.
-#[cold]
-fn log_start(shared: &Shared, topic: &Topic, index: i32, error: ErrorCode) -> i64 {
+fn log_start(shared: &Shared, topic: &TopicRef, partition: PartitionId, error: ErrorCode) -> i64 {
     match error {
         ErrorCode::InvalidBatch
         | ErrorCode::KeyRequired
@@ -319,16 +232,17 @@ fn log_start(shared: &Shared, topic: &Topic, index: i32, error: ErrorCode) -> i6
         | ErrorCode::InvalidProducerEpoch
         | ErrorCode::InvalidTransactionState
         | ErrorCode::Internal => {
-            led(shared, topic, index).map_or(-1, |led| offset_number(led.log().log_start()))
+            let id = topic.find(&shared.metadata.image()).map(|topic| topic.id);
+            let led = id.and_then(|id| shared.leader((id, partition), None).ok());
+            led.map_or(-1, |led| offset_number(led.log().log_start()))
         }
         _ => -1,
     }
 }
 
 /// The records that caused an error. Clients tell the application which ones it can send again.
-#[cold]
-fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMessage> {
-    let message = match result.error {
+fn record_errors(error: &ProduceError) -> Vec<BatchIndexAndErrorMessage> {
+    let message = match error.code() {
         ErrorCode::KeyRequired => Some("the topic is compacted, and the record has no key"),
         ErrorCode::InvalidTimestamp => Some(
             "the record's timestamp is outside of message.timestamp.before.max.ms or message.timestamp.after.max.ms",
@@ -339,11 +253,8 @@ fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMe
         _ => None,
     };
     // The partition's message has the reason of the first record. Clients show only the message of the record.
-    let mut of_first = result
-        .message
-        .as_deref()
-        .filter(|_| result.error == ErrorCode::SchemaMismatch);
-    let rejected = result.rejected.iter();
+    let mut of_first = (error.code() == ErrorCode::SchemaMismatch).then(|| error.message());
+    let rejected = error.invalid_records().iter();
     rejected
         .map(|index| BatchIndexAndErrorMessage {
             batch_index: i32::try_from(*index).unwrap_or(i32::MAX),
@@ -352,12 +263,6 @@ fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMe
         .collect()
 }
 
-/// All clients retry after this code, and know that nothing was appended.
-fn behind_gap(index: i32) -> PartitionProduceResponse {
-    failed(index, NOT_LEADER_OR_FOLLOWER, Some(AFTER_GAP.to_owned()))
-}
-
-#[cold]
 fn failed(index: i32, error_code: i16, error_message: Option<String>) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,

@@ -10,7 +10,6 @@ use highwater_kafka::error::codes::{
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 };
 use highwater_kafka::messages as k;
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::AclOperation::{
     self, Alter, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -108,8 +107,10 @@ in_parts! {
     describe_topic_partitions::DescribeTopicPartitionsRequest,
     // The settings of brokers and groups are checked in `broker_configs.rs` and `group_configs.rs`; those of topics are translated.
     describe_configs::DescribeConfigsRequest,
-    // Translated.
+    // Checked by the service.
+    produce::ProduceRequest,
     fetch::FetchRequest,
+    // Translated.
     list_offsets::ListOffsetsRequest,
     offset_for_leader_epoch::OffsetForLeaderEpochRequest,
     delete_records::DeleteRecordsRequest,
@@ -144,36 +145,6 @@ impl Guarded for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
     fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
         let error_code = denied(rights, Alter, CLUSTER)?;
         Some(super::log_dirs::results(self, |_, _, _| error_code))
-    }
-}
-
-impl Guarded for k::produce::ProduceRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
-        use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
-        let error_code = as_producer(rights, super::produce::transactional_id(self)?)?;
-        let message = "the client may not write with its transactional id";
-        let denied = crate::service::refusal(ErrorCode::NotAuthorized, message);
-        let topics = self.topic_data.iter().map(|topic| {
-            for _ in &topic.partition_data {
-                rights.note_refused_batch(&topic.name, &denied);
-            }
-            let partitions = topic.partition_data.iter();
-            let partitions = partitions.map(|asked| PartitionProduceResponse {
-                index: asked.index,
-                error_code,
-                base_offset: -1,
-                ..PartitionProduceResponse::default()
-            });
-            TopicProduceResponse {
-                name: topic.name.clone(),
-                topic_id: topic.topic_id,
-                partition_responses: partitions.collect(),
-            }
-        });
-        Some(ProduceResponse {
-            responses: topics.collect(),
-            ..ProduceResponse::default()
-        })
     }
 }
 

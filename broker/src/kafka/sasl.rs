@@ -102,7 +102,7 @@ impl Translate for SaslAuthenticateRequest {
                 Err(refusal) => refuse(&shared, to.code::<Self>(refusal.code), refusal.message),
             }
         };
-        Answer::Later(Box::pin(answer), call.held)
+        Answer::later(answer, call.held)
     }
 }
 
@@ -120,5 +120,5 @@ pub(super) fn bare(
             Err(_) => Response::closing(),
         }
     };
-    Answer::Later(Box::pin(answer), frame.len())
+    Answer::later(answer, frame.len())
 }

@@ -28,13 +28,14 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::Topic;
 use super::topics::Refused;
 use super::{Call, Handlers, Translate, known, offset_number, throttle_time, uuid};
 use crate::api::Answer;
-use crate::api::surveys::{Lane, go_on_aside};
+use crate::api::queues::work::lease_isolating_suspects;
+use crate::resources::spawn::RequestClass;
+use crate::service::eventual::Eventual;
 use crate::shared::share_sessions::{CLOSE, OPEN, SessionKey};
 
 /// A request that gets nothing because of a limit is held this long, because clients repeat it at once.
@@ -55,7 +56,9 @@ impl Translate for ShareFetchRequest {
         let shared = call.shared;
         let answer = call.later::<Self>(respond(exchange));
         if is_large {
-            go_on_aside(shared, Lane::Consumers, answer)
+            Eventual::from(answer)
+                .continued_on_pool(shared, RequestClass::Consumers)
+                .into()
         } else {
             answer
         }
@@ -162,7 +165,10 @@ impl Exchange {
             group: queue.clone(),
             member: member_id.clone(),
         };
-        let (sessions, own) = (&call.shared.share_sessions, &mut call.peer.share_sessions);
+        let (sessions, own) = (
+            &call.shared.share_sessions,
+            &mut call.connection.share_sessions,
+        );
         let advanced = sessions.advance(own, key, epoch, |partitions| {
             partitions.extend(named.keys().filter(|_| is_fetch));
             // Their leases stay, as in Kafka: the application may still be at work on them.
@@ -277,7 +283,7 @@ impl Exchange {
         let result = tokio::select! {
             biased;
             () = self.session_ended.cancelled(), if records_max > 0 => return,
-            result = self.handlers.ask(request) => result,
+            result = self.handlers.ask_with(lease_isolating_suspects, request) => result,
         };
         let partitions = match result {
             Ok(leased) => {
@@ -319,7 +325,7 @@ impl Exchange {
                 leader: &mut one.current_leader,
             })
         });
-        let entrance = Entrance::of(&self.handlers.peer);
+        let entrance = self.handlers.entrance.clone();
         self.response.node_endpoints = name_leaders(&self.handlers.shared, &entrance, moved);
         let results = self.results.values_mut();
         let messages =

@@ -16,7 +16,6 @@
 
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hasher};
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -29,11 +28,16 @@ use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{AclOperation, QuotaLimit};
 use tokio::sync::Notify;
 
-use super::partitions::Topic;
-use super::{Call, Recipient, decoded, guarded, known};
+use super::cluster::Entrance;
+use super::fetch::{NO_SESSION, without_session};
+use super::partitions::topic_ref;
+use super::{Call, Recipient, decoded, known};
 use crate::access::Rights;
-use crate::api::{Answer, Peer, Response, WAIT_MS_MAX};
+use crate::api::{Answer, Peer, Response};
 use crate::auth::caller::Origin;
+use crate::service::eventual::Eventual;
+use crate::service::fetch::{self, WAIT_MS_MAX};
+use crate::service::topics::readable;
 use crate::shared::Shared;
 
 /// The size of a thread's table. Requests whose hashes have the same slot only share less often.
@@ -81,7 +85,7 @@ pub(super) fn answer(body: Reader, call: Call<'_>) -> Answer {
         && poll.admits(&body, &call)
     {
         let held = poll.held;
-        return Answer::Later(Box::pin(Guest::new(poll, call).respond()), held);
+        return Answer::later(Guest::new(poll, &call).respond(), held);
     }
     match Slot::with(hash, |slot| slot.repeats(hash, call.peer.connection)) {
         true => answer_as_host(hash, &body, call),
@@ -101,55 +105,43 @@ fn reader(body: Bytes, version: i16) -> Reader {
 
 /// Whether a fetch neither begins, continues nor closes a session.
 fn is_without_session(request: &FetchRequest) -> bool {
-    request.session_epoch == -1 && request.session_id <= 0
+    request.session_epoch == NO_SESSION && request.session_id <= 0
 }
 
 /// Answers a fetch, and lets guests join while it waits for new records. Readers of the disk or the tier keep their own turns.
 fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
-    let Call {
-        shared,
-        peer,
-        to,
-        origin,
-        api,
-        held: request_bytes,
-    } = call;
-    let version = to.version;
-    peer.began_long_poll = false;
-    let call = Call {
-        shared,
-        peer: &mut *peer,
-        to,
-        origin,
-        api,
-        held: request_bytes,
-    };
-    let (work, held) = match decoded::<FetchRequest>(reader(body.clone(), version), call) {
-        Answer::Later(work, held) if peer.began_long_poll => (work, held),
-        answer => return answer,
-    };
+    let (shared, version) = (call.shared, call.to.version);
     let request = read_body::<FetchRequest>(reader(body.clone(), version));
     let Some(request) = request.ok().filter(is_without_session) else {
-        return Answer::Later(work, held);
+        return decoded::<FetchRequest>(reader(body.clone(), version), call);
+    };
+    let mut pending = match without_session(
+        shared,
+        call.reader(),
+        call.to,
+        call.entrance(),
+        request.clone(),
+    ) {
+        (Eventual::Pending(pending), true) => pending,
+        (response, _) => return response.into(),
     };
     let poll = Arc::new(SharedPoll {
         shared: Arc::clone(shared),
-        listener: peer.kafka_listener.clone(),
+        listener: Arc::clone(&call.connection.listener),
         version,
         body: body.to_vec(),
         request,
-        held,
+        held: pending.held_bytes,
         outcome: OnceLock::new(),
         ended: Notify::new(),
     });
     Slot::with(hash, |slot| slot.poll = Arc::downgrade(&poll));
     let host = Host(poll);
-    let answer = async move {
-        let response = work.await;
+    pending.held_bytes += body.len() + call.held;
+    Answer::Later(pending.map(move |response| {
         host.publish(&response);
         response
-    };
-    Answer::Later(Box::pin(answer), held + body.len() + request_bytes)
+    }))
 }
 
 /// The long poll of a host.
@@ -157,7 +149,7 @@ fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
 struct SharedPoll {
     shared: Arc<Shared>,
     /// Decides to which followers a client can be sent.
-    listener: Option<Arc<str>>,
+    listener: Arc<str>,
     version: i16,
     /// A copy, because a slice would keep the host's receive buffer.
     body: Vec<u8>,
@@ -175,7 +167,7 @@ impl SharedPoll {
         self.outcome.get().is_none()
             && self.body == body
             && self.version == call.to.version
-            && self.listener == call.peer.kafka_listener
+            && self.listener == call.connection.listener
             && Arc::ptr_eq(&self.shared, call.shared)
             && (!self.checks_rights() || self.readable_topics(&call.rights()).is_some())
     }
@@ -188,7 +180,11 @@ impl SharedPoll {
     fn readable_topics(&self, rights: &Rights<'_>) -> Option<Vec<TopicId>> {
         let image = self.shared.metadata.published().load();
         let find = |asked: &FetchTopic| {
-            Topic::new(asked.topic.clone(), asked.topic_id).find_readable(&image, rights)
+            readable(
+                &image,
+                rights,
+                &topic_ref(asked.topic.clone(), asked.topic_id),
+            )
         };
         self.request.topics.iter().map(find).collect()
     }
@@ -232,33 +228,28 @@ impl Drop for Host {
     }
 }
 
-/// A fetch that waits for a host. It keeps the parts of its [`Peer`] that a fetch uses: a whole one takes many allocations.
+/// A fetch that waits for a host.
 struct Guest {
     poll: Arc<SharedPoll>,
     to: Recipient,
-    origin: Origin,
-    local: Option<SocketAddr>,
-    connection: u64,
-    /// Notified when other connections need the memory of this fetch.
-    hurried: Arc<Notify>,
+    reader: fetch::Reader,
+    entrance: Entrance,
 }
 
 impl Guest {
-    fn new(poll: Arc<SharedPoll>, call: Call<'_>) -> Self {
+    fn new(poll: Arc<SharedPoll>, call: &Call<'_>) -> Self {
         Self {
             poll,
             to: call.to,
-            origin: call.origin,
-            local: call.peer.local,
-            connection: call.peer.connection,
-            hurried: Arc::clone(&call.peer.waiting_fetches),
+            reader: call.reader(),
+            entrance: call.entrance(),
         }
     }
 
     async fn respond(self) -> Response {
         let is_hurried = tokio::select! {
             biased;
-            () = self.hurried.notified() => true,
+            () = self.reader.hurried.notified() => true,
             () = self.poll.until_ended() => false,
         };
         if let Some(response) = self.copy_response() {
@@ -275,7 +266,7 @@ impl Guest {
         let delivery = original.delivery()?;
         let response = original.for_other_fetch(to.correlation_id)?;
         // The broker may have been suspended since the host's check.
-        if !shared.lease.is_valid() || !self.poll.authorizes(&self.origin) {
+        if !shared.lease.is_valid() || !self.poll.authorizes(&self.reader.origin) {
             return None;
         }
         shared.metrics.delivered(delivery);
@@ -297,24 +288,14 @@ impl Guest {
             max_wait_ms,
             ..self.poll.request.clone()
         };
-        let mut peer = Peer {
-            local: self.local,
-            remote: self.origin.address,
-            connection: self.connection,
-            caller: Arc::clone(&self.origin.caller),
-            waiting_fetches: self.hurried,
-            kafka_listener: self.poll.listener.clone(),
-            ..Peer::default()
-        };
-        let call = Call {
-            shared: &self.poll.shared,
-            peer: &mut peer,
-            to: self.to,
-            origin: self.origin,
-            api: ApiKey::Fetch,
-            held: self.poll.held,
-        };
-        guarded(request, call)
+        let (response, _) = without_session(
+            &self.poll.shared,
+            self.reader,
+            self.to,
+            self.entrance,
+            request,
+        );
+        response.into()
     }
 }
 

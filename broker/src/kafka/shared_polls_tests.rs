@@ -81,7 +81,7 @@ fn send(world: &World, mut sender: Peer, request: &FetchRequest) -> Sent {
     let frame = encode_request(request, VERSION, correlation_id, "test").concat();
     let response = match send_frame(world.shared(), sender, Bytes::from(frame).slice(4..)) {
         Answer::Now(response) => std::future::ready(response).boxed(),
-        Answer::Later(response, _) => response,
+        Answer::Later(response) => response.into_future(),
         other => panic!("{other:?}"),
     };
     Sent {

@@ -7,9 +7,10 @@ use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_protocol::ids::TopicId;
 
 use crate::api::surveys::{
-    FEW_NAMES_BYTES, FEW_PARTITIONS_BYTES, Lane, SMALL_FETCH_BYTES, have_many_partitions,
+    FEW_NAMES_BYTES, FEW_PARTITIONS_BYTES, SMALL_FETCH_BYTES, have_many_partitions,
     may_fetch_many_offsets,
 };
+use crate::resources::spawn::RequestClass;
 use crate::shared::Shared;
 
 /// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
@@ -18,18 +19,18 @@ const FEW_OFFSETS_BYTES: usize = 64 << 10;
 /// The topics and partitions of a fetch of 1,000 partitions, with a topic for each.
 const SMALL_FETCH_ELEMENTS: usize = 2_000;
 
-/// The lane of a survey.
-pub(super) const fn lane(api: ApiKey) -> Lane {
+/// The class of a survey.
+pub(super) const fn class(api: ApiKey) -> RequestClass {
     match api {
         ApiKey::Metadata
         | ApiKey::ListOffsets
         | ApiKey::OffsetFetch
-        | ApiKey::OffsetForLeaderEpoch => Lane::Metadata,
+        | ApiKey::OffsetForLeaderEpoch => RequestClass::Metadata,
         ApiKey::AddPartitionsToTxn | ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => {
-            Lane::Commits
+            RequestClass::Commits
         }
-        ApiKey::Fetch => Lane::Consumers,
-        _ => Lane::Lists,
+        ApiKey::Fetch => RequestClass::Consumers,
+        _ => RequestClass::Lists,
     }
 }
 
@@ -99,9 +100,8 @@ fn asks_for_many(shared: &Shared, version: i16, rest: &Bytes) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::Ordering;
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
 
     use highwater_config::SecurityMode;
     use highwater_kafka::api::{read_response, read_start};
@@ -118,6 +118,7 @@ mod tests {
     use crate::api::test_requests::create_topic;
     use crate::api::{Peer, carry_out};
     use crate::kafka::test_client::{frame_in, send_frame};
+    use crate::kafka::{KafkaConnection, dispatch};
 
     #[tokio::test]
     async fn a_large_commit_is_not_handled_by_the_thread_that_has_read_it() {
@@ -179,14 +180,22 @@ mod tests {
             let (_, rest) = read_start(fetch(topics)).unwrap();
             assert_eq!(is_survey(shared, ApiKey::Fetch, VERSION, &rest), expected);
         }
-        let sender = Peer::default();
-        let last_session = Arc::clone(&sender.fetch_session);
-        let answer = send_frame(shared, sender, fetch(1_001));
+        let mut connection = KafkaConnection::new("kafka");
+        let answer = dispatch(
+            shared,
+            &mut Peer::default(),
+            &mut connection,
+            fetch(1_001),
+            Instant::now(),
+        );
         let response = tokio::time::timeout(Duration::from_secs(60), answer.into_response()).await;
         let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let (_, response) = read_response::<FetchRequest>(frame, VERSION, 10_000).unwrap();
         assert_ne!(response.session_id, 0);
-        assert_eq!(last_session.load(Ordering::Relaxed), response.session_id);
+        assert_eq!(
+            connection.fetch_session.load(Ordering::Relaxed),
+            response.session_id
+        );
         broker.shutdown().await.unwrap();
     }
 

@@ -18,7 +18,7 @@ use highwater_protocol::messages::AclOperation::Describe;
 use highwater_protocol::messages::ResourceKind::Topic;
 
 use super::acls::authorized_operations;
-use super::cluster::{Entrance, endpoints, node_number};
+use super::cluster::{endpoints, node_number};
 use super::metadata::wait_for_new_topics;
 use super::{Deferred, Handlers, epoch_number, uuid};
 
@@ -67,7 +67,7 @@ fn page(
         let names = names.filter(|&name| name >= start_name);
         names.partition(|&name| rights.check(Describe, (Topic, name)).is_ok())
     };
-    let active = endpoints(&handlers.shared, &Entrance::of(&handlers.peer));
+    let active = endpoints(&handlers.shared, &handlers.entrance);
     let reachable: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
 
     let mut response = DescribeTopicPartitionsResponse::default();

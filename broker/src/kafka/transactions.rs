@@ -47,10 +47,11 @@ use super::group_offsets::{Committed, Committer, commit, commit_response, remove
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
+use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
-use crate::api::{Answer, transactions as native};
 use crate::service::coordinators::ask_one;
 use crate::service::refusal;
+use crate::service::transactions::{self, TransactionRules, done};
 use crate::shared::coordinators::Coordinators;
 
 /// The longest time for which a request waits, for example until the last transaction of its producer has ended. Clients then
@@ -106,7 +107,7 @@ impl Call<'_> {
             response.closes = error == OUTDATED_CONNECTION;
             response
         };
-        Answer::Later(Box::pin(answer), self.held)
+        Answer::later(answer, self.held)
     }
 }
 
@@ -148,7 +149,7 @@ impl Handlers {
             request,
             HELD_MAX,
         );
-        native::done(in_time(reply).await)
+        done(in_time(reply).await)
     }
 }
 
@@ -196,7 +197,7 @@ async fn add(
     identity: m::ProducerIdentity,
     partitions: Vec<highwater_coordination::transactions::TopicPartition>,
 ) -> Result<(), Refusal> {
-    let (identity, version) = (native::identity(&identity), TransactionVersion::One);
+    let (identity, version) = (transactions::identity(&identity), TransactionVersion::One);
     let add = ProducerRequest::Add {
         identity,
         version,
@@ -324,7 +325,7 @@ async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, R
         false => TransactionVersion::One,
     };
     let end = ProducerRequest::End {
-        identity: native::identity(&identity),
+        identity: transactions::identity(&identity),
         version,
         result: match request.committed {
             true => TransactionResult::Commit,
@@ -360,12 +361,21 @@ async fn is_foreign_to(handlers: &Handlers, transactional_id: &str, id: Producer
     matches!(&described[..], [(_, Some(transaction))] if is_foreign(transaction, id))
 }
 
+/// What Kafka's clients expect. Those before KIP-890 have added the partitions to their transaction themselves.
+pub(super) const fn transaction_rules(is_version_two: bool) -> TransactionRules {
+    TransactionRules {
+        version: if is_version_two {
+            TransactionVersion::Two
+        } else {
+            TransactionVersion::One
+        },
+        reports_fencing: true,
+    }
+}
+
 impl Translate for TxnOffsetCommitRequest {
     fn answer(self, call: Call<'_>) -> Answer {
-        call.peer.transactions = match call.to.version {
-            ..VERSION_TWO_FROM => TransactionVersion::One,
-            VERSION_TWO_FROM.. => TransactionVersion::Two,
-        };
+        let rules = transaction_rules(call.to.version >= VERSION_TWO_FROM);
         let handlers = call.handlers();
         call.later::<Self>(async move {
             let topics = self.topics.into_iter().map(|topic| {
@@ -393,7 +403,7 @@ impl Translate for TxnOffsetCommitRequest {
                         epoch: self.generation_id,
                         instance_id: self.group_instance_id,
                     };
-                    let transaction = Some(transaction);
+                    let transaction = Some((transaction, rules));
                     commit(&handlers, self.group_id, committer, transaction, &plan).await
                 }
                 Err(refusal) => Err(refusal.code),

@@ -13,6 +13,7 @@ mod inbox;
 mod lockstep;
 pub(crate) mod memory_quotas;
 mod outbox;
+mod protocol;
 pub(crate) mod throttle;
 mod wire;
 
@@ -25,8 +26,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::OptionFuture;
-use highwater_kafka::api::ApiKey as KafkaKey;
-use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
@@ -40,21 +39,21 @@ use self::in_flight::InFlight;
 use self::inbox::Inbox;
 use self::lockstep::Lockstep;
 use self::outbox::Outbox;
+use self::protocol::Protocol;
 use self::throttle::Throttle;
 use self::wire::{Reader, Wire, Writer};
-use crate::api::login;
 use crate::api::nodes::is_removed;
-use crate::api::{self, Answer, Peer, Response};
+use crate::api::{Answer, Peer, Response, login};
 use crate::auth::certificates::Credential;
-use crate::kafka;
 use crate::net::handshake::linger;
 use crate::net::pace::{Direction, Pace};
 use crate::net::slots::Slot;
 use crate::resources::admission::{Budget, Reservation, Waiter};
+use crate::service::eventual::Barrier;
 use crate::shared::Shared;
 
 /// After this many bytes of requests, the task yields to the thread's other connections.
-const TURN_BYTES: usize = 1 << 20;
+const TIME_SLICE_BYTES: usize = 1 << 20;
 
 /// Interval at which a connection checks its time-outs and releases an unused buffer.
 const TICK: Duration = Duration::from_secs(2);
@@ -75,7 +74,7 @@ const DRAIN_GRACE: Duration = Duration::from_millis(20);
 
 /// Every request counts for this many bytes in addition to its own, because small requests cost
 /// time, too.
-const TURN_REQUEST_BYTES: usize = 4 << 10;
+const TIME_SLICE_REQUEST_BYTES: usize = 4 << 10;
 
 /// Finished responses are collected for one write up to this size. Beyond it they would only hold memory longer.
 const SHARED_WRITE_BYTES: usize = 4 << 10;
@@ -150,16 +149,14 @@ pub(crate) async fn serve(
         pending.release();
     }
     let (reader, writer) = wire::split(&mut wire.stream, wire.encryption.as_deref());
-    let kafka_listener = match dialect {
-        Dialect::Native | Dialect::Brokers => None,
-        // Its own copy: requests count references to it, and would otherwise contend for the counter.
-        Dialect::Kafka(listener) => Some(Arc::from(&*listener)),
-    };
+    let protocol = Protocol::of(&dialect);
     let mut connection = Connection {
         budget: shared.budgets.clients.clone(),
         inbox: Inbox::new(&shared, share),
         outbox: Outbox::default(),
-        in_flight: InFlight::new(kafka_listener.is_some()),
+        in_flight: InFlight::new(protocol.is_ordered()),
+        protocol,
+        barrier: None,
         postponed: None,
         throttle: Throttle::default(),
         all_overlap: false,
@@ -182,7 +179,6 @@ pub(crate) async fn serve(
             is_beyond_limits: slot.pending().is_some() && !is_node,
             is_encrypted: wire.encryption.is_some(),
             caller: Arc::new(caller),
-            kafka_listener,
             ..Peer::default()
         },
         credential: wire.credential,
@@ -249,11 +245,13 @@ struct Connection<'a> {
     inbox: Inbox,
     outbox: Outbox,
     in_flight: InFlight,
-    /// A request of a Kafka client that waits for the end of those before it.
+    protocol: Protocol,
+    /// Set while a request has not had its effects. No other begins meanwhile.
+    barrier: Option<Barrier>,
+    /// A request of an ordered protocol that waits for the end of those before it.
     postponed: Option<Bytes>,
     throttle: Throttle,
-    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
-    /// can leave a gap.
+    /// Whether a further append of an ordered protocol may begin, because all requests in flight are appends.
     all_overlap: bool,
     /// The bytes that had been sent when a produce request began to wait, until [`Self::send_quick_ack`].
     quick_ack_at: Option<u64>,
@@ -299,9 +297,8 @@ impl Connection<'_> {
         let mut draining = pin!(shared.draining.cancelled());
         let mut tick = pin!(tokio::time::sleep(TICK));
         let mut draining_since: Option<Instant> = None;
-        let mut turn_bytes = 0;
         loop {
-            let is_exhausted = match self.handle_frames(&mut turn_bytes) {
+            let is_exhausted = match self.handle_frames() {
                 Ok(is_exhausted) => is_exhausted,
                 Err(end) => {
                     // Send the error as far as the socket accepts it without waiting.
@@ -326,8 +323,8 @@ impl Connection<'_> {
                     return End::Draining;
                 }
             }
-            if turn_bytes >= TURN_BYTES {
-                turn_bytes = 0;
+            if self.peer.time_slice_bytes >= TIME_SLICE_BYTES {
+                self.peer.time_slice_bytes = 0;
                 // With a client that never pauses, the branches below are never reached.
                 self.follow_quotas();
                 if let Some(end) = self.distrust().or_else(|| self.check_login()) {
@@ -354,15 +351,12 @@ impl Connection<'_> {
             tokio::select! {
                 biased;
                 Some(first) = self.in_flight.next(), if !self.in_flight.is_empty() => {
-                    if let Err(end) = self.answer_finished(first, &mut turn_bytes) {
+                    if let Err(end) = self.answer_finished(first) {
                         let _ = self.outbox.write(&self.writer, self.shared);
                         return end;
                     }
                 }
-                Some(turns) = OptionFuture::from(self.peer.lent_turns.as_mut()) => {
-                    self.peer.lent_turns = None;
-                    self.peer.producer_turns = turns.unwrap_or_default();
-                }
+                Some(()) = OptionFuture::from(self.barrier.as_mut()) => self.barrier = None,
                 read = self.inbox.fill(&self.budget, &mut self.reader), if may_read => match read {
                     Ok(0) => self.on_half_close(),
                     Ok(bytes) => self.on_received(bytes),
@@ -400,12 +394,8 @@ impl Connection<'_> {
 
     /// Notes whether the client only fetches. A follower is no consumer, because producers wait for it.
     fn note_role(&self, frame: &[u8]) {
-        let fetch = match self.peer.kafka_listener {
-            Some(_) => KafkaKey::Fetch.number().to_be_bytes(),
-            None => Api::Fetch.code().to_be_bytes(),
-        };
         let client = self.peer.client.as_ref();
-        let is_consumer = frame.starts_with(&fetch)
+        let is_consumer = self.protocol.is_fetch(frame)
             && client.is_none_or(|client| client.node_id.is_none())
             && (self.in_flight.is_empty() || self.is_consumer.load(Ordering::Relaxed));
         self.is_consumer.store(is_consumer, Ordering::Relaxed);
@@ -427,15 +417,11 @@ impl Connection<'_> {
 
     /// Queues the response to a request in flight, and those that are ready with it: one sync or one fetch of a follower
     /// often finishes several requests.
-    fn answer_finished(
-        &mut self,
-        first: (Response, usize),
-        turn_bytes: &mut usize,
-    ) -> Result<(), End> {
+    fn answer_finished(&mut self, first: (Response, usize)) -> Result<(), End> {
         let mut finished = Some(first);
         while let Some((response, bytes)) = finished.take() {
             self.in_flight_bytes -= bytes;
-            *turn_bytes += response.held();
+            self.peer.time_slice_bytes += response.held();
             if let Some(caller) = self.peer.login.settle() {
                 self.peer.caller = caller;
                 self.admit();
@@ -453,14 +439,14 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Handles complete frames until none is left, too much is in flight, or this connection's turn
+    /// Handles complete frames until none is left, too much is in flight, or this connection's time slice
     /// is over. Returns whether no frame is left.
-    fn handle_frames(&mut self, turn_bytes: &mut usize) -> Result<bool, End> {
+    fn handle_frames(&mut self) -> Result<bool, End> {
         // The appends of small requests share one commit of the journal. No response is sent earlier anyway.
         let shared = self.shared;
         let mut gathering = shared.engine.gather();
         let mut is_exhausted = false;
-        while !is_exhausted && self.may_read() && *turn_bytes < TURN_BYTES {
+        while !is_exhausted && self.may_read() && self.peer.time_slice_bytes < TIME_SLICE_BYTES {
             let frame = match self.next_allowed() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
@@ -472,8 +458,7 @@ impl Connection<'_> {
                         FrameError::TooLarge { .. } => ErrorCode::FrameTooLarge,
                     };
                     let message = error.to_string();
-                    // Kafka's clients have no response that belongs to no request.
-                    if self.peer.kafka_listener.is_none() {
+                    if self.protocol.has_error_frames() {
                         self.outbox
                             .push(Response::error(code, &message, CorrelationId::ZERO));
                     }
@@ -482,17 +467,13 @@ impl Connection<'_> {
             };
             self.note_role(&frame);
             let frame_bytes = frame.len();
-            *turn_bytes += frame_bytes + TURN_REQUEST_BYTES;
+            self.peer.time_slice_bytes += frame_bytes + TIME_SLICE_REQUEST_BYTES;
             let is_before_hello = self.peer.client.is_none();
-            let dispatch = match self.peer.kafka_listener {
-                Some(_) => kafka::dispatch,
-                None => api::dispatch,
-            };
-            match dispatch(self.shared, &mut self.peer, frame, Instant::now()) {
+            match self.protocol.dispatch(self.shared, &mut self.peer, frame) {
                 Answer::Now(response) => {
                     // A small request can have a large response, which also takes time from other
                     // connections.
-                    *turn_bytes += response.held();
+                    self.peer.time_slice_bytes += response.held();
                     self.is_closing |= response.closes;
                     let held = response.held();
                     match self.in_flight.after_others(response) {
@@ -503,8 +484,10 @@ impl Connection<'_> {
                         }
                     }
                 }
-                Answer::Later(future, bytes) => {
-                    self.in_flight.push(future, bytes);
+                Answer::Later(mut pending) => {
+                    let bytes = pending.held_bytes;
+                    self.barrier = pending.barrier.take();
+                    self.in_flight.push(pending.into_future(), bytes);
                     self.in_flight_bytes += bytes;
                     self.adjust_reservation();
                     // Beside a quick commit, the ACK of a small request would cost more time than it saves.
@@ -524,8 +507,6 @@ impl Connection<'_> {
                 drop(gathering);
                 gathering = shared.engine.gather();
             }
-            self.all_overlap &= !std::mem::take(&mut self.peer.has_unappended);
-            *turn_bytes += std::mem::take(&mut self.peer.decompressed);
             if is_before_hello {
                 self.follow_introduction();
             }
@@ -550,7 +531,7 @@ impl Connection<'_> {
         let Some(client) = &self.peer.client else {
             return;
         };
-        if self.peer.kafka_listener.is_some() {
+        if !self.protocol.has_hello() {
             return self.limit_memory();
         }
         let is_broker = client.node_id.is_some();
@@ -573,7 +554,7 @@ impl Connection<'_> {
             || is_removed(self.shared, &self.peer.caller.principal)
         {
             self.inbox.accept(login::FRAME_BYTES_MAX);
-        } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
+        } else if self.peer.client.is_some() || !self.protocol.has_hello() {
             self.is_admitted = true;
             self.inbox.accept(self.peer.frame_bytes_max(self.shared));
             self.limit_memory();
@@ -602,7 +583,9 @@ impl Connection<'_> {
         let Some(frame) = self.next_frame()? else {
             return Ok(None);
         };
-        let passed = self.throttle.pass(self.shared, &mut self.peer, frame);
+        let passed = self
+            .throttle
+            .pass(self.shared, &mut self.peer, &self.protocol, frame);
         if let Some(notice) = self.throttle.notice(&self.peer) {
             self.outbox.push(notice);
         }
@@ -613,17 +596,19 @@ impl Connection<'_> {
         }))
     }
 
-    /// The next request, if it may begin. The requests of a Kafka client have effects in their order, so each one waits for
+    /// The next request, if it may begin. The requests of an ordered protocol have effects in their order, so each one waits for
     /// the end of the last; only produce requests overlap, because they append when they begin.
     fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
-        if self.peer.kafka_listener.is_none() {
+        if !self.protocol.is_ordered() {
             return self.inbox.next_frame();
         }
         let frame = match self.postponed.take() {
             Some(frame) => Some(frame),
             None => self.inbox.next_frame()?,
         };
-        let overlaps = frame.as_deref().is_some_and(kafka::may_overlap);
+        let overlaps = frame
+            .as_deref()
+            .is_some_and(|frame| self.protocol.is_append(frame));
         if self.in_flight.is_empty() || overlaps && self.all_overlap {
             self.all_overlap = overlaps;
             return Ok(frame);
@@ -685,7 +670,7 @@ impl Connection<'_> {
         let network = &self.shared.config.network;
         !self.is_closing
             && !self.peer.login.is_pending()
-            && self.peer.lent_turns.is_none()
+            && self.barrier.is_none()
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
             && self.shortage.is_none()

@@ -22,11 +22,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 use self::doorbell::Doorbell;
-use crate::api::surveys::Lane;
 use crate::net::connection::{self, Dialect};
 use crate::net::slots::Slot;
 use crate::resources::machine::cores;
-use crate::resources::spawn::{self, Aside, NETWORK_BLOCKING_THREADS};
+use crate::resources::spawn::{self, Aside, NETWORK_BLOCKING_THREADS, RequestClass};
 use crate::shared::Shared;
 
 /// Maximum number of connections that wait for their thread.
@@ -66,7 +65,7 @@ impl NetworkThread {
         stop: CancellationToken,
     ) -> io::Result<Self> {
         // Full lanes and consumers' cold reads together must leave threads for followers. Threads start only on demand.
-        let for_surveys = Lane::COUNT * Aside::survey_threads_max();
+        let for_surveys = RequestClass::COUNT * Aside::survey_threads_max();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder
             .enable_all()

@@ -171,8 +171,6 @@ impl Drop for Seat {
 pub(crate) struct Payers(Option<Arc<[Arc<Account>]>>);
 
 impl Payers {
-    pub(crate) const NONE: Self = Self(None);
-
     pub(crate) fn of(seats: &[Seat]) -> Self {
         Self((!seats.is_empty()).then(|| seats.iter().map(|seat| Arc::clone(&seat.0)).collect()))
     }

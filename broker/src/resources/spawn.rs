@@ -5,6 +5,7 @@
 
 mod aside;
 mod places;
+mod request_class;
 
 use std::any::Any;
 use std::io;
@@ -16,7 +17,8 @@ use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-pub(crate) use self::aside::Aside;
+pub(crate) use self::aside::{Aside, is_on_worker_pool};
+pub(crate) use self::request_class::{RequestClass, WorkerPools};
 
 /// The threads of each network thread for blocking work: reads of cold data and topic changes. Surveys have more on top.
 pub(crate) const NETWORK_BLOCKING_THREADS: usize = 16;

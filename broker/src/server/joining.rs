@@ -46,7 +46,7 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::{Limits, Machine};
 use crate::resources::quotas::Accounts;
-use crate::resources::spawn::{self, Aside};
+use crate::resources::spawn::{self, WorkerPools};
 use crate::server::cluster_tasks::ClusterTasks;
 use crate::server::opening::{Directory, advertised, pin};
 use crate::server::{StartError, blocking_step, open_store};
@@ -379,12 +379,7 @@ impl Joining {
             share_sessions: ShareSessions::new(limits.in_flight_bytes_max),
             kafka_peers: Default::default(),
             disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
-            surveys: Aside::for_surveys(),
-            large_metadata: Aside::for_surveys(),
-            large_commits: Aside::for_surveys(),
-            large_consumer_fetches: Aside::for_surveys(),
-            large_follower_fetches: Aside::for_surveys(),
-            large_produces: Aside::for_surveys(),
+            worker_pools: WorkerPools::new(),
             controller_client,
             metadata,
             partitions,

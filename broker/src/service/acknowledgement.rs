@@ -19,19 +19,52 @@ use crate::shared::Shared;
 /// Wait this much longer than the lease, whose end is counted in whole milliseconds.
 const LEASE_STEP: Duration = Duration::from_millis(2);
 
-/// Why an append without a lease is not acknowledged.
-pub(crate) const OVER_AFTER_APPEND: &str =
-    "this broker's lease has expired; the records were appended, but may be lost";
+/// Why appended records are not acknowledged. They may be committed all the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum AckError {
+    LeaseExpired,
+    /// The leadership in which they were appended has ended.
+    Deposed,
+    TimedOut,
+    NotEnoughReplicas,
+    /// The replica has gone offline, for this reason.
+    Offline(String),
+}
 
-/// Why an append of an earlier leadership is not acknowledged.
-pub(crate) const DEPOSED_AFTER_APPEND: &str =
-    "appended, but this broker no longer leads the partition; the records may be lost";
+impl AckError {
+    pub(crate) const fn code(&self) -> ErrorCode {
+        match self {
+            Self::LeaseExpired | Self::Deposed => ErrorCode::NotLeader,
+            Self::TimedOut => ErrorCode::RequestTimedOut,
+            Self::NotEnoughReplicas => ErrorCode::NotEnoughReplicasAfterAppend,
+            Self::Offline(_) => ErrorCode::PartitionOffline,
+        }
+    }
 
-/// Whether refused batches may be in the log all the same. For `NotLeader` only the message tells. It can come from a broker
-/// with another build, so the two texts above must not change.
-pub(crate) fn may_have_appended(refusal: &Refusal) -> bool {
-    refusal.code.may_have_committed()
-        || [OVER_AFTER_APPEND, DEPOSED_AFTER_APPEND].contains(&refusal.message.as_str())
+    pub(crate) fn message(&self) -> &str {
+        match self {
+            // Other brokers recognize these two by their text (`api/produce.rs`).
+            Self::LeaseExpired => {
+                "this broker's lease has expired; the records were appended, but may be lost"
+            }
+            Self::Deposed => {
+                "appended, but this broker no longer leads the partition; the records may be lost"
+            }
+            Self::TimedOut => {
+                "appended, but not acknowledged in time; the records may still be committed"
+            }
+            Self::NotEnoughReplicas => {
+                "appended, but the ISR has become smaller than min.insync.replicas; the records may still be committed"
+            }
+            Self::Offline(reason) => reason,
+        }
+    }
+}
+
+impl From<AckError> for Refusal {
+    fn from(error: AckError) -> Self {
+        refusal(error.code(), error.message())
+    }
 }
 
 /// An append that is not acknowledged yet.
@@ -48,7 +81,7 @@ pub(crate) struct Wait<P> {
 struct Ended<P> {
     /// Those that are acknowledged if the broker still has its lease.
     done: Vec<Wait<P>>,
-    failed: Vec<(P, Refusal)>,
+    failed: Vec<(P, AckError)>,
 }
 
 /// Waits until every append is acknowledged or has failed, until the deadline, or until this
@@ -61,7 +94,7 @@ pub(crate) async fn acknowledged<P: Copy>(
     shared: &Shared,
     mut waits: Vec<Wait<P>>,
     deadline: Instant,
-) -> Vec<(P, Refusal)> {
+) -> Vec<(P, AckError)> {
     let lease = &shared.lease;
     if let Some(last) = watched_first(&waits) {
         let marks = Arc::<DirtyKeys>::default();
@@ -97,7 +130,7 @@ async fn watch_each<P: Copy>(
     waits: Vec<Wait<P>>,
     mut ended: Ended<P>,
     mut deadline: Instant,
-) -> Vec<(P, Refusal)> {
+) -> Vec<(P, AckError)> {
     let marks = Arc::<DirtyKeys>::default();
     // A request may name a partition twice, hence the number.
     let mut waiting = BTreeMap::new();
@@ -123,10 +156,8 @@ async fn watch_each<P: Copy>(
             continue;
         }
         has_lapsed |= !lease.is_valid();
-        let (code, message) = if Instant::now() >= deadline {
-            let message =
-                "appended, but not acknowledged in time; the records may still be committed";
-            (ErrorCode::RequestTimedOut, message)
+        let error = if Instant::now() >= deadline {
+            AckError::TimedOut
         } else if lease.regained(deadline).await {
             // The lease was renewed in the meantime. A failing disk may block the thread that reports a log as offline.
             waiting.keys().for_each(|(key, _)| marks.mark(*key));
@@ -134,10 +165,10 @@ async fn watch_each<P: Copy>(
         } else {
             // The other appends do not wait for the lease again.
             deadline = Instant::now();
-            (ErrorCode::NotLeader, OVER_AFTER_APPEND)
+            AckError::LeaseExpired
         };
         let places = waiting.values().map(|(wait, _)| wait.place);
-        let failed = places.map(|place| (place, refusal(code, message)));
+        let failed = places.map(|place| (place, error.clone()));
         ended.failed.extend(failed);
         break;
     }
@@ -164,8 +195,7 @@ impl<P: Copy> Ended<P> {
     fn after_lapse(&mut self, has_lease: bool) {
         for wait in &self.done {
             if !has_lease || !wait.partition.has_led_since(wait.epoch) {
-                let over = refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND);
-                self.failed.push((wait.place, over));
+                self.failed.push((wait.place, AckError::LeaseExpired));
             }
         }
     }
@@ -176,30 +206,22 @@ impl<P> Wait<P> {
         self.partition.acknowledgement(self.epoch, self.when) == Acknowledgement::Done
     }
 
-    fn outcome(&self) -> Option<Result<(), Refusal>> {
+    fn outcome(&self) -> Option<Result<(), AckError>> {
         let acknowledgement = self.partition.acknowledgement(self.epoch, self.when);
         if acknowledgement == Acknowledgement::Done {
             return Some(Ok(()));
         }
-        let failed = |code, message: String| Some(Err(Refusal { code, message }));
         // A retired replica may have moved to another broker with the records, so it only says that it does not lead.
         if let Some(reason) = self.partition.offline_reason()
             && !self.partition.is_retired()
         {
-            return failed(ErrorCode::PartitionOffline, reason);
+            return Some(Err(AckError::Offline(reason)));
         }
         match acknowledgement {
             Acknowledgement::Done => Some(Ok(())),
             Acknowledgement::Waiting => None,
-            Acknowledgement::NotEnoughReplicas => failed(
-                ErrorCode::NotEnoughReplicasAfterAppend,
-                "appended, but the ISR has become smaller than min.insync.replicas; \
-                 the records may still be committed"
-                    .to_owned(),
-            ),
-            Acknowledgement::NotLeader => {
-                failed(ErrorCode::NotLeader, DEPOSED_AFTER_APPEND.to_owned())
-            }
+            Acknowledgement::NotEnoughReplicas => Some(Err(AckError::NotEnoughReplicas)),
+            Acknowledgement::NotLeader => Some(Err(AckError::Deposed)),
         }
     }
 }

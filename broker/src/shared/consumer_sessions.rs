@@ -8,14 +8,11 @@ mod session;
 use std::collections::HashMap;
 
 use highwater_coordination::moment::Moment;
-use highwater_kafka::error::codes::{
-    FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR, INVALID_FETCH_SESSION_EPOCH,
-};
 use highwater_protocol::principal::Principal;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-pub(crate) use self::session::{Asked, Circumstances, Session, Size, TopicRef};
+pub(crate) use self::session::{Circumstances, Session, Size};
 
 /// Every session of a partition adds to the cost of an append there.
 const SESSIONS_MAX: usize = 2000;
@@ -51,6 +48,18 @@ struct Slot {
     idle_from: Moment,
     /// `None` while a request has it, and after that request was abandoned.
     session: Option<Box<Session>>,
+}
+
+/// Why a request does not continue a session. Its client has to name all of its partitions again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionError {
+    /// It has ended, has outgrown the memory, or belongs to another principal.
+    NotFound,
+    WrongEpoch,
+    /// The request names its topics by id, and the session by name, or the other way round.
+    OtherTopicNaming,
+    /// The request has removed its last partition.
+    Emptied,
 }
 
 /// The sender of a request.
@@ -119,42 +128,45 @@ impl ConsumerSessions {
     /// Takes the session that a request continues, until [`Self::keep`].
     ///
     /// # Errors
-    /// Kafka's error code. The session stays as it is.
+    /// The session stays as it is after each of them.
     pub(crate) fn resume(
         &self,
         claim: Claim<'_>,
         id: i32,
         epoch: i32,
-    ) -> Result<Box<Session>, i16> {
+    ) -> Result<Box<Session>, SessionError> {
         let mut table = self.table.lock();
         let slot = table.slots.get_mut(&id);
         let slot = slot.filter(|slot| slot.belongs_to(claim.principal));
-        let slot = slot.ok_or(FETCH_SESSION_ID_NOT_FOUND)?;
+        let slot = slot.ok_or(SessionError::NotFound)?;
         if slot.next_epoch != epoch {
-            return Err(INVALID_FETCH_SESSION_EPOCH);
+            return Err(SessionError::WrongEpoch);
         }
         if slot.uses_topic_ids != claim.uses_topic_ids {
-            return Err(FETCH_SESSION_TOPIC_ID_ERROR);
+            return Err(SessionError::OtherTopicNaming);
         }
-        let session = slot.session.take().ok_or(INVALID_FETCH_SESSION_EPOCH)?;
+        let session = slot.session.take().ok_or(SessionError::WrongEpoch)?;
         slot.next_epoch = epoch.checked_add(1).unwrap_or(1);
         slot.idle_from = claim.until;
         Ok(session)
     }
 
-    /// Records the size of a session that a request has changed. Returns whether it goes on: it ends if it is empty, or has
-    /// no room.
-    pub(crate) fn resize(&self, session: &Session) -> bool {
+    /// Records the size of a session that a request has changed.
+    ///
+    /// # Errors
+    /// The session ends, because it is empty or has no room.
+    pub(crate) fn resize(&self, session: &Session) -> Result<(), SessionError> {
         let size = session.size();
         let mut table = self.table.lock();
-        let Some(slot) = table.remove(session.id()) else {
-            return false;
-        };
-        let goes_on = size.partitions > 0 && table.has_room(size, self.bytes_max);
-        if goes_on {
-            table.insert(session.id(), Slot { size, ..slot });
+        let slot = table.remove(session.id());
+        if size.partitions == 0 {
+            return Err(SessionError::Emptied);
         }
-        goes_on
+        let slot = slot
+            .filter(|_| table.has_room(size, self.bytes_max))
+            .ok_or(SessionError::NotFound)?;
+        table.insert(session.id(), Slot { size, ..slot });
+        Ok(())
     }
 
     /// Stores a session for its next request, unless it has ended meanwhile.

@@ -1,5 +1,5 @@
 //! Replication between followers and leaders, with the steps of the tasks in `broker/src/replication/replica_fetcher/` and
-//! `broker/src/api/fetch.rs` around `highwater_replica::fetcher` and `highwater_replica::fetch`, in the same order.
+//! `broker/src/service/fetch/long_poll.rs` around `highwater_replica::fetcher` and `highwater_replica::fetch`, in the same order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

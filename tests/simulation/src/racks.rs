@@ -155,7 +155,7 @@ impl Cluster {
 
     // ---- brokers ----
 
-    /// The steps of `broker/src/api/fetch.rs` for a request that does not wait.
+    /// The steps of `broker/src/service/fetch/long_poll.rs` for a request that does not wait.
     pub(crate) fn on_read_in_rack(&mut self, node: usize, from: Sender, read: RackRead) {
         let bytes_max = 500 + self.dice.below(4000) as u32;
         let request = read_request(read.key, read.offset, read.isolation, bytes_max);

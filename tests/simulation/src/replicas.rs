@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_replica::agreed_settings::AgreedSettings;
-use highwater_replica::fetch::{FetchSessions, Fetches, TierReads};
+use highwater_replica::fetch::{ConsumerNeeds, FetchSessions, Fetches, TierReads};
 use highwater_replica::following::{Following, Lane};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
@@ -91,7 +91,7 @@ impl Replicas {
             sessions: &self.sessions,
             bytes_max: FRAME_BYTES_MAX,
             lag_time_max: Duration::from_millis(plan.lag_ms),
-            skips_empty_batches: false,
+            needs: ConsumerNeeds::default(),
             tier: self
                 .tiering
                 .as_ref()

@@ -1,6 +1,6 @@
 //! Leaders let the coordinator of a transaction add their partition before the first records or offsets are written there,
-//! with the steps of `broker/src/api/produce/in_transaction.rs`, `broker/src/api/coordinated.rs` and
-//! `broker/src/api/verification.rs` in the same order.
+//! with the steps of `broker/src/service/produce/in_transaction.rs`, `broker/src/api/coordinated.rs` and
+//! `broker/src/service/transactions.rs` in the same order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

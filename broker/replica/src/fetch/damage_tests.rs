@@ -11,6 +11,7 @@ use highwater_storage::layout::{SegmentFileKind, segment_path};
 
 use super::Fetches;
 use super::tail_tests::request;
+use crate::fetch::ConsumerNeeds;
 use crate::test_replica::{Replica, batch, wait_for};
 
 /// A leader with three batches that are no longer fresh. One bit of the second has changed at this position within it.
@@ -51,7 +52,11 @@ fn no_reader_gets_a_record_that_has_changed_in_the_page_cache_while_there_is_ano
         let leader = with_changed_page(position);
         leader.log().set_has_other_copy(true);
         let fetches = Fetches {
-            skips_empty_batches: is_kafka,
+            needs: if is_kafka {
+                ConsumerNeeds::ALL
+            } else {
+                ConsumerNeeds::default()
+            },
             ..leader.fetches()
         };
         let result = fetch(&fetches, 0);
@@ -65,7 +70,7 @@ fn an_only_copy_refuses_a_kafka_client_just_the_batch_that_has_changed_in_the_pa
     let bytes = batch(1, "x").len();
     let leader = with_changed_page(bytes - 2);
     let fetches = Fetches {
-        skips_empty_batches: true,
+        needs: ConsumerNeeds::ALL,
         ..leader.fetches()
     };
     let served = [0, 0, 1, 2].map(|from| fetch(&fetches, from).records.len());

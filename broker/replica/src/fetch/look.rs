@@ -227,7 +227,7 @@ impl Found {
             return Ok(result);
         }
         let is_at_follower = route == Route::Follower;
-        if fetches.is_for_kafka_client() {
+        if fetches.needs.divergence {
             result.diverging = match divergence(&partition, asked) {
                 Ok(None) => None,
                 _ if is_at_follower => {
@@ -259,8 +259,8 @@ impl Found {
                 )
             },
             is_committed,
-            checks_batches: fetches.is_for_own_consumer() && !is_at_follower,
-            recheck: if fetches.is_for_kafka_client() {
+            checks_batches: fetches.verifies_checksums() && !is_at_follower,
+            recheck: if fetches.needs.verified_batches {
                 Recheck::Always
             } else {
                 Recheck::WithinAllowance
@@ -268,14 +268,14 @@ impl Found {
             is_at_follower,
             work: Work::History,
             may_wait: fetches.may_wait(),
-            skips: if fetches.skips_empty_batches {
+            skips: if fetches.needs.skipped_empty_batches {
                 SKIPS_MAX
             } else {
                 0
             },
             left,
             bytes_max: asked.bytes_max,
-            strictness: if fetches.is_for_kafka_client() {
+            strictness: if fetches.needs.strict_partition_limits {
                 Strictness::AnswerAndPartition
             } else {
                 Strictness::Answer

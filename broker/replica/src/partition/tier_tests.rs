@@ -17,7 +17,7 @@ use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
 
 use super::{Followed, Partition};
-use crate::fetch::{Fetch, Fetches, TierRead, TierReads};
+use crate::fetch::{ConsumerNeeds, Fetch, Fetches, TierRead, TierReads};
 use crate::test_replica::{
     Replica, broker_epoch, end_transaction, key, stamped, transactional, views,
 };
@@ -515,7 +515,11 @@ fn only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit() {
                 *asked = vec![asked[0].clone(); 3];
                 let fetches = Fetches {
                     tier: Some(&stored),
-                    skips_empty_batches: is_kafka_client,
+                    needs: if is_kafka_client {
+                        ConsumerNeeds::ALL
+                    } else {
+                        ConsumerNeeds::default()
+                    },
                     ..a.fetches()
                 };
                 let results = results(&a, fetches.answer(request, Moment::default()).unwrap());

@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
-use bytes::Bytes;
-use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId};
+use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages as m;
 use highwater_protocol::messages::AclOperation::{
-    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read,
 };
-use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
+use highwater_protocol::messages::ResourceKind::Topic;
 use highwater_replica::refusal::Refusal;
 
 use crate::access::parts::sift;
@@ -29,99 +28,19 @@ macro_rules! each_partition {
     };
 }
 
+/// The service checks the topics of a producer and of a consumer (`service/topics.rs`).
 impl Guarded for m::ProduceRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ProduceResponse> {
-        // Not the refusal of the whole request, which a request without acknowledgements must not get.
-        let transaction = match &self.transactional_id {
-            Some(id) => rights.check(Write, (TransactionalId, id)),
-            _ => Ok(()),
-        };
-        let refused = sift(
-            rights,
-            &mut self.topics,
-            |topic| {
-                transaction
-                    .clone()
-                    .and_then(|()| rights.check_topic(Write, topic.topic_id))
-                    .inspect_err(|refusal| {
-                        rights.note_refused_batch(&topic.topic_id.to_string(), refusal);
-                    })
-            },
-            each_partition!(
-                ProduceTopicResult,
-                ProducePartitionResult {
-                    base_offset: None,
-                    log_start: None,
-                    rejected: Vec::new()
-                }
-            ),
-        );
-        if self.topics.is_empty() {
-            self.transactional_id = None;
-        }
-        refused.into(|response| &mut response.topics)
-    }
-}
-
-fn unread(partition: PartitionId, refusal: &Refusal) -> m::FetchPartitionResult {
-    m::FetchPartitionResult {
-        partition,
-        error: refusal.code,
-        message: Some(refusal.message.clone()),
-        high_watermark: Offset::ZERO,
-        last_stable: Offset::ZERO,
-        log_start: Offset::ZERO,
-        diverging: None,
-        records: Bytes::new(),
-        settled_end: None,
-        time_floor: None,
-        aborted: Vec::new(),
+    fn guard(&mut self, _: &Rights<'_>) -> Guard<m::ProduceResponse> {
+        Ok(None)
     }
 }
 
 impl Guarded for m::FetchRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::FetchResponse> {
-        if let Some(replica) = &self.replica {
-            return rights.check_node(Some(replica.node_id)).map(|()| None);
+        match &self.replica {
+            Some(replica) => rights.check_node(Some(replica.node_id)).map(|()| None),
+            None => Ok(None),
         }
-        // A session has more topics than the request names. It reads them with a fetch without a session, which is checked here.
-        if self.session.is_some() {
-            return Ok(None);
-        }
-        let refused = sift(
-            rights,
-            &mut self.topics,
-            |topic| rights.check_topic(Read, topic.topic_id),
-            |topic, refusal| {
-                let partitions = topic
-                    .partitions
-                    .iter()
-                    .map(|asked| unread(asked.partition, &refusal));
-                m::FetchTopicResult {
-                    topic_id: topic.topic_id,
-                    partitions: partitions.collect(),
-                }
-            },
-        );
-        if !refused.is_empty() {
-            self.wait_ms_max = 0;
-        }
-        let checked_at = rights.index();
-        Ok(Some(Box::new(move |rights, response| {
-            // A fetch can wait for minutes. A caller that has lost the right meanwhile gets no records.
-            if rights.index() != checked_at {
-                for topic in &mut response.topics {
-                    if let Err(refusal) = rights.check_topic(Read, topic.topic_id) {
-                        let redirects = &mut response.redirects;
-                        redirects.retain(|redirect| redirect.topic_id != topic.topic_id);
-                        for result in &mut topic.partitions {
-                            *result = unread(result.partition, &refusal);
-                        }
-                    }
-                }
-            }
-            refused.merge(&mut response.topics);
-        })))
     }
 }
 

@@ -138,7 +138,7 @@ async fn a_long_poll_fetch_is_authorized_again_after_its_wait() {
     let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
         let answer = send(world.shared(), user(name), &world.fetch(1, 60_000));
-        assert!(matches!(answer, Answer::Later(..)));
+        assert!(matches!(answer, Answer::Later(_)));
         tokio::spawn(awaited(answer))
     });
     let filters = vec![rule("User:leaves").into()];
@@ -185,11 +185,11 @@ async fn authorization_errors_in_a_pending_response_count_toward_the_connections
     let request = frame(&new_topics(&names));
     let mut peer = peer(user(&name["User:".len()..]), None);
     let answer = dispatch(world.shared(), &mut peer, request.clone(), Instant::now());
-    let Answer::Later(_, held) = &answer else {
+    let Answer::Later(pending) = &answer else {
         panic!("{answer:?}");
     };
     // The decoded request counts as four times its size.
-    let for_refusals = held - 4 * (request.len() - 8);
+    let for_refusals = pending.held_bytes - 4 * (request.len() - 8);
     let bytes = awaited(answer).await.len();
     assert!(for_refusals > bytes, "{for_refusals} for {bytes}");
     world.broker.shutdown().await.unwrap();

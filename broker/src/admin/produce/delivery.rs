@@ -1,4 +1,4 @@
-//! Brings batches to the leaders of their partitions, as Produce requests of the caller with `acks=all`.
+//! Brings batches to the leaders of their partitions, with the caller's permissions and `acks=all`.
 //!
 //! The batches have no sequence numbers. So they are sent again only after a refusal which proves that nothing was appended,
 //! and one request never stores a record twice. If a leader names records as the cause, the others go again without them.
@@ -12,7 +12,7 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse, ProduceTopic,
+    Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceTopic,
 };
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
@@ -21,13 +21,15 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use super::batches::{Batches, Load, Place};
-use crate::api::{Peer, carry_out};
+use crate::api::produce::decode_error;
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
-use crate::service::acknowledgement::may_have_appended;
+use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
 use crate::service::refusal;
+use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::topic_ref::TopicRef;
 
 /// The pause before the first repetition. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -45,8 +47,8 @@ pub(super) struct Failed {
     pub(super) is_at_fault: bool,
 }
 
-/// The offset of the first record for a partition, or a refusal with the ascending indexes of the records that caused it.
-type Answer = Result<Offset, (Refusal, Vec<u32>)>;
+/// The offset of the first record for a partition.
+type Answer = Result<Offset, ProduceError>;
 type Answers = BTreeMap<PartitionId, Answer>;
 
 /// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
@@ -115,13 +117,13 @@ impl Delivery<'_> {
     fn by_leader(
         &self,
         pending: &BTreeMap<PartitionId, Load>,
-    ) -> BTreeMap<Option<NodeId>, Vec<ProducePartition>> {
+    ) -> BTreeMap<Option<NodeId>, Vec<PartitionBatches>> {
         let image = self.shared.metadata.image();
         let topic = image.topic_by_id(self.topic_id);
         let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (&partition, load) in pending {
             let leader = topic.and_then(|topic| topic.partition(partition)?.leader);
-            leaders.entry(leader).or_default().push(ProducePartition {
+            leaders.entry(leader).or_default().push(PartitionBatches {
                 partition,
                 leader_epoch: None,
                 records: load.records.clone(),
@@ -130,10 +132,11 @@ impl Delivery<'_> {
         leaders
     }
 
-    async fn send(&self, leader: Option<NodeId>, partitions: Vec<ProducePartition>) -> Answers {
+    async fn send(&self, leader: Option<NodeId>, partitions: Vec<PartitionBatches>) -> Answers {
         let asked: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
         let answer = match leader {
-            Some(leader) => self.produce(leader, partitions).await,
+            Some(leader) if leader == self.shared.node_id => self.produce_here(partitions).await,
+            Some(leader) => self.forward(leader, partitions).await,
             None if self.is_topic_deleted() => {
                 Err(refusal(ErrorCode::UnknownTopicId, "the topic was deleted"))
             }
@@ -142,72 +145,95 @@ impl Delivery<'_> {
                 "the partition has no leader; `highwater doctor` says why",
             )),
         };
-        let (topics, of_others) = match answer {
-            Ok(response) => {
-                let missing = "the leader's response lacks the partition";
-                (response.topics, refusal(ErrorCode::Internal, missing))
-            }
-            Err(refused) => (Vec::new(), refused),
+        let missing = refusal(
+            ErrorCode::Internal,
+            "the leader's response lacks the partition",
+        );
+        let (mut answers, of_others) = match answer {
+            Ok(answers) => (answers, missing),
+            Err(refused) => (Answers::new(), refused),
         };
-        let results = topics.into_iter().flat_map(|topic| topic.partitions);
-        let mut answers: Answers = results
-            .map(|result| (result.partition, answer_of(result)))
-            .collect();
         for partition in asked {
             answers
                 .entry(partition)
-                .or_insert_with(|| Err((of_others.clone(), Vec::new())));
+                .or_insert_with(|| Err(of_others.clone().into()));
         }
         answers
     }
 
-    async fn produce(
+    async fn produce_here(&self, partitions: Vec<PartitionBatches>) -> Result<Answers, Refusal> {
+        self.shared.check_serves_clients()?;
+        let producer = Producer {
+            origin: self.origin.clone(),
+            ..Producer::default()
+        };
+        let topic = TopicRef::Id(self.topic_id);
+        let params = ProduceParams::new(
+            Acks::All,
+            self.patience,
+            vec![TopicPartitions { topic, partitions }],
+        );
+        let began = Instant::now();
+        let produced = produce(self.shared, producer, params).wait().await;
+        self.shared
+            .metrics
+            .request_answered(Api::Produce, began.elapsed());
+        let results = produced?
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        Ok(results
+            .map(|one| (one.partition, one.result.map(|written| written.base_offset)))
+            .collect())
+    }
+
+    async fn forward(
         &self,
         leader: NodeId,
-        partitions: Vec<ProducePartition>,
-    ) -> Result<ProduceResponse, Refusal> {
+        partitions: Vec<PartitionBatches>,
+    ) -> Result<Answers, Refusal> {
+        let partitions = partitions.into_iter().map(|one| ProducePartition {
+            partition: one.partition,
+            leader_epoch: one.leader_epoch,
+            records: one.records,
+        });
         let request = ProduceRequest {
             acks: Acks::All,
             timeout_ms: u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX),
             topics: vec![ProduceTopic {
                 topic_id: self.topic_id,
-                partitions,
+                partitions: partitions.collect(),
             }],
             transactional_id: None,
         };
-        let origin = self.origin.clone();
-        if leader != self.shared.node_id {
-            let timeout = self.patience + TRANSIT;
-            let answer = forward(self.links, leader, Some(&origin), &request, timeout).await;
-            return answer.map_err(|error| refusal_of(leader, error));
-        }
-        let peer = Peer {
-            remote: origin.address,
-            caller: origin.caller,
-            ..Peer::default()
-        };
-        let began = Instant::now();
-        let answer = carry_out(self.shared, peer, request).await;
-        self.shared
-            .metrics
-            .request_answered(Api::Produce, began.elapsed());
-        answer
+        let timeout = self.patience + TRANSIT;
+        let response = forward(self.links, leader, Some(self.origin), &request, timeout).await;
+        let response = response.map_err(|error| refusal_of(leader, error))?;
+        let results = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        Ok(results
+            .map(|result| (result.partition, answer_of(result)))
+            .collect())
     }
 }
 
 /// Notes what an answer means for the records of a partition. Returns whether those that are left are sent again.
 fn settle(load: &mut Load, answer: Answer, places: &mut [Place]) -> bool {
-    let (refused, at_fault) = match answer {
+    let error = match answer {
         Ok(base) => {
             for (position, offset) in load.positions.iter().zip(base.get()..) {
                 places[*position].outcome = Ok(Offset::new(offset));
             }
             return false;
         }
-        Err(refused) => refused,
+        Err(error) => error,
     };
+    let mut at_fault = error.invalid_records().to_vec();
+    at_fault.sort_unstable();
     let failed = Failed {
-        refusal: Arc::new(refused),
+        refusal: Arc::new(error.to_refusal()),
         is_at_fault: !at_fault.is_empty(),
     };
     if failed.is_at_fault {
@@ -226,24 +252,21 @@ fn settle(load: &mut Load, answer: Answer, places: &mut [Place]) -> bool {
     for position in &load.positions {
         places[*position].outcome = Err(failed.clone());
     }
-    is_repeated(&failed.refusal)
+    is_repeated(&error)
 }
 
 /// A storage quota stays used up for longer than a request can wait.
-fn is_repeated(refused: &Refusal) -> bool {
-    refused.code.is_retriable()
-        && refused.code != ErrorCode::QuotaExceeded
-        && !may_have_appended(refused)
+fn is_repeated(error: &ProduceError) -> bool {
+    error.code().is_retriable()
+        && error.code() != ErrorCode::QuotaExceeded
+        && !error.may_have_appended()
 }
 
 fn answer_of(result: ProducePartitionResult) -> Answer {
-    if let (ErrorCode::None, Some(offset)) = (result.error, result.base_offset) {
-        return Ok(offset);
+    match (result.error, result.base_offset) {
+        (ErrorCode::None, Some(offset)) => Ok(offset),
+        _ => Err(decode_error(result)),
     }
-    let mut at_fault = result.rejected;
-    at_fault.sort_unstable();
-    let message = result.message.unwrap_or_default();
-    Err((refusal(result.error, message), at_fault))
 }
 
 fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
@@ -266,7 +289,7 @@ fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::acknowledgement::{DEPOSED_AFTER_APPEND, OVER_AFTER_APPEND};
+    use crate::service::acknowledgement::AckError;
 
     #[test]
     fn batches_from_http_are_sent_again_only_if_they_cannot_have_been_appended() {
@@ -276,17 +299,18 @@ mod tests {
                 reason: "reset".into(),
                 sent,
             };
-            refusal_of(NodeId::new(2), error)
+            ProduceError::Other(refusal_of(NodeId::new(2), error))
         };
+        let other = |code| ProduceError::Other(refusal(code, ""));
         for (refused, expected) in [
             (lost(false), true),
-            (refusal(ErrorCode::NotLeader, "broker 3 leads it"), true),
-            (refusal(ErrorCode::NotEnoughReplicas, ""), true),
+            (other(ErrorCode::NotLeader), true),
+            (other(ErrorCode::NotEnoughReplicas), true),
             (lost(true), false),
-            (refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND), false),
-            (refusal(ErrorCode::NotLeader, DEPOSED_AFTER_APPEND), false),
-            (refusal(ErrorCode::NotEnoughReplicasAfterAppend, ""), false),
-            (refusal(ErrorCode::RequestTimedOut, ""), false),
+            (ProduceError::Unacknowledged(AckError::LeaseExpired), false),
+            (ProduceError::Unacknowledged(AckError::Deposed), false),
+            (other(ErrorCode::NotEnoughReplicasAfterAppend), false),
+            (other(ErrorCode::RequestTimedOut), false),
         ] {
             assert_eq!(is_repeated(&refused), expected, "{refused:?}");
         }

@@ -47,8 +47,7 @@ impl Session {
         let peer = Peer {
             client: Some(Client {
                 name: CLIENT_NAME.to_owned(),
-                version: String::new(),
-                node_id: None,
+                ..Client::default()
             }),
             ..Peer::default()
         };

@@ -10,9 +10,9 @@ use highwater_protocol::api::{Api, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_response_header};
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::messages::MetadataRequest;
 use highwater_protocol::messages::{
-    AlterUserRequest, AuthenticateRequest, DeleteUserRequest, ScramHash, UserPresence,
+    AlterUserRequest, AuthenticateRequest, DeleteUserRequest, MetadataRequest, ScramHash,
+    UserPresence,
 };
 use highwater_security::pki::{Holder, Pki, YEAR, end_of};
 use highwater_security::sasl::write_bearer;
@@ -57,7 +57,7 @@ impl<'a> Visitor<'a> {
         assert!(!self.is_closed);
         let response = match dispatch(self.shared, &mut self.peer, frame, Instant::now()) {
             Answer::Now(response) => response,
-            Answer::Later(response, _) => response.await,
+            Answer::Later(response) => response.await,
             Answer::Last(response) => response.and_close(),
             Answer::Never => panic!("no response"),
         };
@@ -190,7 +190,7 @@ async fn a_password_reset_ends_the_users_session_despite_a_concurrent_password_c
     thief.scram("alice", "stolen").await.unwrap();
     let request = frame(&new_password("alice", "stolen"));
     let admitted = dispatch(thief.shared, &mut thief.peer, request, Instant::now());
-    let Answer::Later(decision, _) = admitted else {
+    let Answer::Later(decision) = admitted else {
         panic!("{admitted:?}");
     };
     set_password(&broker, "alice", "new").await;

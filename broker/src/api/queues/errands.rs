@@ -26,8 +26,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::resources::spawn;
+use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
 use crate::service::refusal;
+use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::topic_ref::TopicRef;
 
 /// Leases and waits end at most this much late.
 const TICK: Duration = Duration::from_millis(100);
@@ -249,27 +252,31 @@ async fn create_dead_letter_topic(
 impl Handle for m::AppendDeadLettersRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
         call.held = self.records.len();
-        let partitions = vec![m::ProducePartition {
-            partition: self.at.partition,
-            leader_epoch: None,
-            records: self.records,
-        }];
-        let request = m::ProduceRequest {
-            acks: m::Acks::All,
-            timeout_ms: call.shared.peers.stretched(TIMEOUT).as_millis() as u32 - 1000,
-            topics: vec![m::ProduceTopic {
-                topic_id: self.at.topic_id,
-                partitions,
+        let topics = vec![TopicPartitions {
+            topic: TopicRef::Id(self.at.topic_id),
+            partitions: vec![PartitionBatches {
+                partition: self.at.partition,
+                leader_epoch: None,
+                records: self.records,
             }],
-            transactional_id: None,
+        }];
+        let timeout = call
+            .shared
+            .peers
+            .stretched(TIMEOUT)
+            .saturating_sub(Duration::from_secs(1));
+        let producer = Producer {
+            is_this_broker: true,
+            ..Producer::default()
         };
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            let response = ask_here(&shared, request).await?;
-            let result = &response.topics[0].partitions[0];
-            check(result.error, result.message.as_deref())?;
+            let params = ProduceParams::new(m::Acks::All, timeout, topics);
+            let produced = produce(&shared, producer, params).wait().await?;
+            let result = produced.topics[0].partitions[0].result.as_ref();
+            let written = result.map_err(ProduceError::to_refusal)?;
             Ok(m::AppendDeadLettersResponse {
-                base_offset: result.base_offset,
+                base_offset: Some(written.base_offset),
             })
         })
     }
@@ -333,16 +340,11 @@ async fn ask_here<R: Answered + Request<Response: Send>>(
     });
     let answer = request.answer(Call {
         shared,
-        peer: &mut Peer {
-            is_this_broker: true,
-            ..Peer::default()
-        },
+        peer: &mut Peer::default(),
         reply,
         held: 0,
     });
-    if let Answer::Later(work, _) = answer {
-        work.await;
-    }
+    answer.into_response().await;
     outcome
         .await
         .unwrap_or_else(|_| Err(refusal(ErrorCode::Internal, "the request was not answered")))

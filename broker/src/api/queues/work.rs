@@ -70,47 +70,63 @@ pub(super) fn no_lease() -> Refusal {
 }
 
 impl Handle for LeaseRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
-        let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
-            Ok(opened) => opened,
-            Err(refusal) => return call.refuse(refusal),
-        };
-        let mut poll = Poll::new(queue, worker, &self, lease::now());
-        if call.peer.kafka_listener.is_some() {
-            let image = call.shared.metadata.image();
-            let earlier = image.brokers().filter(|(id, _)| *id < call.shared.node_id);
-            poll.isolate_suspects(earlier.count());
-        }
-        let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
-        let hurried = Arc::clone(&call.peer.waiting_fetches);
-        let hung_up = call.peer.hung_up.clone();
-        call.held += self.partitions.len() * PARTITION_BYTES;
-        call.later(async move {
-            // A debt is paid here, not by the connection, where it would hold up verdicts and renewals.
-            let (debt, patience) = (
-                payers.charge(QuotaLimit::FetchBytes, 0),
-                Duration::from_millis(self.wait_ms_max.into()),
-            );
-            let mut response = if debt.is_zero() {
-                wait(&shared, poll, &self, &hurried, &hung_up).await?
-            } else {
-                tokio::time::sleep(debt.min(patience.clamp(ERROR_WAIT, LOAD_WAIT))).await;
-                poll.finish()
-            };
-            for one in response.partitions.iter_mut().skip(MESSAGES_MAX) {
-                one.message = None;
-            }
-            let bytes = response
-                .partitions
-                .iter()
-                .map(|one| one.records.len())
-                .sum();
-            shared.metrics.fetched(bytes);
-            payers.charge(QuotaLimit::FetchBytes, bytes);
-            response.throttle_ms = payers.throttle_ms(QuotaLimit::FetchBytes);
-            Ok(response)
-        })
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        lease(self, call, false)
     }
+}
+
+/// The handler for workers that take jobs from several brokers at once. See [`Poll::isolate_suspects`].
+pub(crate) fn lease_isolating_suspects(
+    request: LeaseRequest,
+    call: Call<'_, LeaseRequest>,
+) -> Answer {
+    lease(request, call, true)
+}
+
+fn lease(
+    request: LeaseRequest,
+    mut call: Call<'_, LeaseRequest>,
+    isolates_suspects: bool,
+) -> Answer {
+    let (queue, worker) = match open(call.shared, call.peer, &request.queue, &request.member_id) {
+        Ok(opened) => opened,
+        Err(refusal) => return call.refuse(refusal),
+    };
+    let mut poll = Poll::new(queue, worker, &request, lease::now());
+    if isolates_suspects {
+        let image = call.shared.metadata.image();
+        let earlier = image.brokers().filter(|(id, _)| *id < call.shared.node_id);
+        poll.isolate_suspects(earlier.count());
+    }
+    let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
+    let hurried = Arc::clone(&call.peer.waiting_fetches);
+    let hung_up = call.peer.hung_up.clone();
+    call.held += request.partitions.len() * PARTITION_BYTES;
+    call.later(async move {
+        // A debt is paid here, not by the connection, where it would hold up verdicts and renewals.
+        let (debt, patience) = (
+            payers.charge(QuotaLimit::FetchBytes, 0),
+            Duration::from_millis(request.wait_ms_max.into()),
+        );
+        let mut response = if debt.is_zero() {
+            wait(&shared, poll, &request, &hurried, &hung_up).await?
+        } else {
+            tokio::time::sleep(debt.min(patience.clamp(ERROR_WAIT, LOAD_WAIT))).await;
+            poll.finish()
+        };
+        for one in response.partitions.iter_mut().skip(MESSAGES_MAX) {
+            one.message = None;
+        }
+        let bytes = response
+            .partitions
+            .iter()
+            .map(|one| one.records.len())
+            .sum();
+        shared.metrics.fetched(bytes);
+        payers.charge(QuotaLimit::FetchBytes, bytes);
+        response.throttle_ms = payers.throttle_ms(QuotaLimit::FetchBytes);
+        Ok(response)
+    })
 }
 
 /// Looks until there are records, the time is over, or `hurried` reports that other connections need the request's memory.

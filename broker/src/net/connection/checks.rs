@@ -54,7 +54,8 @@ impl Connection<'_> {
         let quiet = self.last_heard.elapsed();
         let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
         // A busy worker is silent, and a close would fail its jobs. If it is dead, its leases expire.
-        if is_idle && quiet >= network.idle_timeout && !self.peer.has_leases() {
+        let has_leases = || self.peer.queues.has_leases() || self.protocol.has_leases();
+        if is_idle && quiet >= network.idle_timeout && !has_leases() {
             return Some(End::IdleTimeout);
         }
         let is_long_ago = |at: Instant| at.elapsed() >= HALF_CLOSED_MAX;

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::quotas::{Limits, Quotas, address_name};
-use highwater_kafka::api::ApiKey as KafkaKey;
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
@@ -19,6 +18,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::Instant;
 use tracing::info;
 
+use super::protocol::Protocol;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
 use crate::resources::quotas::{Payers, Seat};
@@ -87,10 +87,10 @@ pub(super) fn account_of(holder: (QuotaEntity, String), peer: &Peer) -> (QuotaEn
     }
 }
 
-/// The last response of a connection that is one too many. Kafka's protocol has no error for that.
-fn refused(peer: &Peer, frame: Bytes, refusal: &Refusal) -> Response {
+/// The last response of a connection that is one too many, if its protocol has an error for that.
+fn refused(protocol: &Protocol, frame: Bytes, refusal: &Refusal) -> Response {
     match decode_request_header(&mut Decoder::new(frame)) {
-        Ok(header) if peer.kafka_listener.is_none() => {
+        Ok(header) if protocol.has_error_frames() => {
             Response::error(refusal.code, &refusal.message, header.correlation)
         }
         _ => Response::none(),
@@ -137,8 +137,13 @@ impl Throttle {
         &mut self,
         shared: &Shared,
         peer: &mut Peer,
+        protocol: &Protocol,
         frame: Bytes,
     ) -> Result<Option<Bytes>, Response> {
+        // Hello is small, and may come from a broker.
+        if peer.client.is_none() && protocol.has_hello() {
+            return Ok(Some(frame));
+        }
         let mut wait = match self.follow(shared, peer) {
             Ok(wait) => wait,
             Err(refusal) => {
@@ -146,36 +151,24 @@ impl Throttle {
                 if let Some(address) = peer.remote {
                     shared.foreign.note(address, &refusal.message);
                 }
-                return Err(refused(peer, frame, &refusal));
+                return Err(refused(protocol, frame, &refusal));
             }
         };
         if peer.is_beyond_limits
             && let Err(refusal) = check_beyond_limits(peer, &frame)
         {
             shared.metrics.connection_refused();
-            return Err(refused(peer, frame, &refusal));
+            return Err(refused(protocol, frame, &refusal));
         }
         if self.seats.is_empty() {
             return Ok(Some(frame));
         }
-        let (produce, fetch) = match peer.kafka_listener {
-            Some(_) => (
-                KafkaKey::Produce.number().to_be_bytes(),
-                KafkaKey::Fetch.number().to_be_bytes(),
-            ),
-            None => (
-                Api::Produce.code().to_be_bytes(),
-                Api::Fetch.code().to_be_bytes(),
-            ),
-        };
         let waits_as_new = !wait.is_zero();
         wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
-        let restores = peer.kafka_listener.is_none()
-            && frame.starts_with(&Api::RestoreBatches.code().to_be_bytes());
-        let appends = restores || frame.starts_with(&produce);
+        let appends = protocol.is_append(&frame);
         if appends {
             wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));
-        } else if frame.starts_with(&fetch) {
+        } else if protocol.is_fetch(&frame) {
             // Its bytes are counted with its response.
             wait = wait.max(peer.payers.charge(QuotaLimit::FetchBytes, 0));
         }
@@ -201,10 +194,7 @@ impl Throttle {
         let known = self.known.as_ref();
         let is_same_caller = self.had_name == peer.client.is_some()
             && known.is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
-        // Hello is small, and may come from a broker.
-        if peer.client.is_none() && peer.kafka_listener.is_none()
-            || is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas))
-        {
+        if is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas)) {
             return Ok(Duration::ZERO);
         }
         let holders = holders(shared, &image, peer);

@@ -14,6 +14,7 @@ use super::*;
 use crate::access::tests::{
     World, administrator, ask, decoded, eventually, frame, new_topics, node, peer, user,
 };
+use crate::kafka::KafkaConnection;
 use crate::resources::admission::Reservation;
 use crate::tasks::storage_quotas::measure_storage;
 use crate::telemetry::metrics::Scrape;
@@ -156,7 +157,12 @@ async fn connection_quotas_apply_per_user_and_exempt_brokers_and_administrators(
     let mut open = Vec::new();
     let mut is_admitted = |caller, link| {
         let mut throttle = Throttle::default();
-        let passed = throttle.pass(world.shared(), &mut peer(caller, link), frame(&TOPICS));
+        let passed = throttle.pass(
+            world.shared(),
+            &mut peer(caller, link),
+            &Protocol::Native,
+            frame(&TOPICS),
+        );
         open.push(throttle);
         passed.is_ok()
     };
@@ -207,11 +213,12 @@ async fn produce_is_refused_while_a_topic_is_over_its_storage_quota() {
 async fn reconnecting_does_not_let_a_user_bypass_the_produce_quota() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let produce = frame(&world.produce(None));
-    let passes = |mut peer: Peer, frame: Bytes| {
-        let passed = Throttle::default().pass(world.shared(), &mut peer, frame);
+    let passes_in = |protocol: &Protocol, mut peer: Peer, frame: Bytes| {
+        let passed = Throttle::default().pass(world.shared(), &mut peer, protocol, frame);
         let debt = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
         (passed.unwrap().is_some(), debt)
     };
+    let passes = |peer, frame| passes_in(&Protocol::Native, peer, frame);
     set(&world, CLIENTS, QuotaLimit::ProduceBytes, Some(1)).await;
     let (is_passed, debt) = passes(peer(user("alice"), None), produce.clone());
     assert!(is_passed);
@@ -225,8 +232,9 @@ async fn reconnecting_does_not_let_a_user_bypass_the_produce_quota() {
     set(&world, USERS, QuotaLimit::ProduceBytes, Some(1)).await;
     let first_of_kafka = || {
         let mut peer = peer(user("carol"), None);
-        (peer.client, peer.kafka_listener) = (None, Some("kafka".into()));
-        passes(peer, Bytes::from(vec![0; 1000])).0
+        peer.client = None;
+        let kafka = Protocol::Kafka(KafkaConnection::new("kafka"));
+        passes_in(&kafka, peer, Bytes::from(vec![0; 1000])).0
     };
     assert_eq!([first_of_kafka(), first_of_kafka()], [true, false]);
     world.broker.shutdown().await.unwrap();

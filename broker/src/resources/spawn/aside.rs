@@ -3,6 +3,7 @@
 //! The work runs on the blocking threads of the caller's runtime. So it can use that runtime's timers and connections, and ends
 //! with it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -16,6 +17,31 @@ use crate::resources::machine::Machine;
 
 /// Surveys that a broker works on at once, to be multiplied by [`machine_scale`].
 const SURVEYS: usize = 2;
+
+thread_local! {
+    static IS_ON_POOL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling thread runs the work of a pool. Such work may block.
+pub(crate) fn is_on_worker_pool() -> bool {
+    IS_ON_POOL.get()
+}
+
+/// Marks its thread until it is dropped, also by a panic: the runtime uses the thread for other work afterwards.
+struct OnPool;
+
+impl OnPool {
+    fn enter() -> Self {
+        IS_ON_POOL.set(true);
+        Self
+    }
+}
+
+impl Drop for OnPool {
+    fn drop(&mut self) {
+        IS_ON_POOL.set(false);
+    }
+}
 
 /// Limits how much of such work runs at once, because it builds large responses. The rest waits for a place.
 #[derive(Debug)]
@@ -62,7 +88,7 @@ impl Aside {
     ) -> Option<T> {
         let place = self.places.take().await?;
         let done = blocking(move || {
-            let _place = place;
+            let _running = (place, OnPool::enter());
             work()
         });
         done.await.ok()

@@ -4,24 +4,22 @@
 //! until it marks itself, the client names it, or the circumstances change. A session hands out no records: the pending
 //! partitions are read by an ordinary fetch, which checks rights, leadership and the lease.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet, btree_map};
 use std::sync::{Arc, Weak};
 
 use highwater_coordination::locality::Locality;
 use highwater_coordination::moment::Moment;
-use highwater_kafka::error::codes::NONE;
-use highwater_kafka::messages::fetch::FetchableTopicResponse;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
+use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::{Fetches, Outlook, Route, divergence};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
-use uuid::Uuid;
 
 use crate::auth::caller::Caller;
+use crate::shared::topic_ref::TopicRef;
 
 /// Memory of a partition in a session: its entries in three maps, its mark and its waiter.
 const PARTITION_BYTES: usize = 512;
@@ -29,43 +27,14 @@ const PARTITION_BYTES: usize = 512;
 /// All partitions are examined this often, which bounds the delay of a change that marks none.
 const REVIEW_MS: u64 = 10_000;
 
-/// The name and the id of a topic, as the client has named it: one of the two is empty.
-pub(crate) type TopicRef = Arc<(String, Uuid)>;
-
 /// A partition as the client has named it. It need not exist.
-type Place = (TopicRef, i32);
+type NamedPartition = (Arc<TopicRef>, PartitionId);
 
 /// High watermark, last stable offset and log start.
-type Ends = [i64; 3];
-
-/// What a client asks of a partition.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked {
-    pub(crate) leader_epoch: Option<LeaderEpoch>,
-    pub(crate) offset: Offset,
-    /// The leader epoch of the client's last batch. Only Kafka's protocol has it for consumers.
-    pub(crate) last_epoch: Option<LeaderEpoch>,
-    pub(crate) bytes_max: u32,
-}
-
-impl Asked {
-    /// The same in Highwater's own protocol.
-    pub(crate) const fn of(&self, partition: PartitionId) -> m::FetchPartition {
-        m::FetchPartition {
-            partition,
-            leader_epoch: self.leader_epoch,
-            offset: self.offset,
-            last_epoch: self.last_epoch,
-            durable_end: None,
-            log_start: None,
-            bytes_max: self.bytes_max,
-            clean_end: None,
-        }
-    }
-}
+type Ends = [Offset; 3];
 
 /// The size of one or more sessions.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     pub(crate) partitions: usize,
     pub(crate) bytes: usize,
@@ -73,9 +42,9 @@ pub(crate) struct Size {
 
 impl Size {
     /// Adds partitions of a topic. Its name counts for each, because each may have been added by another request.
-    pub(crate) const fn add(&mut self, name: &str, partitions: usize) {
+    pub(crate) const fn add(&mut self, topic: &TopicRef, partitions: usize) {
         self.partitions += partitions;
-        self.bytes += partitions * (PARTITION_BYTES + name.len());
+        self.bytes += partitions * (PARTITION_BYTES + topic.name_bytes());
     }
 }
 
@@ -95,11 +64,11 @@ pub(crate) struct Circumstances {
 #[derive(Debug)]
 pub(crate) struct Session {
     id: i32,
-    entries: HashMap<Place, Entry>,
+    entries: HashMap<NamedPartition, Entry>,
     /// The entries that have a key.
-    places: HashMap<Key, Place>,
+    places: HashMap<Key, NamedPartition>,
     /// By turn.
-    pending: BTreeMap<u64, Place>,
+    pending: BTreeMap<u64, NamedPartition>,
     marks: Arc<DirtyKeys>,
     last_turn: u64,
     size: Size,
@@ -109,10 +78,10 @@ pub(crate) struct Session {
 
 #[derive(Debug)]
 struct Entry {
-    asked: Asked,
+    asked: m::FetchPartition,
     /// Partitions are read in this order. One that got records goes last, so that a full response starves none.
     turn: u64,
-    /// `None`: the topic does not exist, the client may not read it, or the number is negative.
+    /// `None`: the topic does not exist, or the client may not read it.
     key: Option<Key>,
     /// `None`: the next response must include the partition.
     sent: Option<Ends>,
@@ -124,8 +93,13 @@ struct Entry {
 
 impl Entry {
     /// Sets the topic that the client's name stands for.
-    fn resolve(&mut self, place: &Place, id: Option<TopicId>, places: &mut HashMap<Key, Place>) {
-        let key = id.zip(u32::try_from(place.1).ok().map(PartitionId::new));
+    fn resolve(
+        &mut self,
+        place: &NamedPartition,
+        id: Option<TopicId>,
+        places: &mut HashMap<Key, NamedPartition>,
+    ) {
+        let key = id.map(|id| (id, place.1));
         if key == self.key {
             return;
         }
@@ -146,9 +120,10 @@ impl Entry {
         marks: &Arc<DirtyKeys>,
     ) -> Option<Arc<Partition>> {
         let key = self.key?;
-        let asked = self.asked.of(key.1);
-        let (partition, route) = fetches.route(key, &asked, locality).ok()?;
-        if matches!(route, Route::Redirect(_)) || divergence(&partition, &asked).ok()?.is_some() {
+        let (partition, route) = fetches.route(key, &self.asked, locality).ok()?;
+        if matches!(route, Route::Redirect(_))
+            || divergence(&partition, &self.asked).ok()?.is_some()
+        {
             return None;
         }
         // The replica may have been opened anew.
@@ -166,7 +141,7 @@ impl Entry {
 /// A partition of which only a read tells how much it has for the client.
 struct Unread {
     partition: Arc<Partition>,
-    asked: Asked,
+    asked: m::FetchPartition,
     /// [`Partition::readable_bytes`] before that read.
     readable: u64,
 }
@@ -247,13 +222,21 @@ impl Session {
         self.pending = entries.collect();
     }
 
-    /// Adds or changes a partition. `id` is that of its topic, if the client may read it.
-    pub(crate) fn ask(&mut self, place: Place, id: Option<TopicId>, asked: Asked) {
+    /// Adds or changes a partition. `id` is that of its topic, if the client may read it. If it `must_report`, the next result
+    /// has the partition even without news.
+    pub(crate) fn ask(
+        &mut self,
+        topic: &Arc<TopicRef>,
+        id: Option<TopicId>,
+        asked: m::FetchPartition,
+        must_report: bool,
+    ) {
+        let place = (Arc::clone(topic), asked.partition);
         let entry = self.entries.entry(place.clone()).or_insert_with(|| {
-            self.size.add(&place.0.0, 1);
+            self.size.add(topic, 1);
             self.last_turn += 1;
             Entry {
-                asked,
+                asked: asked.clone(),
                 turn: self.last_turn,
                 key: None,
                 sent: None,
@@ -262,26 +245,20 @@ impl Session {
             }
         });
         entry.asked = asked;
+        entry.sent.take_if(|_| must_report);
         entry.resolve(&place, id, &mut self.places);
         self.pending.insert(entry.turn, place);
     }
 
-    /// Keeps a pending partition in the next response, even if it has no news.
-    pub(crate) fn repeat_ends(&mut self, place: &Place) {
-        if let Some(entry) = self.entries.get_mut(place) {
-            entry.sent = None;
-        }
-    }
-
     /// Removes partitions of a topic.
-    pub(crate) fn forget(&mut self, topic: &TopicRef, partitions: &[i32]) {
+    pub(crate) fn forget(&mut self, topic: &Arc<TopicRef>, partitions: &[PartitionId]) {
         for index in partitions {
             let place = (Arc::clone(topic), *index);
             if let Some(mut entry) = self.entries.remove(&place) {
                 entry.resolve(&place, None, &mut self.places);
                 self.pending.remove(&entry.turn);
                 self.size.partitions -= 1;
-                self.size.bytes -= PARTITION_BYTES + topic.0.len();
+                self.size.bytes -= PARTITION_BYTES + topic.name_bytes();
             }
         }
         // Spare capacity is not counted in the size.
@@ -330,7 +307,7 @@ impl Session {
             };
             if (end..=high_watermark).contains(&entry.asked.offset) {
                 let ends = [high_watermark, last_stable, partition.log_start()];
-                return entry.sent != Some(ends.map(|offset| offset.get().cast_signed()));
+                return entry.sent != Some(ends);
             }
             // Records in the store may have to be loaded first.
             let local = partition.log().log_start()..end;
@@ -338,7 +315,7 @@ impl Session {
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),
-                    asked: entry.asked,
+                    asked: entry.asked.clone(),
                     partition,
                 });
             }
@@ -373,13 +350,13 @@ impl Session {
     }
 
     /// The pending partitions in the order of their turns. A topic may occur more than once.
-    pub(crate) fn pending(&self) -> Vec<(TopicRef, Vec<(i32, Asked)>)> {
-        let mut topics: Vec<(TopicRef, Vec<(i32, Asked)>)> = Vec::new();
+    pub(crate) fn pending(&self) -> Vec<(Arc<TopicRef>, Vec<m::FetchPartition>)> {
+        let mut topics: Vec<(Arc<TopicRef>, Vec<m::FetchPartition>)> = Vec::new();
         for place in self.pending.values() {
             let Some(entry) = self.entries.get(place) else {
                 continue;
             };
-            let partition = (place.1, entry.asked);
+            let partition = entry.asked.clone();
             match topics.last_mut() {
                 Some((topic, partitions)) if *topic == place.0 => partitions.push(partition),
                 _ => topics.push((Arc::clone(&place.0), vec![partition])),
@@ -388,51 +365,20 @@ impl Session {
         topics
     }
 
-    /// Keeps those results for [`Self::pending`] that have records, an error, a redirect, or offsets that the client does not know.
-    pub(crate) fn keep_news(&mut self, topics: &mut Vec<FetchableTopicResponse>) {
-        let mut places = std::mem::take(&mut self.pending).into_values();
-        topics.retain_mut(|topic| {
-            topic.partitions.retain(|result| {
-                let has_records = result.records.iter().any(|records| !records.is_empty());
-                let is_served = result.error_code == NONE
-                    && result.preferred_read_replica < 0
-                    && result.diverging_epoch.epoch < 0;
-                let ends = is_served.then_some([
-                    result.high_watermark,
-                    result.last_stable_offset,
-                    result.log_start_offset,
-                ]);
-                places
-                    .next()
-                    .is_none_or(|place| self.on_result(place, has_records, ends))
-            });
-            !topic.partitions.is_empty()
-        });
-    }
-
-    /// Like [`Self::keep_news`], in Highwater's own protocol.
-    pub(crate) fn keep_native_news(&mut self, response: &mut m::FetchResponse) {
-        let redirects = response.redirects.iter();
-        let redirected: HashSet<Key> = redirects.map(|to| (to.topic_id, to.partition)).collect();
-        let mut places = std::mem::take(&mut self.pending).into_values();
-        response.topics.retain_mut(|topic| {
-            let topic_id = topic.topic_id;
-            topic.partitions.retain(|result| {
-                let has_records = !result.records.is_empty();
-                let is_served = result.error == ErrorCode::None
-                    && !redirected.contains(&(topic_id, result.partition));
-                let ends = [result.high_watermark, result.last_stable, result.log_start];
-                let ends = is_served.then(|| ends.map(|offset| offset.get().cast_signed()));
-                places
-                    .next()
-                    .is_none_or(|place| self.on_result(place, has_records, ends))
-            });
-            !topic.partitions.is_empty()
-        });
+    /// Takes the results of the read of [`Self::pending`], which has sent the client to these other brokers.
+    pub(crate) fn news(&mut self, redirects: &[m::FetchRedirect]) -> News<'_> {
+        News {
+            places: std::mem::take(&mut self.pending).into_values(),
+            redirected: redirects
+                .iter()
+                .map(|to| (to.topic_id, to.partition))
+                .collect(),
+            session: self,
+        }
     }
 
     /// Records the result of a pending partition, and returns whether it is news. An error, a redirect or a divergence has no `ends`.
-    fn on_result(&mut self, place: Place, has_records: bool, ends: Option<Ends>) -> bool {
+    fn on_result(&mut self, place: NamedPartition, has_records: bool, ends: Option<Ends>) -> bool {
         let Some(entry) = self.entries.get_mut(&place) else {
             return true;
         };
@@ -447,11 +393,37 @@ impl Session {
     }
 }
 
+/// Tells which results of a read the client has to get.
+pub(crate) struct News<'a> {
+    session: &'a mut Session,
+    places: btree_map::IntoValues<u64, NamedPartition>,
+    redirected: HashSet<Key>,
+}
+
+impl News<'_> {
+    /// Whether the next result has records, an error, a redirect, a divergence, or offsets that the client does not know.
+    pub(crate) fn is_news(
+        &mut self,
+        topic: Option<TopicId>,
+        result: &m::FetchPartitionResult,
+    ) -> bool {
+        let is_served = result.error == ErrorCode::None
+            && result.diverging.is_none()
+            && topic.is_some_and(|id| !self.redirected.contains(&(id, result.partition)));
+        let ends =
+            is_served.then_some([result.high_watermark, result.last_stable, result.log_start]);
+        let has_records = !result.records.is_empty();
+        self.places
+            .next()
+            .is_none_or(|place| self.session.on_result(place, has_records, ends))
+    }
+}
+
 /// A fetch that reads just enough to tell whether there are `bytes_min` bytes.
 fn trial(unread: &[Unread], isolation: m::Isolation, bytes_min: u32) -> m::FetchRequest {
     let topics = unread.iter().map(|one| m::FetchTopic {
         topic_id: one.partition.topic_id(),
-        partitions: vec![one.asked.of(one.partition.partition())],
+        partitions: vec![one.asked.clone()],
     });
     m::FetchRequest {
         replica: None,

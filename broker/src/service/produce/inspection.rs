@@ -24,10 +24,11 @@ use highwater_protocol::record_batch::{
 };
 use highwater_replica::partition::Partition;
 
+use super::error::REJECTED_MAX;
+use super::preconditions::batch_bytes_max;
 use super::validation::{Demand, QuickCheck};
-use super::{REJECTED_MAX, Rejection, batch_bytes_max};
-use crate::api::Peer;
-use crate::api::decompression::{MESSAGE_BYTES_FOR_ANY_BATCH, Opened};
+use super::{ProduceError, Producing};
+use crate::service::produce::decompression::{MESSAGE_BYTES_FOR_ANY_BATCH, Opened};
 use crate::service::refusal;
 use crate::shared::Shared;
 
@@ -48,7 +49,7 @@ pub(super) struct Rules {
     newest: Timestamp,
     needs_keys: bool,
     demand: Option<Demand>,
-    is_of_kafka_client: bool,
+    corrects_timestamps: bool,
 }
 
 /// The result for batches that are valid.
@@ -60,7 +61,12 @@ pub(super) struct Inspected {
 }
 
 impl Rules {
-    pub(super) fn of(shared: &Shared, peer: &Peer, config: &TopicConfig, now: Timestamp) -> Self {
+    pub(super) fn of(
+        shared: &Shared,
+        request: &Producing,
+        config: &TopicConfig,
+        now: Timestamp,
+    ) -> Self {
         let millis = |limit: Option<Duration>| {
             let limit = limit.filter(|_| config.timestamp == TimestampPolicy::Create)?;
             i64::try_from(limit.as_millis()).ok()
@@ -72,7 +78,7 @@ impl Rules {
         let newest = millis(config.timestamp_after_max)
             .map_or(i64::MAX, |limit| now.millis().saturating_add(limit));
         // A dead letter has the schema of its job, or none, and its queue could not go on if it were refused.
-        let demand = Demand::of(config).filter(|_| !peer.is_this_broker);
+        let demand = Demand::of(config).filter(|_| !request.producer.is_this_broker);
         let needs_keys = config.cleanup_policy.compacts();
         let batch_bytes_max = batch_bytes_max(shared, config);
         let is_strict = needs_keys || demand.is_some() || config.verify_compressed == Switch::On;
@@ -89,7 +95,7 @@ impl Rules {
             newest: Timestamp::from_millis(newest),
             needs_keys,
             demand,
-            is_of_kafka_client: peer.kafka_listener.is_some(),
+            corrects_timestamps: request.corrects_timestamps,
         }
     }
 
@@ -120,8 +126,8 @@ impl Rules {
 /// Verifies every batch before the first is appended, so that all are appended or none.
 ///
 /// # Errors
-/// The [`Rejection`] of the batches, or the error of `open`.
-pub(super) fn inspect<'a, E: From<Rejection>>(
+/// The [`ProduceError`] of the batches, or the error of `open`.
+pub(super) fn inspect<'a, E: From<ProduceError>>(
     partition: &Partition,
     rules: &Rules,
     records: &'a [u8],
@@ -130,17 +136,16 @@ pub(super) fn inspect<'a, E: From<Rejection>>(
 ) -> Result<Inspected, E> {
     if records.is_empty() {
         let message = "the request has no records for this partition";
-        return Err(Rejection::from(refusal(ErrorCode::InvalidBatch, message)).into());
+        return Err(ProduceError::from(refusal(ErrorCode::InvalidBatch, message)).into());
     }
-    let malformed = |error| Rejection::of_batch(error, false).in_topic(partition);
+    let malformed = |error| ProduceError::of_batch(error, false).in_topic(partition);
     let (mut keyless, mut untimely) = (AtFault::default(), AtFault::default());
     let mut corrected: Option<BytesMut> = None;
     let (mut at, mut first_index) = (0, 0_u32);
     while at < records.len() {
         let (header, mut times) =
             inspect_producer_batch(&records[at..], rules.batch_bytes_max).map_err(malformed)?;
-        // Kafka corrects such a header, and some of its clients rely on that.
-        if !rules.is_of_kafka_client {
+        if !rules.corrects_timestamps {
             check_producer_times(&header).map_err(|error| malformed(RecordError::Batch(error)))?;
         }
         let end = at + header.batch_bytes as usize;
@@ -196,7 +201,7 @@ impl AtFault {
         }
     }
 
-    fn refuse_as_untimely(self, rules: &Rules) -> Result<(), Rejection> {
+    fn refuse_as_untimely(self, rules: &Rules) -> Result<(), ProduceError> {
         let Some(time) = self.time else {
             return Ok(());
         };
@@ -209,12 +214,14 @@ impl AtFault {
             "a record's timestamp {time} is {side} {bound}, so it differs from the broker's time by more than \
              message.timestamp.{side}.max.ms"
         );
-        let refusal = refusal(ErrorCode::InvalidTimestamp, message);
-        Err(Rejection::of_records(refusal, self.indexes))
+        Err(ProduceError::InvalidRecords {
+            error: refusal(ErrorCode::InvalidTimestamp, message),
+            indexes: self.indexes,
+        })
     }
 
     /// In a compacted topic, records without a key would stay for ever.
-    fn refuse_as_keyless(self, partition: &Partition) -> Result<(), Rejection> {
+    fn refuse_as_keyless(self, partition: &Partition) -> Result<(), ProduceError> {
         if self.indexes.is_empty() {
             return Ok(());
         }
@@ -223,8 +230,10 @@ impl AtFault {
             "topic {topic} is compacted, and a record has no key: send each record with a key, or turn compaction \
              off (`highwater topic config {topic} set cleanup.policy=delete`)"
         );
-        let refusal = refusal(ErrorCode::KeyRequired, message);
-        Err(Rejection::of_records(refusal, self.indexes))
+        Err(ProduceError::InvalidRecords {
+            error: refusal(ErrorCode::KeyRequired, message),
+            indexes: self.indexes,
+        })
     }
 }
 

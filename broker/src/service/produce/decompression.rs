@@ -10,12 +10,11 @@ use highwater_protocol::compression::{Compression, CompressionError};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
-use highwater_protocol::messages::ProduceRequest;
 use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch, unfold_producer_batch};
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::refusal::Refusal;
 
-use super::produce::Rejection;
+use super::ProduceError;
 use crate::resources::memory::Memory;
 
 /// A batch may decompress to this many times `max.message.bytes`, and the batches of a request together to this many
@@ -51,12 +50,7 @@ pub(super) struct Decompression {
 }
 
 impl Decompression {
-    pub(super) fn of(request: &ProduceRequest, memory: &Memory) -> Self {
-        let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-        Self::of_bytes(partitions.map(|asked| asked.records.len()).sum(), memory)
-    }
-
-    /// For batches of this size that count as a request of their own.
+    /// For a request whose batches have this size.
     pub(super) const fn of_bytes(received: usize, memory: &Memory) -> Self {
         Self {
             received,
@@ -120,7 +114,7 @@ impl Decompression {
         header: &BatchHeader,
         batch: &'a [u8],
         message_bytes_max: u32,
-    ) -> Result<Opened<'a>, Rejection> {
+    ) -> Result<Opened<'a>, ProduceError> {
         let (of_batch, of_request) = self.limits(message_bytes_max);
         let left = of_request.saturating_sub(self.bytes);
         let decompressed_bytes_max = of_batch.min(left);
@@ -165,7 +159,7 @@ impl Decompression {
                 let code = ErrorCode::BatchTooLarge;
                 Refusal { code, message }.into()
             }
-            other => Rejection::of_batch(other, true),
+            other => ProduceError::of_batch(other, true),
         })
     }
 }

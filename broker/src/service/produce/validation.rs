@@ -17,7 +17,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_config::{SchemaValidation, TopicConfig};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::ProduceRequest;
 use highwater_protocol::record::UnpackedBatch;
 use highwater_protocol::record_batch::Batches;
 use highwater_replica::panics::contain;
@@ -26,9 +25,11 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
 use self::judge::{Findings, Judge, Rules, has_known_ids};
+use super::ProduceError;
+use super::error::REJECTED_MAX;
 use super::postponed::on_own_thread;
-use super::{REJECTED_MAX, Rejection, batch_bytes_max};
-use crate::api::decompression::Decompression;
+use super::preconditions::batch_bytes_max;
+use crate::service::produce::decompression::Decompression;
 use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
@@ -95,11 +96,11 @@ pub(super) struct Validation {
 }
 
 impl Validation {
-    pub(super) fn of(request: &ProduceRequest, shared: &Shared) -> Self {
+    pub(super) fn of(record_bytes: usize, shared: &Shared) -> Self {
         Self {
             arrived: Instant::now(),
             deadline: None,
-            decompression: Decompression::of(request, &shared.limits.memory),
+            decompression: Decompression::of_bytes(record_bytes, &shared.limits.memory),
         }
     }
 
@@ -113,7 +114,7 @@ impl Validation {
         partition: &Partition,
         demand: Demand,
         records: &Bytes,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), ProduceError> {
         let topic = topic_of(shared, partition);
         if look_up::usable(shared, &topic).is_none() {
             // Without an answer, what is known stays in force.
@@ -144,8 +145,10 @@ impl Validation {
         }
         // One bad record decides, even if others could not be judged.
         if let Some(reason) = findings.reason.take() {
-            let refusal = refusal(ErrorCode::SchemaMismatch, reason);
-            return Err(Rejection::of_records(refusal, findings.refused));
+            return Err(ProduceError::InvalidRecords {
+                error: refusal(ErrorCode::SchemaMismatch, reason),
+                indexes: findings.refused,
+            });
         }
         if findings.is_complete() {
             return Ok(());
@@ -240,7 +243,7 @@ impl Pass {
             let (opened, _) = self
                 .decompression
                 .open(&header, batch, self.batch_bytes_max)
-                .map_err(|rejection| rejection.refusal)?;
+                .map_err(|error| error.to_refusal())?;
             for (index, record) in opened.iter().map_while(Result::ok).enumerate() {
                 if (judge.may_be_slow || index.is_multiple_of(RECORDS_PER_CLOCK_READING))
                     && began.elapsed() > PASS_TIME_MAX

@@ -1,7 +1,6 @@
 //! What clients of both protocols get below the local log start.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use highwater_kafka::api::{Request, read_response};
 use highwater_kafka::messages::{fetch, list_offsets};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
@@ -14,7 +13,7 @@ use crate::EmbeddedBroker;
 use crate::api::compacted_topic_tests::{produce, until};
 use crate::api::test_peer::{call, call_as};
 use crate::api::{quotas, test_requests as requests};
-use crate::kafka::test_client::{frame_in, send_frame};
+use crate::kafka::test_client::ask_in;
 
 const TOPIC: &str = "orders";
 
@@ -72,16 +71,6 @@ async fn evicted() -> (EmbeddedBroker, Arc<Shared>, Arc<Partition>) {
     (broker, shared, partition)
 }
 
-async fn kafka<R: Request>(shared: &Arc<Shared>, version: i16, request: &R) -> R::Response {
-    let response = match send_frame(shared, Peer::default(), frame_in(version, request)) {
-        Answer::Now(response) => response,
-        Answer::Later(response, _) => response.await,
-        other => panic!("{other:?}"),
-    };
-    let frame = Bytes::from(response.into_slices().concat()).slice(4..);
-    read_response::<R>(frame, version, 100).unwrap().1
-}
-
 async fn offset_at(shared: &Arc<Shared>, timestamp: i64) -> i64 {
     let mut request = list_offsets::ListOffsetsRequest {
         topics: vec![Default::default()],
@@ -90,7 +79,7 @@ async fn offset_at(shared: &Arc<Shared>, timestamp: i64) -> i64 {
     let topic = &mut request.topics[0];
     (topic.name, topic.partitions) = (TOPIC.to_owned(), vec![Default::default()]);
     topic.partitions[0].timestamp = timestamp;
-    let found = kafka(shared, 9, &request).await.topics[0]
+    let found = ask_in(shared, 9, &request).await.topics[0]
         .partitions
         .remove(0);
     assert_eq!(found.error_code, 0);
@@ -122,7 +111,7 @@ async fn a_completed_remote_read_wakes_a_waiting_fetch_session() {
         }],
         ..Default::default()
     };
-    let response = tokio::time::timeout(Duration::from_secs(9), kafka(&shared, 12, &request));
+    let response = tokio::time::timeout(Duration::from_secs(9), ask_in(&shared, 12, &request));
     let response = response.await.unwrap();
     assert!(response.session_id > 0);
     let fetched = &response.responses[0].partitions[0];

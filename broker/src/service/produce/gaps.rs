@@ -18,24 +18,22 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
 
-use highwater_protocol::ids::{ProducerEpoch, Sequence, TopicName};
+use highwater_protocol::ids::{PartitionId, ProducerEpoch, Sequence, TopicName};
 use highwater_protocol::record_batch::ProducerStamp;
-use uuid::Uuid;
+
+use crate::shared::topic_ref::TopicRef;
 
 /// Most gaps of a connection; they take 17 KiB. With more, it is closed, which makes the client go back in all partitions.
 const GAPS_MAX: usize = 896;
 
-/// A topic as the client has named it: by its name or by its id.
-type Topic<'a> = (&'a str, Uuid);
-
 /// Where a batch stands among those of its producer.
 #[derive(Debug, Clone, Copy)]
-struct Position {
+struct SequencePosition {
     epoch: ProducerEpoch,
     sequence: Sequence,
 }
 
-impl Position {
+impl SequencePosition {
     fn of(batch: ProducerStamp) -> Self {
         Self {
             epoch: batch.epoch,
@@ -57,13 +55,13 @@ impl Position {
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     /// The last refused batch, by a keyed hash of partition and producer, which is smaller than their names.
-    refused: HashMap<u64, Position>,
+    refused: HashMap<u64, SequencePosition>,
     has_overflowed: bool,
 }
 
 impl Gaps {
     /// Whether [`Self::holds_back`] lets every batch pass.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.refused.is_empty() && !self.has_overflowed
     }
 
@@ -73,40 +71,45 @@ impl Gaps {
     }
 
     /// Records a refusal.
-    pub(crate) fn open(&mut self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) {
+    pub(super) fn open(&mut self, topic: &TopicRef, partition: PartitionId, batch: ProducerStamp) {
         let Some(key) = self.key(topic, partition, batch) else {
             return;
         };
         if self.refused.len() < GAPS_MAX || self.refused.contains_key(&key) {
-            self.refused.insert(key, Position::of(batch));
+            self.refused.insert(key, SequencePosition::of(batch));
         } else {
             self.has_overflowed = true;
         }
     }
 
     /// Whether the producer has not gone back to a refused batch yet.
-    pub(crate) fn is_open(&self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) -> bool {
+    pub(super) fn is_open(
+        &self,
+        topic: &TopicRef,
+        partition: PartitionId,
+        batch: ProducerStamp,
+    ) -> bool {
         let key = self.key(topic, partition, batch);
         key.is_some_and(|key| self.refused.contains_key(&key))
     }
 
     /// Records an acknowledgement. That of a batch before the gap, which can come late, leaves the gap open.
-    pub(crate) fn close(&mut self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) {
+    pub(super) fn close(&mut self, topic: &TopicRef, partition: PartitionId, batch: ProducerStamp) {
         if !self.refused.is_empty()
             && let Some(key) = self.key(topic, partition, batch)
             && let Entry::Occupied(last) = self.refused.entry(key)
             && last.get().epoch <= batch.epoch
-            && !last.get().follows(Position::of(batch))
+            && !last.get().follows(SequencePosition::of(batch))
         {
             last.remove();
         }
     }
 
     /// Whether a batch must be refused because it follows a gap.
-    pub(crate) fn holds_back(
+    pub(super) fn holds_back(
         &mut self,
-        topic: Topic<'_>,
-        partition: i32,
+        topic: &TopicRef,
+        partition: PartitionId,
         batch: ProducerStamp,
     ) -> bool {
         let Some(key) = self.key(topic, partition, batch) else {
@@ -115,7 +118,7 @@ impl Gaps {
         if self.has_overflowed {
             return true;
         }
-        let position = Position::of(batch);
+        let position = SequencePosition::of(batch);
         match self.refused.get_mut(&key) {
             Some(last) if position.follows(*last) => {
                 *last = position;
@@ -129,9 +132,9 @@ impl Gaps {
     }
 
     /// `None` for a name that no topic can have. Hashing it for each partition of a request would take seconds.
-    fn key(&self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) -> Option<u64> {
+    fn key(&self, topic: &TopicRef, partition: PartitionId, batch: ProducerStamp) -> Option<u64> {
         let parts = (topic, partition, batch.id);
-        (topic.0.len() <= TopicName::LENGTH_MAX).then(|| self.refused.hasher().hash_one(parts))
+        (topic.name_bytes() <= TopicName::LENGTH_MAX).then(|| self.refused.hasher().hash_one(parts))
     }
 }
 
@@ -151,67 +154,72 @@ mod tests {
 
     #[test]
     fn later_batches_cannot_overtake_a_rejected_batch_of_an_idempotent_producer() {
-        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        let (mut gaps, topic) = (Gaps::default(), &TopicRef::Name("a".to_owned()));
         let first = batch((1 << 31) - 1);
         for _ in 0..2 {
-            gaps.open(topic, 0, first);
-            assert!(!gaps.holds_back(topic, 1, batch(0)));
-            assert!(gaps.holds_back(topic, 0, batch(0)));
-            assert!(gaps.holds_back(topic, 0, batch(5)));
-            assert!(!gaps.holds_back(topic, 0, first));
+            gaps.open(topic, PartitionId::ZERO, first);
+            assert!(!gaps.holds_back(topic, PartitionId::new(1), batch(0)));
+            assert!(gaps.holds_back(topic, PartitionId::ZERO, batch(0)));
+            assert!(gaps.holds_back(topic, PartitionId::ZERO, batch(5)));
+            assert!(!gaps.holds_back(topic, PartitionId::ZERO, first));
         }
         assert!(gaps.is_empty());
     }
 
     #[test]
     fn batches_that_follow_a_refused_idempotent_batch_are_refused_only_on_their_first_attempt() {
-        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
-        gaps.open(topic, 0, batch(0));
-        let held = [70, 80, 70, 80].map(|sequence| gaps.holds_back(topic, 0, batch(sequence)));
+        let (mut gaps, topic) = (Gaps::default(), &TopicRef::Name("a".to_owned()));
+        gaps.open(topic, PartitionId::ZERO, batch(0));
+        let held = [70, 80, 70, 80]
+            .map(|sequence| gaps.holds_back(topic, PartitionId::ZERO, batch(sequence)));
         assert_eq!(held, [true, true, false, false]);
     }
 
     #[test]
     fn batches_after_a_rejected_batch_stay_blocked_when_an_earlier_batch_is_acknowledged() {
-        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
-        gaps.open(topic, 0, batch(5));
-        gaps.close(topic, 0, batch(4));
-        assert!(gaps.is_open(topic, 0, batch(6)));
-        gaps.close(topic, 0, batch(6));
+        let (mut gaps, topic) = (Gaps::default(), &TopicRef::Name("a".to_owned()));
+        gaps.open(topic, PartitionId::ZERO, batch(5));
+        gaps.close(topic, PartitionId::ZERO, batch(4));
+        assert!(gaps.is_open(topic, PartitionId::ZERO, batch(6)));
+        gaps.close(topic, PartitionId::ZERO, batch(6));
         assert!(gaps.is_empty());
     }
 
     #[test]
     fn a_gap_stays_open_until_the_first_batch_of_a_new_epoch() {
-        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        let (mut gaps, topic) = (Gaps::default(), &TopicRef::Name("a".to_owned()));
         let renumbered = |sequence| ProducerStamp {
             epoch: ProducerEpoch::new(1),
             ..batch(sequence)
         };
-        gaps.open(topic, 0, batch(5));
-        assert!(gaps.holds_back(topic, 0, renumbered(2)));
-        gaps.close(topic, 0, batch(4));
-        assert!(gaps.holds_back(topic, 0, renumbered(3)));
-        assert!(!gaps.holds_back(topic, 0, renumbered(0)));
-        gaps.open(topic, 0, batch(0));
-        assert!(!gaps.holds_back(topic, 0, renumbered(0)));
+        gaps.open(topic, PartitionId::ZERO, batch(5));
+        assert!(gaps.holds_back(topic, PartitionId::ZERO, renumbered(2)));
+        gaps.close(topic, PartitionId::ZERO, batch(4));
+        assert!(gaps.holds_back(topic, PartitionId::ZERO, renumbered(3)));
+        assert!(!gaps.holds_back(topic, PartitionId::ZERO, renumbered(0)));
+        gaps.open(topic, PartitionId::ZERO, batch(0));
+        assert!(!gaps.holds_back(topic, PartitionId::ZERO, renumbered(0)));
         assert!(gaps.is_empty());
     }
 
     #[test]
     fn refused_batches_are_not_tracked_if_their_topic_name_is_too_long() {
         let mut gaps = Gaps::default();
-        gaps.open((&"a".repeat(250), Uuid::nil()), 0, batch(0));
+        gaps.open(
+            &TopicRef::Name("a".repeat(250)),
+            PartitionId::ZERO,
+            batch(0),
+        );
         assert!(gaps.is_empty());
     }
 
     #[test]
     fn a_batch_cannot_overtake_a_rejected_one_even_if_there_are_too_many_rejections_to_track() {
-        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        let (mut gaps, topic) = (Gaps::default(), &TopicRef::Name("a".to_owned()));
         for partition in 0..10_000 {
-            gaps.open(topic, partition, batch(0));
+            gaps.open(topic, PartitionId::new(partition), batch(0));
         }
         assert_eq!(gaps.refused.len(), GAPS_MAX);
-        assert!(gaps.has_overflowed() && gaps.holds_back(topic, 9999, batch(1)));
+        assert!(gaps.has_overflowed() && gaps.holds_back(topic, PartitionId::new(9999), batch(1)));
     }
 }

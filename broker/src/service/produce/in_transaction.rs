@@ -19,18 +19,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_config::SecurityMode;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{Acks, CommitInTransaction, ProduceRequest};
+use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::partition::{Partition, TransactionalWrite};
 use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Outcomes, Place, check_disk, check_lease};
-use crate::api::Peer;
-use crate::api::producer_turns::{Fingerprint, Turn};
-use crate::api::verification::{check_partitions, check_partitions_for_kafka};
+use super::preconditions::{check_disk, check_lease};
+use super::producer_turns::{Fingerprint, Turn};
+use super::results::{Position, Results};
+use super::{Producer, TransactionParams};
 use crate::service::refusal;
+use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.
@@ -39,21 +40,20 @@ const ATTEMPTS_MAX: usize = 3;
 /// The batches of a request that belong to a transaction.
 pub(super) struct Transaction {
     transactional_id: String,
-    version: TransactionVersion,
+    rules: TransactionRules,
     /// The producer, as soon as a batch was verified.
     producer: Option<CommitInTransaction>,
-    writes: Vec<(Place, TransactionalWrite)>,
+    writes: Vec<(Position, TransactionalWrite)>,
 }
 
 /// Batches that could not be appended at once.
 pub(super) struct Unwritten {
     producer: CommitInTransaction,
-    version: TransactionVersion,
-    is_of_kafka_client: bool,
+    rules: TransactionRules,
     turn: Turn,
     /// The transactional id, if the coordinator must confirm that the producer id belongs to it.
     claimed: Option<Fingerprint>,
-    writes: Vec<(Place, TransactionalWrite)>,
+    writes: Vec<(Position, TransactionalWrite)>,
 }
 
 /// Checks that a batch belongs to the transaction of its request, or to none.
@@ -89,54 +89,41 @@ pub(super) fn check(
 }
 
 impl Transaction {
-    /// The transaction of a request, if it names one.
-    ///
-    /// # Errors
-    /// `InvalidRequest` without `acks=all`, because the result of a transaction must hold for all of its records.
-    pub(super) fn of(
-        version: TransactionVersion,
-        request: &ProduceRequest,
-    ) -> Result<Option<Self>, Refusal> {
-        let Some(transactional_id) = &request.transactional_id else {
-            return Ok(None);
-        };
-        if request.acks != Acks::All {
-            let message = "transactions need acks=all";
-            return Err(refusal(ErrorCode::InvalidRequest, message));
-        }
-        Ok(Some(Self {
-            transactional_id: transactional_id.clone(),
-            version,
+    pub(super) fn new(params: TransactionParams) -> Self {
+        Self {
+            transactional_id: params.transactional_id,
+            rules: params.rules,
             producer: None,
             writes: Vec::new(),
-        }))
+        }
     }
 
     /// Adds verified batches.
-    pub(super) fn add(&mut self, place: Place, partition: Arc<Partition>, records: Bytes) {
-        let write = TransactionalWrite::new(partition, records, self.version);
-        self.writes.push((place, write));
+    pub(super) fn add(&mut self, position: Position, partition: Arc<Partition>, records: Bytes) {
+        let write = TransactionalWrite::new(partition, records, self.rules.version);
+        self.writes.push((position, write));
     }
 
     /// Appends the batches, unless they have to wait.
     pub(super) fn write(
         self,
         shared: &Shared,
-        peer: &mut Peer,
-        outcomes: &mut Outcomes,
+        client: &Producer,
+        results: &mut Results,
     ) -> Option<Unwritten> {
         let producer = self.producer.filter(|_| !self.writes.is_empty())?;
         let is_checked = shared.config.security_mode() == SecurityMode::On;
+        let mut turns = client.turns.lock();
         let mut unwritten = Unwritten {
-            claimed: is_checked.then(|| peer.producer_turns.fingerprint(&self.transactional_id)),
-            turn: peer.producer_turns.enter(producer.producer_id),
+            claimed: is_checked.then(|| turns.fingerprint(&self.transactional_id)),
+            turn: turns.enter(producer.producer_id),
             producer,
-            version: self.version,
-            is_of_kafka_client: peer.kafka_listener.is_some(),
+            rules: self.rules,
             writes: self.writes,
         };
+        drop(turns);
         if unwritten.may_append() {
-            unwritten.append(shared, outcomes);
+            unwritten.append(shared, results);
         }
         (!unwritten.writes.is_empty()).then_some(unwritten)
     }
@@ -146,16 +133,16 @@ impl Unwritten {
     /// Memory of the batches, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let bytes = self.writes.iter().map(|(_, write)| write.records.len());
-        bytes.sum::<usize>() + self.writes.len() * size_of::<(Place, TransactionalWrite)>()
+        bytes.sum::<usize>() + self.writes.len() * size_of::<(Position, TransactionalWrite)>()
     }
 
     /// Whether a partition would accept the producer's next batch if this one were refused. With version 2 it demands
     /// sequence number 0.
     pub(super) fn can_be_overtaken(&self) -> bool {
-        let is_ordered = |(_, write): &(Place, TransactionalWrite)| {
+        let is_ordered = |(_, write): &(Position, TransactionalWrite)| {
             write.partition.log().notices_gap_before(&write.records)
         };
-        self.version == TransactionVersion::One && !self.writes.iter().all(is_ordered)
+        self.rules.version == TransactionVersion::One && !self.writes.iter().all(is_ordered)
     }
 
     /// Whether its turn has come, and the producer is the one that the request names.
@@ -171,12 +158,7 @@ impl Unwritten {
     ) -> Result<(), Refusal> {
         let partitions = self.writes.iter().map(|(_, write)| write.partition.key());
         let partitions: Vec<_> = partitions.collect();
-        let (producer, version) = (&self.producer, self.version);
-        if self.is_of_kafka_client {
-            check_partitions_for_kafka(shared, producer, version, partitions, deadline).await?;
-        } else {
-            check_partitions(shared, producer, version, partitions, deadline).await?;
-        }
+        check_partitions(shared, &self.producer, self.rules, partitions, deadline).await?;
         if let Some(claimed) = self.claimed {
             self.turn.confirm(claimed);
         }
@@ -184,17 +166,17 @@ impl Unwritten {
     }
 
     /// Appends what the partitions accept. What they do not accept without the coordinator stays, with a guard.
-    fn append(&mut self, shared: &Shared, outcomes: &mut Outcomes) {
+    fn append(&mut self, shared: &Shared, results: &mut Results) {
         let now = shared.clock.stamp();
-        for (place, mut write) in std::mem::take(&mut self.writes) {
+        for (position, mut write) in std::mem::take(&mut self.writes) {
             if let Err(refusal) = check_lease(shared).and_then(|()| check_disk(shared)) {
-                outcomes.refuse(shared, place, refusal);
+                results.refuse(shared, position, refusal);
                 continue;
             }
             match write.append(now) {
-                None => self.writes.push((place, write)),
+                None => self.writes.push((position, write)),
                 Some(appended) => {
-                    outcomes.settle(shared, place, write.partition, &write.records, appended);
+                    results.settle(shared, position, write.partition, &write.records, appended);
                 }
             }
         }
@@ -204,39 +186,39 @@ impl Unwritten {
     pub(super) async fn write(
         mut self,
         shared: &Arc<Shared>,
-        outcomes: &mut Outcomes,
+        results: &mut Results,
         deadline: Instant,
     ) {
         if !self.may_append() {
             if timeout_at(deadline, self.turn.come()).await.is_err() {
                 let message =
                     "nothing was appended, because earlier batches of the producer still wait";
-                return self.refuse(shared, outcomes, ErrorCode::Busy, message);
+                return self.refuse(shared, results, ErrorCode::Busy, message);
             }
             if !self.may_append()
                 && let Err(refusal) = self.ask_coordinator(shared, deadline).await
             {
-                return self.refuse(shared, outcomes, refusal.code, &refusal.message);
+                return self.refuse(shared, results, refusal.code, &refusal.message);
             }
-            self.append(shared, outcomes);
+            self.append(shared, results);
         }
         for _ in 0..ATTEMPTS_MAX {
             if self.writes.is_empty() {
                 return;
             }
             if let Err(refusal) = self.ask_coordinator(shared, deadline).await {
-                return self.refuse(shared, outcomes, refusal.code, &refusal.message);
+                return self.refuse(shared, results, refusal.code, &refusal.message);
             }
-            self.append(shared, outcomes);
+            self.append(shared, results);
         }
         let message = "nothing was appended, because the producer has an earlier transaction that is open here";
-        self.refuse(shared, outcomes, ErrorCode::ConcurrentTransactions, message);
+        self.refuse(shared, results, ErrorCode::ConcurrentTransactions, message);
     }
 
-    fn refuse(self, shared: &Shared, outcomes: &mut Outcomes, code: ErrorCode, message: &str) {
-        for (place, _) in self.writes {
+    fn refuse(self, shared: &Shared, results: &mut Results, code: ErrorCode, message: &str) {
+        for (position, _) in self.writes {
             let message = message.to_owned();
-            outcomes.refuse(shared, place, Refusal { code, message });
+            results.refuse(shared, position, Refusal { code, message });
         }
     }
 }

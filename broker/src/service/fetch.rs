@@ -1,0 +1,256 @@
+//! Fetch: returns batches as slices of the mapped segments, and waits for them if the reader says so.
+//!
+//! ```text
+//! fetch -> `session`: the partitions with news -> the caller's permissions -> `long_poll` -> `completion` -> Fetched
+//! ```
+//!
+//! `highwater_replica::fetch` finds the records. Consumers get committed records only, and only from a broker whose lease is
+//! valid both right after the last read and when it answers. While a fetch waits, the broker can be fenced and get a new lease,
+//! which does not cover what it has read before. Likewise, the caller must have its permission when the fetch ends.
+
+mod completion;
+mod long_poll;
+mod session;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_coordination::locality::Locality;
+use highwater_protocol::api::Api;
+use highwater_protocol::codec::is_shared;
+use highwater_protocol::ids::{PartitionId, TopicId};
+use highwater_protocol::messages::{
+    AclOperation, FetchPartition, FetchPartitionResult, FetchRedirect, FetchRequest, FetchTopic,
+    Isolation,
+};
+use highwater_replica::fetch::ConsumerNeeds;
+use highwater_replica::refusal::Refusal;
+use highwater_storage::FileRange;
+use tokio::sync::Notify;
+
+use self::completion::Completion;
+pub(crate) use self::long_poll::{ColdReads, pause};
+use super::eventual::Eventual;
+use super::topics::{TopicPartitions, authorize};
+use crate::access::Rights;
+use crate::auth::caller::Origin;
+use crate::cluster::lease;
+use crate::resources::quotas::Payers;
+use crate::resources::spawn::RequestClass;
+use crate::shared::Shared;
+use crate::shared::consumer_sessions::{Session, SessionError};
+use crate::shared::topic_ref::TopicRef;
+use crate::telemetry::metrics::Delivery;
+
+/// Longest time in ms for which a fetch may wait. Clients wait for seconds, and a wrong value must not keep a
+/// request for weeks.
+pub(crate) const WAIT_MS_MAX: u32 = 5 * 60 * 1000;
+
+/// Memory that each partition of a waiting request takes: the request, its waiter and a result.
+pub(super) const PARTITION_BYTES: usize = 512;
+
+/// Who fetches, and what the requests of its connection share.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    pub(crate) origin: Origin,
+    pub(crate) payers: Payers,
+    /// The number of its connection.
+    pub(crate) connection: u64,
+    /// Notified when other connections need the memory of its waiting fetches. Each of them holds a clone.
+    pub(crate) hurried: Arc<Notify>,
+    pub(crate) cold_reads: ColdReads,
+    pub(crate) needs: ConsumerNeeds,
+    /// If the reader knows only the brokers with this listener, it is sent to no other.
+    pub(crate) listener: Option<Arc<str>>,
+}
+
+/// What a consumer asks for.
+#[derive(Debug)]
+pub(crate) struct FetchParams {
+    pub(crate) limits: FetchLimits,
+    /// The consumer's rack, or nothing.
+    pub(crate) rack: String,
+    /// In a session, only the partitions that are new or have changed.
+    pub(crate) topics: Vec<TopicPartitions<FetchPartition>>,
+    pub(crate) session: Option<SessionParams>,
+}
+
+/// What a consumer asks of the whole response.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FetchLimits {
+    pub(crate) wait_ms_max: u32,
+    pub(crate) bytes_min: u32,
+    pub(crate) bytes_max: u32,
+    pub(crate) isolation: Isolation,
+}
+
+/// The fetch session that a request begins or continues.
+#[derive(Debug)]
+pub(crate) struct SessionParams {
+    pub(crate) id: i32,
+    /// The number of the request in its session. 0 ends the session `id`, and begins a new one.
+    pub(crate) epoch: i32,
+    /// All requests of a session must name their topics in the same way.
+    pub(crate) uses_topic_ids: bool,
+    /// Whether each partition of the request gets a result, even without news.
+    pub(crate) reports_all_named: bool,
+    /// The partitions that leave the session, before those of the request join it.
+    pub(crate) forgotten: Vec<TopicPartitions<PartitionId>>,
+}
+
+/// The result of a fetch.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    /// In the order of the request. In a session, only the partitions with news.
+    pub(crate) topics: Vec<FetchedTopic>,
+    /// The partitions that the consumer should read from a follower in its rack.
+    pub(crate) redirects: Vec<FetchRedirect>,
+    /// The partitions that this broker refuses to a consumer with a rack, and whose leader the consumer knows already.
+    pub(crate) returns_to_leader: Vec<FetchRedirect>,
+    pub(crate) throttle_ms: u32,
+    pub(crate) session_id: Option<i32>,
+    pub(crate) transfer: Transfer,
+}
+
+/// The results of one topic.
+#[derive(Debug)]
+pub(crate) struct FetchedTopic {
+    pub(crate) topic: TopicRef,
+    /// `None` if the caller may not read the topic, or its name does not exist.
+    pub(crate) id: Option<TopicId>,
+    pub(crate) partitions: Vec<FetchPartitionResult>,
+}
+
+/// What a connection needs to know in order to send the records of a result.
+#[derive(Debug, Default)]
+pub(crate) struct Transfer {
+    /// The bytes of records that are slices of mapped segments.
+    pub(crate) mapped_bytes: usize,
+    /// Where large slices are in their files, in the order of the results.
+    pub(crate) files: Vec<FileRange>,
+    /// What the result has added to the metrics. `None` unless it would also answer an identical fetch that came later.
+    pub(crate) shareable: Option<Delivery>,
+}
+
+/// The error of a whole fetch.
+#[derive(Debug)]
+pub(crate) enum FetchError {
+    Session(SessionError),
+    Other(Refusal),
+}
+
+/// A fetch that has begun.
+pub(crate) struct Begun {
+    pub(crate) fetched: Eventual<Result<Fetched, FetchError>>,
+    /// It has no session, and waits for new records: not for the disk or the tier.
+    pub(crate) is_long_poll: bool,
+}
+
+impl From<Eventual<Result<Fetched, FetchError>>> for Begun {
+    fn from(fetched: Eventual<Result<Fetched, FetchError>>) -> Self {
+        Self {
+            fetched,
+            is_long_poll: false,
+        }
+    }
+}
+
+/// Reads for a consumer.
+pub(crate) fn fetch(shared: &Arc<Shared>, reader: Reader, mut params: FetchParams) -> Begun {
+    params.limits.wait_ms_max = params.limits.wait_ms_max.min(WAIT_MS_MAX);
+    match params.session.take() {
+        Some(named) => session::fetch(shared, reader, params, named).into(),
+        None => read(shared, reader, params, None),
+    }
+}
+
+/// Reads for a follower, which has proved that it is the replica in the request.
+pub(crate) fn replicate(
+    shared: &Arc<Shared>,
+    reader: Reader,
+    request: FetchRequest,
+) -> Eventual<Result<Fetched, FetchError>> {
+    let outlook = shared.fetches().outlook(&request, lease::now());
+    Eventual::in_session(shared, RequestClass::Followers, outlook, move |shared| {
+        long_poll::read(
+            shared,
+            reader,
+            request,
+            Locality::Unknown,
+            Completion::Follower,
+        )
+        .fetched
+    })
+}
+
+/// Reads the partitions with the permissions of this moment. With a session, they are its pending ones.
+fn read(
+    shared: &Arc<Shared>,
+    reader: Reader,
+    params: FetchParams,
+    session: Option<Box<Session>>,
+) -> Begun {
+    let rights = Rights::of(shared, &reader.origin, Api::Fetch.name());
+    let has_rack = !params.rack.is_empty();
+    let mut consumer = completion::Consumer::new(&reader, &rights, session);
+    let mut topics = Vec::with_capacity(params.topics.len());
+    for TopicPartitions { topic, partitions } in params.topics {
+        match authorize(shared, &rights, AclOperation::Read, &topic) {
+            Ok(topic_id) => {
+                consumer.add_readable(topic, topic_id, if has_rack { &partitions } else { &[] });
+                topics.push(FetchTopic {
+                    topic_id,
+                    partitions,
+                });
+            }
+            Err(error) => consumer.add_refused(topic, &partitions, error),
+        }
+    }
+    let limits = params.limits;
+    let request = FetchRequest {
+        wait_ms_max: if consumer.has_refused() {
+            0
+        } else {
+            limits.wait_ms_max
+        },
+        bytes_min: limits.bytes_min,
+        bytes_max: limits.bytes_max,
+        isolation: limits.isolation,
+        topics,
+        ..FetchRequest::default()
+    };
+    drop(rights);
+    let locality = reader.locality(shared, &params.rack);
+    long_poll::read(
+        shared,
+        reader,
+        request,
+        locality,
+        Completion::Consumer(consumer),
+    )
+}
+
+impl Reader {
+    /// Where a consumer is that names this rack, which may be empty.
+    fn locality(&self, shared: &Shared, rack: &str) -> Locality {
+        if rack.is_empty() {
+            return Locality::Unknown;
+        }
+        let image = shared.metadata.published().load();
+        Locality::of(&image, shared.node_id, rack, |broker| {
+            let has_listener = |name: &str| broker.listeners().iter().any(|one| one.name == name);
+            shared.config.replication.follower_reads
+                && self.listener.as_deref().is_none_or(has_listener)
+        })
+    }
+}
+
+/// The bytes of these results that are slices of mapped segments.
+fn mapped_bytes(topics: &[FetchedTopic]) -> usize {
+    let results = topics.iter().flat_map(|topic| &topic.partitions);
+    let records = results.map(|result| &result.records);
+    records
+        .filter(|records| is_shared(records))
+        .map(Bytes::len)
+        .sum()
+}

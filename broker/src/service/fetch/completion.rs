@@ -1,0 +1,259 @@
+//! Makes the result of a fetch whose records are read.
+//!
+//! The lease and the permissions are checked here, after the read, so a broker that was suspended in between sends nothing
+//! stale, and a caller that has lost its permission during a long poll gets no records.
+
+use bytes::Bytes;
+use highwater_protocol::api::Api;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
+use highwater_protocol::messages::{
+    AclOperation, FetchPartition, FetchPartitionResult, FetchRedirect, FetchTopicResult, QuotaLimit,
+};
+use highwater_replica::fetch::{Answer, Fetch};
+use highwater_replica::refusal::Refusal;
+
+use super::{Fetched, FetchedTopic, PARTITION_BYTES, Reader, Transfer, mapped_bytes};
+use crate::access::Rights;
+use crate::auth::caller::Origin;
+use crate::cluster::lease;
+use crate::resources::quotas::Payers;
+use crate::service::topics::RefusedTopics;
+use crate::shared::Shared;
+use crate::shared::consumer_sessions::Session;
+use crate::shared::topic_ref::TopicRef;
+use crate::telemetry::metrics::Delivery;
+
+/// What a fetch keeps for its result while it reads.
+pub(super) enum Completion {
+    Follower,
+    Consumer(Consumer),
+}
+
+/// The same for a consumer.
+pub(super) struct Consumer {
+    origin: Origin,
+    payers: Payers,
+    /// The index in the metadata log of the rules that have allowed the read.
+    rules_index: u64,
+    /// The topics of the request. Those with an id get their results from the read, and the others have theirs.
+    topics: Vec<FetchedTopic>,
+    refused: RefusedTopics,
+    /// The leader epoch that a consumer with a rack has named for each partition that is read.
+    named_epochs: Vec<Option<LeaderEpoch>>,
+    session: Option<Box<Session>>,
+}
+
+impl Completion {
+    /// The memory of names and errors.
+    pub(super) fn held_bytes(&self) -> usize {
+        let Self::Consumer(consumer) = self else {
+            return 0;
+        };
+        let of_topic = |one: &FetchedTopic| {
+            size_of_val(one) + one.topic.name_bytes() + one.partitions.len() * PARTITION_BYTES
+        };
+        consumer.topics.iter().map(of_topic).sum()
+    }
+
+    /// `had_lease` says whether the lease was valid right after the last read.
+    pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
+        let answer = fetch.finish(&shared.fetch_sessions);
+        match self {
+            Self::Follower => for_follower(shared, answer),
+            Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
+        }
+    }
+}
+
+fn for_follower(shared: &Shared, answer: Answer) -> Fetched {
+    shared.metrics.replication().sent(answer.bytes);
+    let topics = answer.topics.into_iter().map(|topic| FetchedTopic {
+        topic: TopicRef::Id(topic.topic_id),
+        id: Some(topic.topic_id),
+        partitions: topic.partitions,
+    });
+    let topics: Vec<_> = topics.collect();
+    Fetched {
+        // Followers gain nothing from `sendfile`: they receive more and smaller pieces.
+        transfer: Transfer {
+            mapped_bytes: mapped_bytes(&topics),
+            ..Transfer::default()
+        },
+        topics,
+        redirects: answer.redirects,
+        returns_to_leader: Vec::new(),
+        throttle_ms: 0,
+        session_id: None,
+    }
+}
+
+impl Consumer {
+    pub(super) fn new(reader: &Reader, rights: &Rights<'_>, session: Option<Box<Session>>) -> Self {
+        Self {
+            origin: reader.origin.clone(),
+            payers: reader.payers.clone(),
+            rules_index: rights.index(),
+            topics: Vec::new(),
+            refused: RefusedTopics::default(),
+            named_epochs: Vec::new(),
+            session,
+        }
+    }
+
+    /// Adds a topic that is read. `with_rack` are its partitions if the consumer has a rack, and else none.
+    pub(super) fn add_readable(
+        &mut self,
+        topic: TopicRef,
+        id: TopicId,
+        with_rack: &[FetchPartition],
+    ) {
+        self.named_epochs
+            .extend(with_rack.iter().map(|one| one.leader_epoch));
+        self.topics.push(FetchedTopic {
+            topic,
+            id: Some(id),
+            partitions: Vec::new(),
+        });
+    }
+
+    pub(super) fn add_refused(
+        &mut self,
+        topic: TopicRef,
+        partitions: &[FetchPartition],
+        error: Refusal,
+    ) {
+        let error = self.refused.add(error);
+        let partitions = partitions
+            .iter()
+            .map(|one| unread(one.partition, &error))
+            .collect();
+        self.topics.push(FetchedTopic {
+            topic,
+            id: None,
+            partitions,
+        });
+    }
+
+    pub(super) fn has_refused(&self) -> bool {
+        self.topics.iter().any(|topic| topic.id.is_none())
+    }
+
+    fn complete(mut self, shared: &Shared, mut answer: Answer, had_lease: bool) -> Fetched {
+        if !(had_lease && shared.lease.is_valid()) {
+            fence(&mut answer);
+        }
+        let delivery = Delivery::of(&answer);
+        shared.metrics.delivered(delivery);
+        self.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
+        self.authorize_again(shared, &mut answer);
+        let returns_to_leader = returns_to_leader(shared, &answer.topics, &self.named_epochs);
+        let read = self.topics.iter_mut().filter(|topic| topic.id.is_some());
+        for (topic, found) in read.zip(answer.topics) {
+            topic.partitions = found.partitions;
+        }
+        let session_id = self.session.map(|mut session| {
+            let id = session.id();
+            let mut news = session.news(&answer.redirects);
+            self.topics.retain_mut(|topic| {
+                topic
+                    .partitions
+                    .retain(|result| news.is_news(topic.id, result));
+                !topic.partitions.is_empty()
+            });
+            shared.consumer_sessions.keep(session, lease::now());
+            id
+        });
+        Fetched {
+            transfer: Transfer {
+                mapped_bytes: mapped_bytes(&self.topics),
+                files: answer.files,
+                shareable: Some(delivery),
+            },
+            topics: self.topics,
+            redirects: answer.redirects,
+            returns_to_leader,
+            throttle_ms: self.payers.throttle_ms(QuotaLimit::FetchBytes),
+            session_id,
+        }
+    }
+
+    fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {
+        let rights = Rights::of(shared, &self.origin, Api::Fetch.name());
+        if rights.index() == self.rules_index {
+            return;
+        }
+        for topic in &mut answer.topics {
+            if let Err(error) = rights.check_topic(AclOperation::Read, topic.topic_id) {
+                answer
+                    .redirects
+                    .retain(|redirect| redirect.topic_id != topic.topic_id);
+                for result in &mut topic.partitions {
+                    *result = unread(result.partition, &error);
+                }
+            }
+        }
+    }
+}
+
+/// Replaces the results by errors: another broker may lead these partitions by now, and have committed more.
+fn fence(answer: &mut Answer) {
+    let results = answer
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions);
+    for result in results.filter(|result| result.error == ErrorCode::None) {
+        result.error = ErrorCode::NotLeader;
+        result.message = Some("this broker's session is over".to_owned());
+        result.records = Bytes::new();
+        result.aborted = Vec::new();
+    }
+    answer.bytes = 0;
+    answer.follower_bytes = 0;
+    answer.redirects.clear();
+}
+
+/// See [`Fetched::returns_to_leader`]. `named_epochs` has an element for each result, or none.
+fn returns_to_leader(
+    shared: &Shared,
+    topics: &[FetchTopicResult],
+    named_epochs: &[Option<LeaderEpoch>],
+) -> Vec<FetchRedirect> {
+    let results = topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|result| (topic.topic_id, result))
+    });
+    let refused = results
+        .zip(named_epochs)
+        .filter(|((_, result), _)| result.error == ErrorCode::NotLeader);
+    let returns = refused.filter_map(|((topic_id, result), named)| {
+        let image = shared.metadata.image();
+        let known = image.topic_by_id(topic_id)?.partition(result.partition)?;
+        let node_id = known.leader.filter(|leader| *leader != shared.node_id)?;
+        let redirect = FetchRedirect {
+            topic_id,
+            partition: result.partition,
+            node_id,
+        };
+        (*named == Some(known.leader_epoch)).then_some(redirect)
+    });
+    returns.collect()
+}
+
+fn unread(partition: PartitionId, refusal: &Refusal) -> FetchPartitionResult {
+    FetchPartitionResult {
+        partition,
+        error: refusal.code,
+        message: Some(refusal.message.clone()),
+        high_watermark: Offset::ZERO,
+        last_stable: Offset::ZERO,
+        log_start: Offset::ZERO,
+        diverging: None,
+        records: Bytes::new(),
+        settled_end: None,
+        time_floor: None,
+        aborted: Vec::new(),
+    }
+}
