@@ -49,7 +49,7 @@ use std::time::{Duration, Instant};
 use highwater_config::{BrokerConfig, Origins, SecurityMode};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_storage::pinned::PinnedDir;
+use highwater_storage::data_dir::pinned::PinnedDir;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -75,10 +75,9 @@ use crate::shared::readiness::{Phase, StartProgress};
 use crate::shared::tier::store::TierStore;
 use crate::tasks::compactor::Compactor;
 use crate::tasks::coordinators::CoordinatorTasks;
-use crate::tasks::housekeeping;
 use crate::tasks::shortages::watch_resources;
 use crate::tasks::storage_quotas::watch_storage;
-use crate::tasks::{failed_syncs, journal, scrubber, tier};
+use crate::tasks::{failed_syncs, housekeeping, journal, scrubber, tier};
 use crate::telemetry::metrics::Metrics;
 
 /// A boxed future that is also `Sync`, as the public futures of a broker must be.

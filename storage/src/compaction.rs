@@ -25,13 +25,13 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::data_dir::identity::COMPACTION_FORMAT;
+use crate::engine::options::CompactionOptions;
 use crate::error::StorageError;
-use crate::identity::COMPACTION_FORMAT;
 use crate::log::Log;
+use crate::log::read::segment_of;
 use crate::mutant::{Mutant, mutate};
-use crate::options::CompactionOptions;
-use crate::producer_snapshot;
-use crate::read::segment_of;
+use crate::producer::snapshot as producer_snapshot;
 use crate::segment::Segment;
 
 mod batch_reader;

@@ -1,5 +1,14 @@
 //! The logs of one data directory: opening and closing them. See also `creation` and `deletion`.
 
+pub(crate) mod allowance;
+pub(crate) mod background;
+pub(crate) mod changes;
+pub(crate) mod creation;
+pub(crate) mod deletion;
+pub(crate) mod options;
+pub mod parallel;
+pub(crate) mod stats;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,24 +17,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use highwater_protocol::ids::{PartitionId, ProducerId, TopicId};
 use parking_lot::Mutex;
 
-use crate::background::{DurableCallback, FlushReason, Shared, Threads, run_maintenance};
-use crate::disk::Disk;
+use self::background::{DurableCallback, FlushReason, Shared, Threads, run_maintenance};
+use self::options::{Durability, EngineOptions, LogOptions};
+use self::stats::EngineStats;
+use crate::data_dir::identity::{self, ClosedLog, ClosedLogs, Identity, Stored};
+use crate::data_dir::known_logs::KnownLogs;
+use crate::data_dir::layout;
+use crate::data_dir::pinned::PinnedDir;
+use crate::data_dir::session::LastLife;
 use crate::error::{IoError, OfflineReason, OpenError, StorageError};
-use crate::identity::{self, ClosedLog, ClosedLogs, Identity, Stored};
+use crate::io::disk::Disk;
+use crate::io::scheduler::DiskStats;
+use crate::io::small_file;
 use crate::journal;
-use crate::known_damage;
-use crate::known_logs::KnownLogs;
-use crate::layout;
-use crate::log::Log;
-use crate::options::{Durability, EngineOptions, LogOptions};
-use crate::parallel;
-use crate::partition_meta::{self, PartitionMeta};
-use crate::pinned::PinnedDir;
+use crate::log::partition_meta::{self, PartitionMeta};
+use crate::log::{Log, known_damage};
 use crate::recovery::{Recovery, RecoveryReport};
-use crate::scheduler::DiskStats;
-use crate::session::LastLife;
-use crate::small_file;
-use crate::stats::EngineStats;
 
 /// Progress of opening the logs of a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -91,7 +98,7 @@ pub(crate) fn key(meta: &PartitionMeta) -> LogKey {
 /// Exclusive use of a data directory, until it is dropped.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    lock: crate::disk::Lock,
+    lock: crate::io::disk::Lock,
 }
 
 impl DirectoryLock {
@@ -102,7 +109,7 @@ impl DirectoryLock {
     pub fn take(dir: &Path) -> Result<Self, OpenError> {
         // The lock keeps the pin, and reports a directory that cannot be opened.
         let _pinned = PinnedDir::around(dir).or_else(|| PinnedDir::open(dir).ok());
-        Self::take_on(&crate::disk::FsDisk, dir)
+        Self::take_on(&crate::io::disk::FsDisk, dir)
     }
 
     pub(crate) fn take_on(disk: &dyn Disk, dir: &Path) -> Result<Self, OpenError> {
@@ -386,7 +393,7 @@ impl Engine {
         (Some(meta), result)
     }
 
-    /// Runs all queued background tasks on this thread. For [`crate::options::Background::Manual`].
+    /// Runs all queued background tasks on this thread. For [`crate::engine::options::Background::Manual`].
     pub fn run_pending(&self) {
         loop {
             if journal::commit(&self.shared) {
@@ -451,7 +458,7 @@ impl Drop for Engine {
 /// Makes recovered data durable if that cannot wait.
 fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Result<(), OpenError> {
     if !report.clean && log.size_bytes() > report.scanned_bytes {
-        let job = crate::background::Maintenance::Verify(Arc::clone(log));
+        let job = crate::engine::background::Maintenance::Verify(Arc::clone(log));
         log.shared.maintain.push(job);
     }
     let segments = log.segment_list();
@@ -491,7 +498,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
             other => OpenError::Io(IoError::other("sync", log.dir(), &other)),
         })?;
         let note = log.dir().join(layout::POISONED);
-        crate::trim::remove_if_there(log.shared.disk(), &note)?;
+        crate::log::trim::remove_if_there(log.shared.disk(), &note)?;
     } else {
         log.request_flush();
     }

@@ -10,8 +10,8 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId};
 use highwater_protocol::record_batch::BatchError;
 use thiserror::Error;
 
-use crate::guards::Guard;
-use crate::producer_state::{MarkerError, SequenceError};
+use crate::producer::guards::Guard;
+use crate::producer::state::{MarkerError, SequenceError};
 
 /// An I/O operation that failed, and its file.
 #[derive(Debug, Error)]
@@ -189,7 +189,7 @@ pub enum DamageKind {
     },
     /// A small file without which the log cannot be interpreted is invalid.
     #[error("{0}")]
-    SmallFile(#[source] crate::small_file::SmallFileError),
+    SmallFile(#[source] crate::io::small_file::SmallFileError),
     /// The bytes cannot be read from the disk.
     #[error("unreadable: {0}")]
     Unreadable(#[source] io::Error),

@@ -15,24 +15,26 @@ use highwater_protocol::ids::{
 use highwater_protocol::record_batch::{Batches, verify_batch};
 
 use crate::compaction::Cleaned;
+use crate::data_dir::identity::{
+    COMPACTION_FORMAT, ClosedLogs, DirId, Identity, NamedJournal, Stored,
+};
+use crate::data_dir::known_logs::KnownLogs;
+use crate::data_dir::layout::{self, SegmentFileKind, segment_path};
+use crate::data_dir::session::LifeRecord;
 use crate::engine::Engine;
-use crate::epoch_checkpoint::EpochCache;
-use crate::identity::{COMPACTION_FORMAT, ClosedLogs, DirId, Identity, NamedJournal, Stored};
+use crate::engine::options::{Background, EngineOptions, LogOptions};
+use crate::io::sim_disk::SimDisk;
+use crate::journal;
 use crate::journal::block::{Header, PAGE_BYTES, RING_BYTES_MIN};
 use crate::journal::fence::Fence;
-use crate::known_logs::KnownLogs;
-use crate::layout::{self, SegmentFileKind, segment_path};
-use crate::log::Log;
-use crate::options::{Background, EngineOptions, LogOptions};
-use crate::partition_meta::{self, PartitionMeta};
-use crate::producer_snapshot::ProducerSnapshot;
-use crate::seal::Seal;
-use crate::segment::SavedTime;
-use crate::session::LifeRecord;
-use crate::sim_disk::SimDisk;
-use crate::tail::to_usize;
-use crate::transactions::AbortedTransaction;
-use crate::{checkpoint, journal, offset_index, restart, time_index};
+use crate::log::epoch_checkpoint::EpochCache;
+use crate::log::partition_meta::{self, PartitionMeta};
+use crate::log::transactions::AbortedTransaction;
+use crate::log::{Log, checkpoint, restart};
+use crate::producer::snapshot::ProducerSnapshot;
+use crate::segment::seal::Seal;
+use crate::segment::tail::to_usize;
+use crate::segment::{SavedTime, offset_index, time_index};
 
 /// A fuzz target: its name, which is also the name of its corpus directory, and its function.
 pub type Target = (&'static str, fn(&[u8]));

@@ -38,12 +38,12 @@ use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
-use crate::background::Shared;
+use crate::engine::background::Shared;
+use crate::engine::options::{Durability, EngineOptions};
 use crate::engine::{Engine, LogKey};
-use crate::flush::CHECKPOINT_INTERVAL_MS;
+use crate::log::flush::CHECKPOINT_INTERVAL_MS;
 use crate::log::{Active, Log, Writer};
 use crate::mutant::{Mutant, mutate};
-use crate::options::{Durability, EngineOptions};
 
 pub(crate) use flight::LANES;
 pub use replay::{Replayed, exists, replay};

@@ -7,6 +7,27 @@
 //! Invariants (`check` asserts them in debug builds): `start <= end`, `synced <= durable <= end`, segments are
 //! contiguous, and the last one ends at `end`.
 
+pub(crate) mod aborted_index;
+pub(crate) mod append;
+pub mod checkpoint;
+pub(crate) mod cold_read;
+pub(crate) mod epoch_checkpoint;
+pub(crate) mod flush;
+pub(crate) mod header_checks;
+pub(crate) mod known_damage;
+pub(crate) mod partition_meta;
+pub(crate) mod read;
+pub(crate) mod read_damage;
+pub(crate) mod restart;
+pub mod retention;
+pub(crate) mod sealed_sum;
+pub(crate) mod space;
+pub(crate) mod suspicion;
+pub(crate) mod transactions;
+pub(crate) mod trim;
+pub(crate) mod trimmed;
+pub(crate) mod write_back;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
@@ -16,28 +37,28 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
 
-use crate::aborted_index::AbortedPlaces;
-use crate::allowance::KeptZeros;
-use crate::background::{DurableCallback, Shared};
-use crate::checkpoint::{Checkpoint, RecoveryPoint};
+use self::aborted_index::AbortedPlaces;
+use self::checkpoint::{Checkpoint, RecoveryPoint};
+use self::epoch_checkpoint::{EpochCache, EpochEnd};
+use self::known_damage::KnownDamage;
+use self::partition_meta::PartitionMeta;
+use self::sealed_sum::{SealedFold, SealedSum};
+use self::suspicion::Doubts;
+use self::transactions::Transactions;
+use self::trimmed::Trimmed;
 use crate::compaction::{Cleaned, Remnants, Tally};
-use crate::doubts::Doubts;
-use crate::epoch_checkpoint::{EpochCache, EpochEnd};
+use crate::engine::allowance::KeptZeros;
+use crate::engine::background::{DurableCallback, Shared};
+use crate::engine::options::LogOptions;
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
-use crate::known_damage::KnownDamage;
-use crate::map::MapWriter;
-use crate::options::LogOptions;
-use crate::pages::BLOCK_BYTES;
-use crate::partition_meta::PartitionMeta;
-use crate::producer_tracking::{Earlier, ProducerTracking, Rebuilt};
-use crate::seal::Seal;
-use crate::sealed_sum::{SealedFold, SealedSum};
+use crate::io::map::MapWriter;
+use crate::io::pages::BLOCK_BYTES;
+use crate::io::small_file;
+use crate::producer::tracking::{Earlier, ProducerTracking, Rebuilt};
+use crate::segment::seal::Seal;
+use crate::segment::tail::{Prepared, Tail};
+use crate::segment::time_index::IndexBuilder;
 use crate::segment::{BatchPlace, KnownTimes, Segment};
-use crate::small_file;
-use crate::tail::{Prepared, Tail};
-use crate::time_index::IndexBuilder;
-use crate::transactions::Transactions;
-use crate::trimmed::Trimmed;
 
 /// The extent of a log at one moment; see [`Log::position`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -57,11 +57,11 @@ use highwater_protocol::record::{Record, RecordIter};
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, stamp, verify_batch};
 use proptest::prelude::*;
 
-use crate::epoch_checkpoint::EpochCache;
+use crate::data_dir::layout::SegmentFileKind;
 use crate::error::{DamageKind, OpenError};
-use crate::layout::SegmentFileKind;
-use crate::producer_state::Producers;
-use crate::sim_disk::{Dice, SimDisk};
+use crate::io::sim_disk::{Dice, SimDisk};
+use crate::log::epoch_checkpoint::EpochCache;
+use crate::producer::state::Producers;
 use crate::testing::{self, first_segment, meta, ms};
 use crate::{
     AppendError, Appended, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,

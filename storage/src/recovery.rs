@@ -18,6 +18,9 @@
 mod generations;
 mod one_segment;
 mod proofs;
+pub(crate) mod repair;
+pub(crate) mod scrub;
+pub(crate) mod verify;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,29 +29,29 @@ use std::sync::Arc;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::BatchError;
 
-use crate::aborted_index::keep_unsealed;
-use crate::allowance::KeptZeros;
-use crate::background::Shared;
-use crate::checkpoint::{self, Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
-use crate::disk::Disk;
-use crate::doubts::Marks;
-use crate::epoch_checkpoint::EpochCache;
+use crate::data_dir::identity::ClosedLog;
+use crate::data_dir::layout::{
+    self, SegmentFileKind, SegmentName, parse_segment_name, segment_path,
+};
+use crate::data_dir::session;
+use crate::engine::allowance::KeptZeros;
+use crate::engine::background::Shared;
+use crate::engine::options::LogOptions;
 use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
-use crate::identity::ClosedLog;
-use crate::layout::{self, SegmentFileKind, SegmentName, parse_segment_name, segment_path};
-use crate::log::{IndexWritten, Log, LogParts};
-use crate::offset_index;
-use crate::options::LogOptions;
-use crate::partition_meta::PartitionMeta;
-use crate::producer_tracking::{Rebuilt, fitting, rebuild};
-use crate::restart;
-use crate::scan::{ScanStart, scan};
-use crate::seal::Seal;
-use crate::segment::Segment;
-use crate::session;
-use crate::small_file;
-use crate::trim::remove_if_there;
+use crate::io::disk::Disk;
+use crate::io::small_file;
+use crate::log::aborted_index::keep_unsealed;
+use crate::log::checkpoint::{self, Checkpoint, RecoveryPoint};
+use crate::log::epoch_checkpoint::EpochCache;
+use crate::log::partition_meta::PartitionMeta;
+use crate::log::suspicion::Marks;
+use crate::log::trim::remove_if_there;
+use crate::log::{IndexWritten, Log, LogParts, restart};
+use crate::producer::tracking::{Rebuilt, fitting, rebuild};
+use crate::segment::scan::{ScanStart, scan};
+use crate::segment::seal::Seal;
+use crate::segment::{Segment, offset_index};
 
 /// What recovery found in a log and did to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -9,21 +9,29 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 use parking_lot::{Mutex, RwLock};
 
-use crate::aborted_index::Aborted;
-use crate::disk::Disk;
+use self::offset_index::IndexEntry;
+use self::seal::Seal;
+use self::tail::{Tail, to_usize};
+use self::time_index::IndexBuilder;
+use crate::data_dir::layout::SegmentFileKind::{self, Index, TimeIndex};
+use crate::data_dir::layout::{SegmentName, segment_path};
 use crate::error::{Damage, DamageKind, IoError, ReadError};
-use crate::layout::SegmentFileKind::{Index, TimeIndex};
-use crate::layout::{SegmentFileKind, SegmentName, segment_path};
-use crate::map::Map;
-use crate::offset_index::{self, IndexEntry};
-use crate::pages::BLOCK_BYTES;
-use crate::scheduler::PIECE_BYTES;
-use crate::seal::Seal;
-use crate::tail::{Tail, to_usize};
-use crate::time_index::{self, IndexBuilder};
+use crate::io::disk::Disk;
+use crate::io::map::Map;
+use crate::io::pages::BLOCK_BYTES;
+use crate::io::scheduler::PIECE_BYTES;
+use crate::log::aborted_index::Aborted;
 
+pub(crate) mod file_range;
+pub(crate) mod folios;
 mod loads;
+pub(crate) mod offset_index;
 mod read_ends;
+pub(crate) mod scan;
+pub(crate) mod seal;
+pub(crate) mod tail;
+pub(crate) mod tail_file;
+pub(crate) mod time_index;
 mod times;
 mod unverified;
 mod waits;
@@ -557,7 +565,8 @@ impl Segment {
             return if from < end { bytes } else { 0 };
         }
         let relative = u32::try_from(from.records_since(self.base)).unwrap_or(u32::MAX);
-        let floor = |offsets: &[u8]| crate::offset_index::floor_of_offset(offsets, relative);
+        let floor =
+            |offsets: &[u8]| crate::segment::offset_index::floor_of_offset(offsets, relative);
         let floor = match &*self.index.read() {
             SegmentIndex::Memory(builder) => floor(&builder.offsets),
             SegmentIndex::Sealed(_, Some(loaded)) => floor(loaded.bytes().0),

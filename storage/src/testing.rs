@@ -11,8 +11,8 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId, TopicName};
 use proptest::test_runner::{Config, RngSeed};
 
-use crate::layout::{SegmentFileKind, segment_path};
-use crate::sim_disk::SimDisk;
+use crate::data_dir::layout::{SegmentFileKind, segment_path};
+use crate::io::sim_disk::SimDisk;
 use crate::{Background, Engine, EngineOptions, Log, LogOptions, OpenResult, PartitionMeta};
 
 pub(crate) const TOPIC: TopicId = TopicId::from_bytes([1; 16]);

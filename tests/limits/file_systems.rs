@@ -12,7 +12,7 @@ use highwater_client::TopicDescription;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::{Acks, ProducePartition};
-use highwater_storage::disk::{Disk, FsDisk};
+use highwater_storage::io::disk::{Disk, FsDisk};
 use highwater_storage::{
     AppendError, Background, Engine, EngineOptions, Log, LogOptions, OpenError, PartitionMeta,
     journal,

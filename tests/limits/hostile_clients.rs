@@ -14,7 +14,7 @@ use highwater_protocol::frame::{decode_error_message, decode_response_header, en
 use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, ProducerId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, MetadataRequest};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, set_producer};
-use highwater_storage::producer_state::PRODUCERS_MAX;
+use highwater_storage::producer::state::PRODUCERS_MAX;
 use highwater_tests::broker_process::{BrokerProcess, start_connected, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::http::get_blocking;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use highwater_protocol::messages::RaftLogId;
 use highwater_storage::SmallFileError;
-use highwater_storage::disk::{Disk, FsDisk};
-use highwater_storage::durable_file::{self, DurableFileError, FileKind};
+use highwater_storage::io::disk::{Disk, FsDisk};
+use highwater_storage::io::durable_file::{self, DurableFileError, FileKind};
 
 use super::state_files::VERSION;
 use super::types::LogId;

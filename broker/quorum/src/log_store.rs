@@ -8,20 +8,19 @@
 //! never applies an entry that it may still lose, and a commit index beyond the end of the log proves a loss. A leader whose
 //! disk hangs also sends no heartbeats, so that the others replace it.
 
-use std::fmt;
-use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use highwater_protocol::codec::DecodeError;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, QuorumGeneration, TopicId, TopicName};
 use highwater_protocol::record::{RecordError, RecordIter, RecordLimits};
 use highwater_protocol::record_batch::{BatchError, Batches, verify_batch};
-use highwater_storage::durable_file::DurableFileError;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::io::durable_file::DurableFileError;
 use highwater_storage::{
     Durability, Engine, Log, LogOptions, PartitionMeta, ReadError, StorageError as DiskError,
 };

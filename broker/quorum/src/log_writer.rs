@@ -14,7 +14,7 @@ use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::stamp;
-use highwater_storage::durable_file::DurableFileError;
+use highwater_storage::io::durable_file::DurableFileError;
 use highwater_storage::{AppendError, LogHealth, StorageError as DiskError};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -270,7 +270,9 @@ impl Worker {
         loop {
             match write() {
                 Err(error) if is_transient(&error) => {
-                    highwater_storage::ballast::release_if_full(self.inner.files.data_dir());
+                    highwater_storage::data_dir::ballast::release_if_full(
+                        self.inner.files.data_dir(),
+                    );
                     if !wait.again_blocking(&error.to_string()) {
                         return Err(failed(error));
                     }

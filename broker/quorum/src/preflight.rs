@@ -9,9 +9,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use highwater_storage::SmallFileError;
-use highwater_storage::disk::FsDisk;
-use highwater_storage::durable_file::{self, DurableFileError, FileKind};
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::io::disk::FsDisk;
+use highwater_storage::io::durable_file::{self, DurableFileError, FileKind};
 
 use super::floor::{self, floor_path};
 use super::snapshot_file::{self, SnapshotError};

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::SmallFileError;
-use highwater_storage::durable_file::DurableFileError;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::io::durable_file::DurableFileError;
 use tracing::warn;
 
 use super::snapshot_file;

@@ -9,8 +9,8 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
-use highwater_storage::layout::{SegmentFileKind, SegmentName, parse_segment_name};
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::layout::{SegmentFileKind, SegmentName, parse_segment_name};
+use highwater_storage::data_dir::pinned::reach;
 use openraft::EntryPayload;
 
 use super::log_store::{decode_slice, raft_partition};

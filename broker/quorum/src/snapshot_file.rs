@@ -20,8 +20,8 @@ use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{RaftLogId, RaftMembership};
 use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
+use highwater_storage::data_dir::pinned::reach;
 use highwater_storage::is_transient;
-use highwater_storage::pinned::reach;
 use thiserror::Error;
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};

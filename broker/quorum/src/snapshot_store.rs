@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_protocol::codec::Wire;
 use highwater_protocol::messages::{RaftBallot, RaftLogId};
-use highwater_storage::disk::DiskFile;
-use highwater_storage::durable_file::{self, DurableFileError, FileKind};
+use highwater_storage::io::disk::DiskFile;
+use highwater_storage::io::durable_file::{self, DurableFileError, FileKind};
 use highwater_storage::{Engine, SmallFileError};
 use parking_lot::Mutex;
 

@@ -14,7 +14,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;

@@ -11,8 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use highwater_protocol::ids::QuorumGeneration;
-use highwater_storage::layout::{SegmentFileKind, parse_segment_name};
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
+use highwater_storage::data_dir::pinned::reach;
 use highwater_storage::{Engine, OpenError, OpenedLog, RecoveryReport};
 use tracing::warn;
 

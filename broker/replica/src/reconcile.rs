@@ -32,9 +32,10 @@ use highwater_coordination::image_changes::{LocalChange, LocalRole, led_elsewher
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
-use highwater_storage::layout::{SegmentFileKind, parse_segment_name};
-use highwater_storage::pinned::reach;
-use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError, parallel};
+use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::engine::parallel;
+use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 

@@ -8,7 +8,7 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages::{Acks, ConfigChange};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_storage::sim_disk::SimDisk;
+use highwater_storage::io::sim_disk::SimDisk;
 use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tempfile::TempDir;
 

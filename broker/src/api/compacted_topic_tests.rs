@@ -10,7 +10,7 @@ use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, ProducePartitionResult};
 use highwater_protocol::record_batch::Batches;
 use highwater_replica::partition::Partition;
-use highwater_storage::layout::{SegmentFileKind, segment_path};
+use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
 
 use super::test_peer::call;
 use super::*;

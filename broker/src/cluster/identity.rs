@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration};
-use highwater_storage::layout;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::layout;
+use highwater_storage::data_dir::pinned::reach;
 use parking_lot::Mutex;
 use thiserror::Error;
 

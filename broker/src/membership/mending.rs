@@ -7,9 +7,10 @@ use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{ClusterId, DirectoryId, NodeId, QuorumGeneration};
 use highwater_quorum::Stored;
-use highwater_storage::lost_identity::DirectoryIdentity;
-use highwater_storage::pinned::reach;
-use highwater_storage::{DirectoryLock, OpenError, layout};
+use highwater_storage::data_dir::layout;
+use highwater_storage::data_dir::lost_identity::DirectoryIdentity;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::{DirectoryLock, OpenError};
 use tracing::warn;
 
 use crate::cluster::identity::{self, Identity, IdentityError, Stage, rejoin_command};

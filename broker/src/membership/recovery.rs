@@ -22,8 +22,9 @@ use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSe
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
 use highwater_quorum::{RAFT_TOPIC, SnapshotError, Stored, raft_dir, write_first_snapshot};
-use highwater_storage::pinned::reach;
-use highwater_storage::{DirectoryLock, OpenError, links};
+use highwater_storage::data_dir::links;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::{DirectoryLock, OpenError};
 use thiserror::Error;
 
 use crate::auth::certificates::{CertificateError, Certificates};

@@ -20,9 +20,10 @@ use highwater_protocol::messages::{
     RaftProbeRequest, RaftProbeResponse,
 };
 use highwater_quorum::{RAFT_TOPIC, floor_path, raft_dir, raft_partition, write_floor};
-use highwater_storage::lost_identity::DirectoryIdentity;
-use highwater_storage::pinned::reach;
-use highwater_storage::{DirectoryLock, OpenError, forget_closed_log, layout, links};
+use highwater_storage::data_dir::lost_identity::DirectoryIdentity;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::data_dir::{layout, links};
+use highwater_storage::{DirectoryLock, OpenError, forget_closed_log};
 use thiserror::Error;
 use tokio::runtime::Handle;
 

@@ -16,7 +16,7 @@ use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, Listener};
 use highwater_quorum::Stored;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use tracing::warn;
 
 use crate::cluster::addresses::address;

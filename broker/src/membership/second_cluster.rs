@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
-use highwater_storage::disk::{Disk, FsDisk};
+use highwater_storage::io::disk::{Disk, FsDisk};
 
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::formation::Newcomer;

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::DirectoryId;
 use highwater_protocol::messages::DiscoverResponse;
-use highwater_storage::lost_identity::DirectoryIdentity;
-use highwater_storage::pinned::reach;
-use highwater_storage::{DirectoryLock, OpenError, layout};
+use highwater_storage::data_dir::layout;
+use highwater_storage::data_dir::lost_identity::DirectoryIdentity;
+use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::{DirectoryLock, OpenError};
 use thiserror::Error;
 use tracing::warn;
 

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use highwater_storage::Engine;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 
 /// Only the existence of this file matters. It contains the reason, for people.
 pub(super) const FILE: &str = "stale-copy";

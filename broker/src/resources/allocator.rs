@@ -26,7 +26,7 @@ pub fn fit_allocator() {
     let limits = limits(Machine::take().memory_bytes).filter(|_| !is_tuned);
     #[cfg(target_env = "gnu")]
     if let Some((arenas, large_bytes)) = limits {
-        highwater_storage::map::limit_allocator(arenas, large_bytes);
+        highwater_storage::io::map::limit_allocator(arenas, large_bytes);
     }
     #[cfg(not(target_env = "gnu"))]
     let _ = limits;

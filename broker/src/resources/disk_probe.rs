@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use tracing::debug;
 
 /// See the module. The thread ends when this is dropped.

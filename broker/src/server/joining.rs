@@ -18,7 +18,7 @@ use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::queues::LedQueues;
-use highwater_storage::pinned::{PinnedDir, reach};
+use highwater_storage::data_dir::pinned::{PinnedDir, reach};
 use tracing::{info, warn};
 
 use crate::auth::audit::Audit;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use highwater_storage::pinned::PinnedDir;
+use highwater_storage::data_dir::pinned::PinnedDir;
 use tokio::sync::{oneshot, watch};
 use tracing::error;
 

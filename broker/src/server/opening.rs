@@ -13,10 +13,11 @@ use highwater_quorum::{
 };
 use highwater_replica::reconcile::OpenedPartition;
 use highwater_replica::topic_settings::TopicSettings;
-use highwater_storage::pinned::{PinnedDir, reach};
+use highwater_storage::data_dir::pinned::{PinnedDir, reach};
+use highwater_storage::data_dir::{ballast, links, modes};
 use highwater_storage::{
     Engine, EngineOptions, Log, LogOptions, OpenError, OpenedLog, PartitionMeta, RecoveryProgress,
-    RecoveryReport, ballast, links, modes,
+    RecoveryReport,
 };
 use tracing::{error, info, warn};
 

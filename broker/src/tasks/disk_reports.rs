@@ -9,7 +9,7 @@ use highwater_config::Tiered;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
 use highwater_replica::partitions::Partitions;
 use highwater_storage::Log;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use tracing::error;
 
 use crate::resources::spawn;

@@ -193,7 +193,7 @@ mod tests {
     use highwater_protocol::ids::{
         LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName,
     };
-    use highwater_storage::layout::{SegmentFileKind, segment_path};
+    use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
     use highwater_storage::{EngineOptions, Log, LogHealth, LogOptions, PartitionMeta};
 
     use super::*;

@@ -12,7 +12,7 @@ use std::{fs, io};
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 use tracing::{error, info, warn};
 
 use crate::cluster::identity::BEFORE_REJOIN;

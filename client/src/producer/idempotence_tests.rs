@@ -8,7 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::record::BatchRecords;
 use highwater_protocol::record_batch::{BatchHeader, verify_batch};
-use highwater_storage::producer_state::{Producers, Verdict};
+use highwater_storage::producer::state::{Producers, Verdict};
 use proptest::prelude::*;
 
 use super::*;

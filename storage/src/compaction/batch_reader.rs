@@ -5,15 +5,14 @@ use std::sync::Arc;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_batch};
 
-use crate::background::Shared;
-use crate::disk::DiskFile;
-use crate::error::{Damage, DamageKind, IoError};
-use crate::layout::SegmentFileKind;
-use crate::scheduler::Work;
-use crate::seal::RunningChecksum;
-use crate::tail::to_usize;
-
 use super::swap::Source;
+use crate::data_dir::layout::SegmentFileKind;
+use crate::engine::background::Shared;
+use crate::error::{Damage, DamageKind, IoError};
+use crate::io::disk::DiskFile;
+use crate::io::scheduler::Work;
+use crate::segment::seal::RunningChecksum;
+use crate::segment::tail::to_usize;
 
 /// Bytes per read.
 const STEP_BYTES: u64 = 1 << 20;

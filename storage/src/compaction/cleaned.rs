@@ -12,12 +12,12 @@ use std::path::Path;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
-use crate::disk::Disk;
+use crate::data_dir::layout;
 use crate::error::{IoError, StorageError};
-use crate::layout;
+use crate::io::disk::Disk;
+use crate::io::small_file::{self, Fields, Kind, SmallFileError, require};
 use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
-use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWcl";
 const VERSION: u16 = 1;

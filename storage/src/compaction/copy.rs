@@ -10,11 +10,11 @@ use super::outcomes::Unfinished;
 use super::range::{self, SegmentInfo};
 use super::swap::Source;
 use super::{Compaction, Phase, Stop};
+use crate::data_dir::layout::SegmentName;
 use crate::error::StorageError;
-use crate::layout::SegmentName;
 use crate::log::Log;
+use crate::log::transactions::AbortedTransaction;
 use crate::mutant::{Mutant, mutate};
-use crate::transactions::AbortedTransaction;
 
 /// A copy of adjacent segments in progress.
 #[derive(Debug, Default)]

@@ -8,11 +8,11 @@ use std::collections::HashSet;
 
 use highwater_protocol::ids::Offset;
 
-use crate::checkpoint::RecoveryPoint;
 use crate::error::ReadError;
 use crate::log::Log;
-use crate::producer_state::Producers;
-use crate::producer_tracking::Headers;
+use crate::log::checkpoint::RecoveryPoint;
+use crate::producer::state::Producers;
+use crate::producer::tracking::Headers;
 
 /// See the module.
 #[derive(Debug)]

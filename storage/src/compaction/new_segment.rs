@@ -9,21 +9,21 @@ use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::{BatchHeader, append_batch_crc};
 
-use crate::aborted_index::write_aborted;
-use crate::background::Shared;
-use crate::disk::{Disk, DiskFile};
+use crate::data_dir::layout::SegmentFileKind::{self, Index, TimeIndex};
+use crate::data_dir::layout::{SegmentName, segment_path};
+use crate::engine::background::Shared;
 use crate::error::IoError;
-use crate::layout::SegmentFileKind::{Index, TimeIndex};
-use crate::layout::{SegmentFileKind, SegmentName, segment_path};
+use crate::io::disk::{Disk, DiskFile};
+use crate::io::scheduler::Work;
+use crate::io::small_file;
+use crate::log::aborted_index::write_aborted;
+use crate::log::transactions::AbortedTransaction;
+use crate::log::trim::remove_if_there;
 use crate::mutant::{Mutant, mutate};
-use crate::offset_index::IndexEntry;
-use crate::scheduler::Work;
-use crate::seal::{LogChecksum, Seal};
+use crate::segment::offset_index::IndexEntry;
+use crate::segment::seal::{LogChecksum, Seal};
+use crate::segment::time_index::IndexBuilder;
 use crate::segment::{SavedTime, is_untimed, newest_ms};
-use crate::small_file;
-use crate::time_index::IndexBuilder;
-use crate::transactions::AbortedTransaction;
-use crate::trim::remove_if_there;
 
 /// Bytes per write. Tests have small segments, of which a kill must leave a part as well.
 const STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
@@ -244,7 +244,7 @@ impl NewSegment {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::EngineOptions;
+    use crate::engine::options::EngineOptions;
 
     /// The seal of a larger segment could not be read, and the segment would have replaced its sources.
     #[test]

@@ -13,8 +13,8 @@ use highwater_protocol::ids::{Offset, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
 use super::fate::Fate;
+use crate::log::transactions::AbortedTransaction;
 use crate::mutant::{Mutant, mutate};
-use crate::transactions::AbortedTransaction;
 
 /// What a pass leaves of a producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
-use crate::options::CompactionOptions;
+use crate::engine::options::CompactionOptions;
 use crate::segment::Segment;
 
 /// The properties of a segment that matter for compaction.

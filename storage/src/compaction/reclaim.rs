@@ -16,14 +16,14 @@ use super::fate::{Counts, Rules};
 use super::key_map::KeyMap;
 use super::outcomes::Outcomes;
 use super::{Compaction, CompactionReport, Dirt, Phase};
-use crate::background::FlushReason;
+use crate::data_dir::identity::COMPACTION_FORMAT;
+use crate::engine::background::FlushReason;
+use crate::engine::stats::count;
 use crate::error::{ReadError, StorageError};
-use crate::identity::COMPACTION_FORMAT;
+use crate::io::map::Map;
 use crate::log::Log;
-use crate::map::Map;
-use crate::producer_snapshot;
+use crate::producer::snapshot as producer_snapshot;
 use crate::segment::{BatchPlace, Segment, Walk};
-use crate::stats::count;
 
 /// A segment that is copied only to erase trimmed records waits one [review](Log::review_trimmed) for each so many of its bytes.
 /// That limits what a log which is trimmed all the time writes in addition.

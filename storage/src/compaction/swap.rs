@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::append::Unfinished;
+use crate::data_dir::layout::SegmentFileKind;
 use crate::error::StorageError;
-use crate::layout::SegmentFileKind;
+use crate::io::shortage::outlast;
 use crate::log::Log;
-use crate::seal::Seal;
+use crate::log::append::Unfinished;
+use crate::log::trim::remove_if_there;
+use crate::segment::seal::Seal;
 use crate::segment::{SavedTime, Segment, SegmentState};
-use crate::shortage::outlast;
-use crate::trim::remove_if_there;
 
 /// A segment as it was when its copy began.
 #[derive(Debug, Clone)]

@@ -21,10 +21,10 @@
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 
 use crate::engine::LogKey;
+use crate::engine::options::LogOptions;
+use crate::io::small_file::{Fields, Kind, SmallFileError, require};
 use crate::mutant::{Mutant, mutate};
-use crate::options::LogOptions;
-use crate::small_file::{Fields, Kind, SmallFileError, require};
-use crate::tail::to_usize;
+use crate::segment::tail::to_usize;
 
 /// Random for each journal, and never logged or sent: a producer that knew it could imitate a block in a record.
 pub(crate) type JournalId = [u8; 16];

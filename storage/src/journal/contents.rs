@@ -12,11 +12,11 @@ use std::sync::Arc;
 use highwater_protocol::ids::Offset;
 
 use super::block::{self, ENTRY_HEADER_BYTES, HEADER_BYTES, Header, JournalId, Lsn, PAGE_BYTES};
-use crate::disk::{Disk, DiskFile};
 use crate::engine::LogKey;
 use crate::error::IoError;
+use crate::io::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, mutate};
-use crate::tail::to_usize;
+use crate::segment::tail::to_usize;
 
 /// Bytes per read in the search for headers.
 const SCAN_BYTES: u64 = 1 << 20;
@@ -208,7 +208,7 @@ mod tests {
 
     use super::block::{Block, Entry, RING_BYTES_MIN};
     use super::*;
-    use crate::map::Map;
+    use crate::io::map::Map;
     use crate::testing::TOPIC;
 
     const ID: JournalId = [7; 16];

@@ -10,14 +10,14 @@ use parking_lot::MutexGuard;
 
 use super::Journal;
 use super::block::{JournalId, Lsn};
-use crate::background::Shared;
+use crate::data_dir::layout;
+use crate::engine::background::Shared;
+use crate::engine::stats::count;
 use crate::engine::{LogKey, key};
 use crate::error::{IoError, StorageError};
-use crate::layout;
+use crate::io::small_file::{self, Fields, Kind, SmallFileError};
 use crate::log::{DataState, Log, SyncState};
 use crate::mutant::{Mutant, mutate};
-use crate::small_file::{self, Fields, Kind, SmallFileError};
-use crate::stats::count;
 
 const KIND: Kind = *b"HWjf";
 const VERSION: u16 = 1;

@@ -14,12 +14,12 @@ use parking_lot::MutexGuard;
 
 use super::block::{Block, JournalId, Lsn};
 use super::ring::Ring;
-use crate::background::Shared;
-use crate::disk::DiskFile;
+use crate::engine::background::Shared;
 use crate::error::IoError;
+use crate::io::disk::DiskFile;
 use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
-use crate::tail::to_usize;
+use crate::segment::tail::to_usize;
 
 /// The most commits in flight. They begin evenly spaced, so a request waits for a sixth of a write on average. More would use up
 /// the operations that a volume allows.

@@ -8,15 +8,14 @@ use std::sync::atomic::Ordering;
 use super::block::{Block, JournalId, PAGE_BYTES, RING_BYTES_MIN};
 use super::ring::Ring;
 use super::{Keeping, LANES};
-use crate::disk::{Disk, DiskFile};
-use crate::engine::Engine;
+use crate::data_dir::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
+use crate::data_dir::layout;
+use crate::engine::{Engine, parallel};
 use crate::error::{IoError, StorageError};
-use crate::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
-use crate::layout;
-use crate::parallel;
-use crate::scheduler::Work;
-use crate::tail::to_usize;
-use crate::trim::remove_if_there;
+use crate::io::disk::{Disk, DiskFile};
+use crate::io::scheduler::Work;
+use crate::log::trim::remove_if_there;
+use crate::segment::tail::to_usize;
 
 /// With less space to spare, no journal begins.
 const SPARE_BYTES_MIN: u64 = 64 << 10;
@@ -50,7 +49,7 @@ impl Engine {
     /// below 64 KiB none begins. It does not affect a journal that runs. With `None` there must be no journal: one that runs
     /// is stopped, and removed by the first call after its logs were synced.
     ///
-    /// A journal begins only after [`Engine::allow_compaction`], where [`crate::disk::Disk::suits_journal`], and on demand:
+    /// A journal begins only after [`Engine::allow_compaction`], where [`crate::io::disk::Disk::suits_journal`], and on demand:
     /// when [`crate::Log::request_durable`] has missed it once for each 64 KiB of its size, or 64 times. Older builds refuse the
     /// directory while it has a journal.
     ///

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use highwater_protocol::ids::Offset;
 
-use crate::checkpoint::{self, RecoveryPoint};
-use crate::disk::Disk;
-use crate::epoch_checkpoint::EpochCache;
+use crate::data_dir::layout::{self, SegmentFileKind, SegmentName, segment_path};
 use crate::error::{DamageKind, IoError, is_transient};
-use crate::layout::{self, SegmentFileKind, SegmentName, segment_path};
-use crate::scan::{ScanStart, scan};
-use crate::seal::Seal;
+use crate::io::disk::Disk;
+use crate::log::checkpoint::{self, RecoveryPoint};
+use crate::log::epoch_checkpoint::EpochCache;
+use crate::segment::scan::{ScanStart, scan};
+use crate::segment::seal::Seal;
 
 /// Whether the batches that recovery will read in `dir` are valid up to `end`. Damage to those that it does not read is not
 /// taken for a torn tail anyway.

@@ -14,14 +14,16 @@ use super::contents::{Place, Source};
 use super::fence::Fence;
 use super::reach::reaches;
 use super::ring::Ring;
-use crate::disk::Disk;
-use crate::doubts::Marks;
-use crate::engine::{DirectoryLock, Engine, LogKey};
+use crate::data_dir::identity::{NamedJournal, Stored};
+use crate::data_dir::layout::{self, SegmentFileKind};
+use crate::data_dir::session;
+use crate::engine::{DirectoryLock, Engine, LogKey, parallel};
 use crate::error::{IoError, OpenError};
-use crate::identity::{NamedJournal, Stored};
-use crate::layout::{self, SegmentFileKind};
+use crate::io::disk::Disk;
+use crate::io::small_file;
+use crate::log::flush;
+use crate::log::suspicion::Marks;
 use crate::mutant::{Mutant, mutate};
-use crate::{flush, parallel, session, small_file};
 
 /// The result of [`replay`].
 #[derive(Debug, Default)]

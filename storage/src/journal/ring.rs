@@ -14,16 +14,16 @@ use super::Journal;
 use super::block::{self, Block, Entry, JournalId, Lsn, PAGE_BYTES};
 use super::fence::Fence;
 use super::flight::{Flight, Lane, Taken};
-use crate::background::Shared;
-use crate::disk::DiskFile;
+use crate::engine::background::Shared;
+use crate::engine::stats::count;
 use crate::engine::{LogKey, key};
 use crate::error::IoError;
-use crate::flush::CHECKPOINT_INTERVAL_MS;
+use crate::io::disk::DiskFile;
+use crate::io::small_file;
 use crate::log::Log;
+use crate::log::flush::CHECKPOINT_INTERVAL_MS;
 use crate::mutant::{Mutant, mutate};
-use crate::small_file;
-use crate::stats::count;
-use crate::tail::to_usize;
+use crate::segment::tail::to_usize;
 
 /// The most old pins whose logs are asked to sync at once. More would delay the commits.
 const PINS_ASKED: usize = 8;

@@ -9,10 +9,12 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use super::fence::Fence;
 use super::keep::bytes_to_begin;
 use super::*;
-use crate::disk::{Disk, FsDisk};
-use crate::sim_disk::{Dice, SimDisk};
+use crate::Work;
+use crate::data_dir::layout;
+use crate::io::disk::{Disk, FsDisk};
+use crate::io::sim_disk::{Dice, SimDisk};
+use crate::io::small_file;
 use crate::testing::{self, create, first_segment, meta, ms, one_record, open_only_log, partition};
-use crate::{Work, layout, small_file};
 
 const RING_BYTES: u64 = 64 << 10;
 

@@ -375,7 +375,7 @@ impl Keyed {
         let places = |producers: &Producers| -> Vec<_> {
             let known = producers.get(ProducerId::new(7));
             let batches = known.map_or(&[][..], |known| known.batches());
-            let place = |batch: &crate::producer_state::KnownBatch| {
+            let place = |batch: &crate::producer::state::KnownBatch| {
                 let offset = batch.first_offset.get();
                 (batch.first_sequence, batch.last_sequence, offset)
             };

@@ -4,7 +4,8 @@ use highwater_protocol::record_batch::set_producer;
 
 use super::compacted::{Keyed, RETENTION_MS, Truth, eager};
 use super::*;
-use crate::{CompactionStep, layout};
+use crate::CompactionStep;
+use crate::data_dir::layout;
 
 /// Appends more records, finishes their segment and compacts the log. Tombstones that were compacted before expire.
 pub(super) fn go_on(keyed: &mut Keyed, keys: &[u64]) {

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::disk::Disk;
+use crate::data_dir::layout;
 use crate::error::{IoError, OfflineReason};
-use crate::{LogHealth, Position, layout};
+use crate::io::disk::Disk;
+use crate::{LogHealth, Position};
 
 /// Appends two batches of one epoch, then two of the next. Returns the position after each.
 fn two_epochs(harness: &mut Harness) -> [Position; 2] {

@@ -125,7 +125,7 @@ fn recovery_refuses_a_batch_whose_leader_epoch_goes_backwards() {
         harness.disk.corrupt(&path, before + 15, 3 ^ 1).unwrap();
         if synced {
             // Without these files, recovery also reads the data before the recovery point.
-            let epochs = dir().join(crate::layout::LEADER_EPOCHS);
+            let epochs = dir().join(crate::data_dir::layout::LEADER_EPOCHS);
             harness.disk.lose_file(&epochs);
             let OpenError::Damaged(damage) = harness.open().unwrap_err() else {
                 panic!("damage")

@@ -1,7 +1,7 @@
 //! Damage that a start does not read: no reader gets it, and files that follow from the batches are written again.
 
 use super::*;
-use crate::layout::{self, segment_path};
+use crate::data_dir::layout::{self, segment_path};
 use crate::{LogHealth, ReadError};
 
 /// A sealed segment of eight records and a last one of two, after an orderly close. Their timestamps count from 1. Also

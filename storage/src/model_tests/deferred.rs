@@ -86,7 +86,7 @@ fn a_new_leader_epoch_is_persisted_in_the_background_after_its_first_record() {
     let log = engine.create_log(meta(), options).unwrap();
     let until_written = |epoch: u32| {
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        let path = dir().join(crate::layout::LEADER_EPOCHS);
+        let path = dir().join(crate::data_dir::layout::LEADER_EPOCHS);
         let written = || EpochCache::read(&disk, &path).unwrap()?.latest();
         while written() != Some(LeaderEpoch::new(epoch)) {
             assert!(std::time::Instant::now() < deadline, "epoch {epoch}");
@@ -105,7 +105,7 @@ fn a_new_leader_epoch_is_persisted_in_the_background_after_its_first_record() {
 /// Opens the log with a file that has one more epoch, whose records were lost. Returns the epochs in the file afterwards.
 fn open_with_lost_epoch(harness: &mut Harness, mut epochs: EpochCache) -> Option<EpochCache> {
     epochs.assign(LeaderEpoch::new(5), Offset::new(9));
-    let path = dir().join(crate::layout::LEADER_EPOCHS);
+    let path = dir().join(crate::data_dir::layout::LEADER_EPOCHS);
     harness.disk.plant(&path, &epochs.encode());
     harness.open().unwrap();
     EpochCache::read(&harness.disk, &path).unwrap()
@@ -156,7 +156,7 @@ pub(super) fn numbered(count: u32) -> Vec<PartitionMeta> {
 pub(super) fn start(disk: &SimDisk) -> Arc<Engine> {
     let engine = testing::start(disk);
     for opened in engine.open_logs(&|_| Some(options()), &|_| {}) {
-        let is_unborn = crate::session::is_unborn(disk, &opened.path);
+        let is_unborn = crate::data_dir::session::is_unborn(disk, &opened.path);
         assert!(opened.result.is_ok() || is_unborn, "{opened:?}");
     }
     engine.begin_known_logs([]);
@@ -270,14 +270,14 @@ fn a_crash_during_log_deletion_leaves_each_log_intact_or_fully_deleted() {
 /// Other files without it would look like a log that was lost.
 #[test]
 fn log_deletion_removes_the_partition_metadata_file_last() {
-    let meta_file = dir().join(crate::layout::PARTITION_META);
+    let meta_file = dir().join(crate::data_dir::layout::PARTITION_META);
     for step in 0.. {
         let harness = Harness::new();
         let disk = &harness.disk;
         // The simulated disk lists files by name, so this one comes after it.
-        disk.plant(&dir().join(crate::layout::POISONED), &[]);
+        disk.plant(&dir().join(crate::data_dir::layout::POISONED), &[]);
         disk.lose_power_after(step);
-        let is_whole = crate::deletion::remove_dir(disk, &dir()).is_ok();
+        let is_whole = crate::engine::deletion::remove_dir(disk, &dir()).is_ok();
         let mut left = disk.files();
         left.retain(|path| path.starts_with(dir()));
         if is_whole {

@@ -79,7 +79,7 @@ fn a_late_record_outlasts_crashes_before_its_first_checkpoint() {
 #[test]
 fn a_segment_of_timely_records_needs_no_file_for_its_time_also_after_a_crash() {
     let mut world = World::new(deleting());
-    let path = crate::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
+    let path = crate::data_dir::layout::segment_path(&dir(), Offset::ZERO, SegmentFileKind::Time);
     for key in 0..2 {
         world.append(&[(key, true, world.now - 1)]);
         world.wait(TICK);
@@ -416,8 +416,8 @@ fn producer_state_survives_the_rewrite_of_a_partly_deleted_segment() {
     // No snapshot has the producer, and no roll will take one.
     world.log().roll().unwrap();
     world.harness.engine().run_pending();
-    for offset in crate::producer_snapshot::list(&world.harness.disk, &dir()).unwrap() {
-        let path = crate::layout::producer_snapshot_path(&dir(), offset);
+    for offset in crate::producer::snapshot::list(&world.harness.disk, &dir()).unwrap() {
+        let path = crate::data_dir::layout::producer_snapshot_path(&dir(), offset);
         world.harness.disk.lose_file(&path);
     }
     world.restart(None);

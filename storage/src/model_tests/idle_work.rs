@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::CompactionOptions;
-use crate::retention::Policy;
+use crate::log::retention::Policy;
 use crate::testing::{exactly, looks_of};
 
 const SEGMENTS: usize = 100;

@@ -6,7 +6,7 @@ use highwater_protocol::ids::BrokerEpoch;
 
 use super::machine::{Machine, PAGE, journal_path};
 use super::*;
-use crate::layout;
+use crate::data_dir::layout;
 
 const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 

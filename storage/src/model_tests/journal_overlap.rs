@@ -9,8 +9,9 @@ use std::thread::JoinHandle;
 use super::journal_races::PAUSE;
 use super::machine::{Machine, PAGE, journal_path};
 use super::*;
+use crate::data_dir::layout;
+use crate::journal;
 use crate::testing::{DEADLINE, until};
-use crate::{journal, layout};
 
 /// Like [`Machine::new`], with a journal whose commits may overlap. Each log ends at offset 2, and the next block takes page 2.
 fn overlapping(logs: usize) -> Machine {

@@ -1,8 +1,9 @@
 //! Several logs that share an engine and its journal, each with its model.
 
 use super::*;
-use crate::session::is_unborn;
-use crate::{journal, layout};
+use crate::data_dir::layout;
+use crate::data_dir::session::is_unborn;
+use crate::journal;
 
 /// The unit of the journal.
 pub(super) const PAGE: usize = 4096;

@@ -3,7 +3,8 @@
 use super::compacted::{Keyed, RETENTION_MS};
 use super::compaction::{first_batch_has_records, go_on};
 use super::*;
-use crate::{CompactionStep, producer_snapshot};
+use crate::CompactionStep;
+use crate::producer::snapshot as producer_snapshot;
 
 /// Most of what a step may read beyond its limit: a segment of these tests, and a batch.
 const SURPLUS_BYTES: u64 = 6000;

@@ -1,9 +1,9 @@
 //! The producer state of a log, compared with its batches.
 
 use super::*;
-use crate::producer_snapshot::ProducerSnapshot;
-use crate::producer_state::SequenceError;
-use crate::producer_tracking;
+use crate::producer::snapshot::ProducerSnapshot;
+use crate::producer::state::SequenceError;
+use crate::producer::tracking as producer_tracking;
 
 /// The producer state after these batches.
 pub(super) fn replay<'a>(batches: impl IntoIterator<Item = &'a Written>) -> Producers {
@@ -178,14 +178,14 @@ fn truncation_rolls_back_the_producer_state() {
         let end = harness.log().end();
         for path in harness.snapshots() {
             let name = path.file_name().unwrap().to_str().unwrap();
-            assert!(crate::layout::parse_producer_snapshot_name(name).unwrap() <= end);
+            assert!(crate::data_dir::layout::parse_producer_snapshot_name(name).unwrap() <= end);
         }
         // Truncated batches can be appended again, if their sequence numbers follow.
         let header = BatchHeader::parse(&later).unwrap();
         let verdict = harness.state().check(&header);
         let appended = harness.send(&later);
         match verdict {
-            crate::producer_state::Verdict::Append => assert!(!appended.unwrap().is_duplicate()),
+            crate::producer::state::Verdict::Append => assert!(!appended.unwrap().is_duplicate()),
             _ => assert!(matches!(appended, Err(AppendError::Sequence(_)))),
         }
     }
@@ -289,7 +289,7 @@ fn recovery_durably_deletes_a_producer_snapshot_beyond_the_log_end() {
             transactions: None,
         };
         ahead.write(&harness.disk, &dir()).unwrap();
-        let path = crate::layout::producer_snapshot_path(&dir(), ahead.offset);
+        let path = crate::data_dir::layout::producer_snapshot_path(&dir(), ahead.offset);
         assert!(harness.snapshots().contains(&path));
         harness.recover("with a snapshot ahead");
         harness.append(1, 2, 100).unwrap();

@@ -2,7 +2,7 @@
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
-use crate::sim_disk::SimDisk;
+use crate::io::sim_disk::SimDisk;
 use crate::testing::{meta, ms, one_record, start};
 use crate::{CompactionStep, LogOptions};
 

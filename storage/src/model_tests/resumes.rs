@@ -1,8 +1,9 @@
 //! Tiered logs: the producers at earlier offsets, and logs that resume with them.
 
 use super::*;
-use crate::retention::Policy;
-use crate::{ProducersAt, producer_snapshot};
+use crate::ProducersAt;
+use crate::log::retention::Policy;
+use crate::producer::snapshot as producer_snapshot;
 
 fn tiered() -> LogOptions {
     LogOptions {

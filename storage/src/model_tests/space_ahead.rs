@@ -24,7 +24,7 @@ fn fill(engine: &Engine, logs: u32, bytes: usize) {
 
 /// The bytes of the segments and prepared files after the last page with batches.
 fn ahead(engine: &Engine) -> u64 {
-    let (disk, page) = (engine.disk(), crate::map::page_bytes() as u64);
+    let (disk, page) = (engine.disk(), crate::io::map::page_bytes() as u64);
     let mut ahead = 0;
     for log in engine.logs() {
         let mut bytes = 0u64;

@@ -2,7 +2,7 @@
 
 use super::deferred::{create, numbered, start, write_one};
 use super::*;
-use crate::background::FlushReason;
+use crate::engine::background::FlushReason;
 use crate::testing::until;
 
 fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
@@ -87,7 +87,7 @@ fn the_removal_of_an_epoch_that_its_file_has_is_durable_at_once() {
             harness.assign_next_epoch().unwrap();
         }
         log.truncate_suffix(log.end()).unwrap();
-        let path = dir().join(crate::layout::LEADER_EPOCHS);
+        let path = dir().join(crate::data_dir::layout::LEADER_EPOCHS);
         let file = EpochCache::read(&harness.disk, &path).unwrap().unwrap();
         assert_eq!(file.latest(), Some(LeaderEpoch::new(1)), "{is_replaced}");
     }

@@ -1,7 +1,7 @@
 //! Reads that begin where earlier ones have ended.
 
 use super::*;
-use crate::offset_index::IndexEntry;
+use crate::segment::offset_index::IndexEntry;
 
 /// Reads each batch alone, and compares it with the model.
 fn read_each_batch(harness: &Harness) {

@@ -4,8 +4,8 @@ use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::*;
-use crate::producer_budget::ProducerBudget;
-use crate::producer_state::{MarkerError, Producer, Producers};
+use crate::producer::budget::ProducerBudget;
+use crate::producer::state::{MarkerError, Producer, Producers};
 use crate::{AbortedTransaction, Guard, Permission};
 
 pub(super) const ABORT: TransactionResult = TransactionResult::Abort;

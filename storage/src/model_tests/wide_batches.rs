@@ -101,7 +101,7 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
     let mut harness = Harness::with_flushed(2, 2, 100);
     let log = Arc::clone(harness.log());
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        crate::append::tests::panic_in_next_append();
+        crate::log::append::tests::panic_in_next_append();
         append_to(&log, &batch(3, 100, 0, 0))
     }));
     assert!(panicked.is_err());

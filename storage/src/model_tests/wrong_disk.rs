@@ -5,7 +5,8 @@ use highwater_protocol::messages::SessionEnd;
 
 use super::machine::Machine;
 use super::*;
-use crate::{Doubt, layout};
+use crate::Doubt;
+use crate::data_dir::layout;
 
 const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 

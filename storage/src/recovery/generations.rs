@@ -10,9 +10,9 @@
 use highwater_protocol::ids::Offset;
 
 use super::{Found, Recovery};
+use crate::data_dir::layout::SegmentFileKind;
 use crate::error::OpenError;
-use crate::layout::SegmentFileKind;
-use crate::scan::{ScanStart, scan};
+use crate::segment::scan::{ScanStart, scan};
 
 impl Found {
     /// Whether this is a compacted segment that was finished.

@@ -7,20 +7,19 @@ use highwater_protocol::ids::{Offset, Timestamp};
 
 use super::proofs::verified_epoch;
 use super::{Found, Known, Progress, Recovery};
-use crate::allowance::{KeptZeros, Share};
-use crate::checkpoint::{Checkpoint, RecoveryPoint};
-use crate::disk::DiskFile;
+use crate::data_dir::layout::SegmentFileKind::{self, Index, TimeIndex};
+use crate::engine::allowance::{KeptZeros, Share};
 use crate::error::{Damage, DamageKind, IoError, OpenError};
-use crate::layout::SegmentFileKind::{self, Index, TimeIndex};
+use crate::io::disk::DiskFile;
+use crate::io::small_file;
 use crate::log::IndexWritten;
+use crate::log::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::mutant::{Mutant, mutate};
-use crate::offset_index::IndexEntry;
-use crate::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
-use crate::seal::Seal;
+use crate::segment::offset_index::{self, IndexEntry};
+use crate::segment::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
+use crate::segment::seal::Seal;
+use crate::segment::time_index::{self, IndexBuilder};
 use crate::segment::{SavedTime, Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
-use crate::small_file;
-use crate::time_index::IndexBuilder;
-use crate::{offset_index, time_index};
 
 impl Recovery<'_> {
     /// A sealed segment is trusted if its file is long enough.

@@ -3,14 +3,14 @@
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use super::{Progress, Recovery};
-use crate::checkpoint::RecoveryPoint;
-use crate::disk::DiskFile;
-use crate::epoch_checkpoint::EpochCache;
+use crate::data_dir::identity::ClosedLog;
 use crate::error::IoError;
-use crate::identity::ClosedLog;
-use crate::offset_index;
-use crate::scan::{ScanStart, scan};
-use crate::time_index::IndexBuilder;
+use crate::io::disk::DiskFile;
+use crate::log::checkpoint::RecoveryPoint;
+use crate::log::epoch_checkpoint::EpochCache;
+use crate::segment::offset_index;
+use crate::segment::scan::{ScanStart, scan};
+use crate::segment::time_index::IndexBuilder;
 
 impl Recovery<'_> {
     /// Why a log that has no checkpoint cannot be believed to start at its first segment. Every trim writes a checkpoint

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::Segment;
-use crate::map::Map;
-use crate::tail::to_usize;
+use crate::io::map::Map;
+use crate::segment::tail::to_usize;
 
 /// Bytes count as being in memory for at most this long after their append. Then the kernel is asked.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ mod tests {
     use rustix::fs::{Advice, fadvise};
 
     use super::*;
-    use crate::layout::SegmentFileKind;
+    use crate::data_dir::layout::SegmentFileKind;
     use crate::testing::{create, meta, ms, one_record, start_in};
     use crate::{Engine, EngineOptions, LogOptions, PartitionMeta, ReadError};
 

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::offset_index::IndexEntry;
+use crate::segment::offset_index::IndexEntry;
 
 /// Consumers are a few reads behind followers and behind each other.
 const ENDS_MAX: usize = 8;

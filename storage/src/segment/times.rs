@@ -24,16 +24,16 @@ use highwater_protocol::record_batch::{BatchHeader, TimestampType};
 use parking_lot::Mutex;
 
 use super::{BatchPlace, NO_TIMESTAMP, Segment, Walk, newest_ms};
-use crate::disk::Disk;
+use crate::data_dir::layout::SegmentFileKind;
+use crate::engine::options::LogOptions;
 use crate::error::{IoError, ReadError, StorageError};
-use crate::layout::SegmentFileKind;
+use crate::io::disk::Disk;
+use crate::io::small_file::{self, Fields, Kind, SmallFileError};
+use crate::log::read_damage::is_damage;
+use crate::log::sealed_sum::SealedFold;
+use crate::log::trim::remove_if_there;
 use crate::log::{Log, SyncState};
 use crate::mutant::{Mutant, mutate};
-use crate::options::LogOptions;
-use crate::read_damage::is_damage;
-use crate::sealed_sum::SealedFold;
-use crate::small_file::{self, Fields, Kind, SmallFileError};
-use crate::trim::remove_if_there;
 
 const KIND: Kind = *b"HWtm";
 const VERSION: u16 = 1;

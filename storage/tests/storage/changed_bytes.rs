@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use highwater_storage::layout::{SegmentFileKind, segment_path};
+use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
 use highwater_storage::{Log, LogHealth, LogOptions, ReadError};
 
 use crate::support::{at, batch, epoch, meta, ms, open};

@@ -11,9 +11,11 @@ use highwater_protocol::control_batch::Marker;
 use highwater_protocol::ids::{BrokerEpoch, ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{ProducerStamp, set_transactional};
 use highwater_protocol::transaction_record::TransactionResult;
+use highwater_storage::data_dir::layout;
 use highwater_storage::fuzzing::{TARGETS, Target};
-use highwater_storage::sim_disk::{Dice, SimDisk};
-use highwater_storage::{Background, Engine, EngineOptions, LogOptions, durable_file, layout};
+use highwater_storage::io::durable_file;
+use highwater_storage::io::sim_disk::{Dice, SimDisk};
+use highwater_storage::{Background, Engine, EngineOptions, LogOptions};
 
 use crate::support::{at, batch, epoch, meta, ms};
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_rig::Cluster;
-use highwater_storage::disk::FsDisk;
-use highwater_storage::durable_file;
+use highwater_storage::io::disk::FsDisk;
+use highwater_storage::io::durable_file;
 use highwater_tests::broker_process::refused;
 use highwater_tests::cluster_process::free_addresses;
 use serde_json::Value;

@@ -18,7 +18,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::{CallRegistryRequest, QueueHeartbeatRequest};
 use highwater_rig::{BrokerProcess, Cluster};
-use highwater_storage::disk::FsDisk;
+use highwater_storage::io::disk::FsDisk;
 use highwater_storage::journal;
 use highwater_tests::raw::RawClient;
 use highwater_tests::requests::alter_request;

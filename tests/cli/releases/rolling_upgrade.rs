@@ -5,7 +5,7 @@ use std::process::Child;
 
 use highwater_protocol::metadata_version::{FLOOR, MetadataVersions};
 use highwater_rig::{BrokerProcess, Launch};
-use highwater_storage::disk::FsDisk;
+use highwater_storage::io::disk::FsDisk;
 use highwater_storage::journal;
 use highwater_tests::broker_process::{binary, refused};
 use highwater_tests::cluster_process::free_addresses;

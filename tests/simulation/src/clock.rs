@@ -1,6 +1,6 @@
 //! The clock of each machine, which starts at any time and runs a little too fast or too slow.
 
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]

@@ -19,7 +19,7 @@ use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
-use highwater_storage::sim_disk::{Dice, SimDisk};
+use highwater_storage::io::sim_disk::{Dice, SimDisk};
 
 use crate::ailments::Ailments;
 use crate::client::Client;

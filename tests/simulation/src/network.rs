@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 use crate::message::{Envelope, Message};
 use crate::plan::Faults;

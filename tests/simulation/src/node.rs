@@ -30,7 +30,7 @@ use highwater_replica::markers::fence::Arrivals;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Hosted;
 use highwater_replica::reconcile::OpenedPartition;
-use highwater_storage::sim_disk::SimDisk;
+use highwater_storage::io::sim_disk::SimDisk;
 use highwater_storage::{Background, Engine, EngineOptions, EngineStats};
 
 use crate::cleaner::Cleaner;

@@ -5,7 +5,7 @@ use highwater_coordination::active_controller::PolicySettings;
 use highwater_coordination::healing::HealingSettings;
 use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
 use highwater_storage::Durability;
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 mod liveness;
 mod queues;

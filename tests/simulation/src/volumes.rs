@@ -6,7 +6,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::DirectoryId;
 use highwater_protocol::messages::{JoinClusterRequest, RegisterBrokerRequest};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_storage::sim_disk::SimDisk;
+use highwater_storage::io::sim_disk::SimDisk;
 
 use crate::cluster::{Cluster, directory};
 use crate::node::{node_id, number_of};

@@ -15,7 +15,7 @@ use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatRespon
 use highwater_replica::key::Key;
 use highwater_replica::partition::Appended;
 use highwater_storage::Log;
-use highwater_storage::retention::SegmentInfo;
+use highwater_storage::log::retention::SegmentInfo;
 
 use crate::cluster::Cluster;
 use crate::message::Name;

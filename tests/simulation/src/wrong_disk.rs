@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_coordination::active_controller::{Compared, Grounds};
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_storage::sim_disk::SimDisk;
+use highwater_storage::io::sim_disk::SimDisk;
 
 use crate::cluster::Cluster;
 use crate::node::{Node, number_of};

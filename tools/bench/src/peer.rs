@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use highwater_storage::map::Map;
+use highwater_storage::io::map::Map;
 
 use crate::payload::Payload;
 use crate::relay;

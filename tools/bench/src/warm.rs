@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 
-use highwater_storage::map::page_bytes;
+use highwater_storage::io::map::page_bytes;
 use highwater_terminal::output::note;
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};

@@ -142,7 +142,7 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     for warning in loaded.warnings.iter().chain(&warnings) {
         tracing::warn!("{warning}");
     }
-    if let Err(error) = highwater_storage::map::request_time_slice(TIME_SLICE) {
+    if let Err(error) = highwater_storage::io::map::request_time_slice(TIME_SLICE) {
         tracing::debug!(%error, "cannot shorten the time slices");
     }
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -12,7 +12,7 @@ use highwater_protocol::record_batch::{
 };
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::SequenceError;
-use highwater_storage::producer_state::{EndedTransaction, Producers, UnitVerdict};
+use highwater_storage::producer::state::{EndedTransaction, Producers, UnitVerdict};
 
 /// The time of what the brokers write.
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::record_batch::BatchHeader;
-use highwater_storage::disk::Disk;
-use highwater_storage::sim_disk::{Dice, SimDisk};
+use highwater_storage::io::disk::Disk;
+use highwater_storage::io::sim_disk::{Dice, SimDisk};
 use highwater_storage::{Background, EngineOptions};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{EntryPayload, LogIdOptionExt, RaftLogReader};

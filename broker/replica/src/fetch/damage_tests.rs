@@ -7,7 +7,7 @@ use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{Acks, FetchPartitionResult};
-use highwater_storage::layout::{SegmentFileKind, segment_path};
+use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
 
 use super::Fetches;
 use super::tail_tests::request;

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Offset;
-use highwater_storage::retention::Policy;
+use highwater_storage::log::retention::Policy;
 use highwater_storage::{RetentionOutcome, StorageError};
 
 use super::Partition;

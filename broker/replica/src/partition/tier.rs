@@ -10,7 +10,7 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::TierPointer;
 use highwater_storage::StorageError;
-use highwater_storage::retention::Policy;
+use highwater_storage::log::retention::Policy;
 use parking_lot::RwLock;
 
 use super::{Lead, Partition, Role};

@@ -1,4 +1,4 @@
-//! Transactions in a partition. Their rules are in the log: `storage/src/producer_state/transactions.rs`.
+//! Transactions in a partition. Their rules are in the log: `storage/src/producer/state/transactions.rs`.
 //!
 //! ```text
 //! append_in_transaction ─▶ AppendError::Unverified { guard }: the coordinator must add the partition first

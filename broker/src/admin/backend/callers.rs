@@ -8,7 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::principal::Principal;
 use highwater_security::token;
-use highwater_storage::pinned::reach;
+use highwater_storage::data_dir::pinned::reach;
 
 use crate::admin::{AdminError, Visitor};
 use crate::auth::audit::{Event, Outcome};

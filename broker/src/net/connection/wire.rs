@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use highwater_storage::FileRange;
-use highwater_storage::map::load_pages;
+use highwater_storage::io::map::load_pages;
 use highwater_transport::{CIPHERTEXT_BYTES_MAX, Encryption};
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, Interest, ReadBuf};
@@ -249,7 +249,7 @@ fn load(slices: &[IoSlice<'_>]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_storage::map::Map;
+    use highwater_storage::io::map::Map;
 
     use super::*;
 

@@ -10,7 +10,7 @@ use highwater_protocol::ids::{BrokerEpoch, Timestamp};
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
 use highwater_replica::following::{Lane, Source, Standing};
 use highwater_replica::partition::Partition;
-use highwater_storage::parallel;
+use highwater_storage::engine::parallel;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

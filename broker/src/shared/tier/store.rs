@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use highwater_config::{BrokerConfig, Switch, TierConfig, machine_scale};
 use highwater_objects::{Credentials, Error, Options, Proxy, Renewing, Store};
 use highwater_protocol::ids::TopicId;
-use highwater_storage::pinned::{Reached, reach};
+use highwater_storage::data_dir::pinned::{Reached, reach};
 use highwater_tier::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

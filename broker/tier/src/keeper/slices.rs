@@ -7,7 +7,7 @@ use bytes::Bytes;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record_batch::{Batches, append_batch_crc, verify_batch};
-use highwater_storage::retention::SegmentInfo;
+use highwater_storage::log::retention::SegmentInfo;
 use highwater_storage::{Log, ReadSlice, Work, is_untimed};
 
 use crate::error::TierError;

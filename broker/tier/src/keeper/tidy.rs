@@ -6,7 +6,7 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{TierChange, TierPointer};
 use highwater_storage::Log;
-use highwater_storage::retention::{self, Policy, SegmentInfo};
+use highwater_storage::log::retention::{self, Policy, SegmentInfo};
 
 use super::{Conditions, Keeper, Step, View, millis};
 use crate::error::TierError;

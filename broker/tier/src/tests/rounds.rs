@@ -8,7 +8,7 @@ use highwater_protocol::transaction_record::TransactionResult;
 use highwater_replica::test_replica::{
     begin_transaction, end_transaction, guard_for, transactional,
 };
-use highwater_storage::layout::{SegmentFileKind, segment_path};
+use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
 
 use super::*;
 use crate::{Limits, load_index};

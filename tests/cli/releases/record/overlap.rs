@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_rig::{Cleanup, Cluster};
-use highwater_storage::layout::{SegmentFileKind, partition_dir_name, segment_path};
+use highwater_storage::data_dir::layout::{SegmentFileKind, partition_dir_name, segment_path};
 use highwater_tests::cluster_process::free_addresses;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use highwater_protocol::ids::PartitionId;
-use highwater_storage::layout::parse_partition_dir_name;
+use highwater_storage::data_dir::layout::parse_partition_dir_name;
 use highwater_storage::{Engine, EngineOptions};
 use serde_json::json;
 

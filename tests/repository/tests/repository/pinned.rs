@@ -1,4 +1,4 @@
-//! A broker reaches the files of its data directory only through `storage/src/pinned.rs`.
+//! A broker reaches the files of its data directory only through `storage/src/data_dir/pinned.rs`.
 
 use crate::tree::source_files;
 
@@ -16,9 +16,9 @@ const EXEMPT: [&str; 7] = [
     "broker/src/membership/voter_wait.rs",
     "broker/src/resources/machine.rs",
     "broker/src/telemetry/metrics/process.rs",
-    "storage/src/links.rs",
-    "storage/src/mount.rs",
-    "storage/src/pinned.rs",
+    "storage/src/data_dir/links.rs",
+    "storage/src/data_dir/mount.rs",
+    "storage/src/data_dir/pinned.rs",
 ];
 
 /// The calls that look a path up.

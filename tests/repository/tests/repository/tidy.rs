@@ -192,7 +192,8 @@ fn unsafe_code_is_allowed_only_in_the_storage_mmap_module() {
     let mark = ["allow(", "unsafe_code)"].concat();
     for (path, text) in source_files() {
         let opens = text.contains(&mark);
-        let may = path == Path::new("storage/src/map.rs") || path.ends_with("storage/src/lib.rs");
+        let may =
+            path == Path::new("storage/src/io/map.rs") || path.ends_with("storage/src/lib.rs");
         assert!(!opens || may, "{} allows unsafe code", path.display());
         if path.ends_with("src/lib.rs") && !may {
             let forbids = text.contains("#![forbid(unsafe_code)]");

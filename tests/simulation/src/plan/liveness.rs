@@ -1,7 +1,7 @@
 //! The plans about brokers that are half alive.
 
 use highwater_storage::Durability;
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 use super::{Coordinated, Failover, Faults, Plan, TopicPlan};
 

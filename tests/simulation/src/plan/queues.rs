@@ -1,7 +1,7 @@
 //! The plans with a queue.
 
 use highwater_protocol::messages::ConfigChange;
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 use super::tiers::pick;
 use super::{Cleaning, Coordinated, Plan, TopicPlan};

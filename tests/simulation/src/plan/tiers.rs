@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_protocol::messages::ConfigEntry;
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 use highwater_tier::Limits;
 
 use super::{Coordinated, Plan};

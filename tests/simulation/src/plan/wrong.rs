@@ -1,7 +1,7 @@
 //! The one broker of each run that is wrong.
 
 use highwater_storage::Durability;
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 use super::Plan;
 

@@ -1,6 +1,6 @@
 //! Answers that make an intact object look lost. They have their own dice, so they leave other plans as they are.
 
-use highwater_storage::sim_disk::Dice;
+use highwater_storage::io::sim_disk::Dice;
 
 use super::{Answer, Request, Store};
 

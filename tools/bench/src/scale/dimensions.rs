@@ -11,7 +11,7 @@ use highwater_coordination::{queues, schemas};
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
-use highwater_storage::producer_state::{OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX};
+use highwater_storage::producer::state::{OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX};
 
 use super::site::Site;
 use super::{brokers, catalogs, groups, records, transactions};

@@ -4,7 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
-use highwater_storage::layout::{SegmentFileKind, SegmentName, parse_segment_name, segment_path};
+use highwater_storage::data_dir::layout::{
+    SegmentFileKind, SegmentName, parse_segment_name, segment_path,
+};
 use highwater_storage::{RunningChecksum, Seal};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use highwater_storage::OpenError;
-use highwater_storage::disk::FsDisk;
+use highwater_storage::io::disk::FsDisk;
 use highwater_storage::journal::{self, Replayed};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use highwater_storage::layout::{SegmentFileKind, parse_segment_name};
+use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
 
 use crate::exit::{Exit, Failure};
 

@@ -209,7 +209,7 @@ fn write(path: &Path, text: &str, replaces: bool) -> Result<(), Failure> {
         return Ok(());
     }
     // With `--secure` the file is in the data directory of the running broker.
-    let reached = highwater_storage::pinned::reach(path);
+    let reached = highwater_storage::data_dir::pinned::reach(path);
     std::fs::write(reached, text).map_err(|error| unwritten(path, &error))
 }
 

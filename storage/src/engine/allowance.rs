@@ -1,0 +1,197 @@
+//! Limits the disk space that all logs together allocate ahead, and takes it back when the disk fills.
+//!
+//! The engine does not measure the disk: its owner calls [`Engine::fit_to_room`]. Until then there is no limit.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::data_dir::layout::SegmentFileKind;
+use crate::engine::Engine;
+use crate::error::IoError;
+use crate::log::{Log, Writer};
+
+/// The logs hold at most this fraction of the room ahead. The controller's planners leave as much free.
+const ROOM_PART: u64 = 16;
+
+/// A journal ends when it is larger than this fraction of the room.
+const JOURNAL_PART: u64 = 8;
+
+/// The metadata log may always hold this much ahead: deleting a topic on a full disk needs it.
+pub(crate) const METADATA_RESERVE_BYTES: u64 = 1 << 20;
+
+/// The longest wait for the writer of another log, which may itself be waiting for the caller's.
+const WRITER_WAIT: Duration = Duration::from_millis(20);
+
+/// The space that the logs of an engine may hold ahead.
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    limit: AtomicU64,
+    /// The sum and the number of all shares.
+    held: AtomicU64,
+    shares: AtomicU64,
+    logs: Mutex<Vec<Weak<Log>>>,
+}
+
+impl Allowance {
+    pub(crate) fn unlimited() -> Arc<Self> {
+        Arc::new(Self {
+            limit: AtomicU64::new(u64::MAX),
+            held: AtomicU64::new(0),
+            shares: AtomicU64::new(0),
+            logs: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn register(&self, log: &Arc<Log>) {
+        let mut logs = self.logs.lock();
+        if logs.len() == logs.capacity() {
+            logs.retain(|log| log.strong_count() > 0);
+        }
+        logs.push(Arc::downgrade(log));
+    }
+
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    fn held(&self) -> u64 {
+        self.held.load(Ordering::Relaxed)
+    }
+
+    /// A quarter of the limit is divided evenly, so that idle logs cannot starve the others.
+    pub(crate) fn even_share(&self) -> u64 {
+        self.limit() / 4 / self.shares.load(Ordering::Relaxed).max(1)
+    }
+
+    /// Leaves each file at most `kept` bytes ahead. The caller holds the writer of `except`.
+    fn take_back(&self, kept: u64, except: Option<&Weak<Log>>) {
+        let mut logs = self.logs.lock().clone();
+        logs.retain(|log| except.is_none_or(|except| !log.ptr_eq(except)));
+        for log in logs.iter().filter_map(Weak::upgrade) {
+            if let Some(mut writer) = log.writer.try_lock_for(WRITER_WAIT) {
+                log.give_back(&mut writer, kept);
+            }
+        }
+    }
+}
+
+/// What one file held ahead when its size last changed. Appends do not lower it, so they touch no shared counter.
+#[derive(Debug)]
+pub(crate) struct Share {
+    allowance: Arc<Allowance>,
+    bytes: Mutex<u64>,
+}
+
+impl Share {
+    pub(crate) fn new(allowance: &Arc<Allowance>) -> Self {
+        allowance.shares.fetch_add(1, Ordering::Relaxed);
+        Self {
+            allowance: Arc::clone(allowance),
+            bytes: Mutex::new(0),
+        }
+    }
+
+    /// The most that the file may hold now. Half of the limit goes to those who ask first, so that a few busy logs among
+    /// many idle ones take large steps.
+    pub(crate) fn most(&self) -> u64 {
+        let all = &self.allowance;
+        let (limit, others) = (all.limit(), all.held().saturating_sub(*self.bytes.lock()));
+        let most = all.even_share().max((limit / 2).saturating_sub(others) / 4);
+        most.min(limit.saturating_sub(others))
+    }
+
+    pub(crate) fn set(&self, bytes: u64) {
+        let mut own = self.bytes.lock();
+        // The addition wraps around too.
+        let change = bytes.wrapping_sub(std::mem::replace(&mut *own, bytes));
+        self.allowance.held.fetch_add(change, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.set(0);
+        self.allowance.shares.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Space that recovery has left after the last batch of a log.
+#[derive(Debug)]
+pub(crate) struct KeptZeros {
+    pub(crate) path: PathBuf,
+    pub(crate) position: u64,
+    pub(crate) bytes: u64,
+    pub(crate) _share: Share,
+}
+
+impl Engine {
+    /// Tells the engine how many more bytes may be written to its disk. Call this about once a second, on a thread that may
+    /// block. Returns whether space was given back, so that the measurement is out of date.
+    pub fn fit_to_room(&self, room_bytes: u64) -> bool {
+        let (allowance, limit) = (&self.shared.allowance, room_bytes / ROOM_PART);
+        allowance.limit.store(limit, Ordering::Relaxed);
+        // The first half and the even shares make three quarters, so nothing is cut while room and logs stay the same.
+        let is_exceeded = allowance.held() > limit - limit / 8;
+        if is_exceeded {
+            allowance.take_back(allowance.even_share(), None);
+        }
+        self.end_journal_above(room_bytes / JOURNAL_PART) || is_exceeded
+    }
+}
+
+impl Log {
+    /// An append has found the disk full: all logs give back what they hold ahead.
+    pub(crate) fn take_back_all(&self, writer: &mut Writer) {
+        let allowance = &self.shared.allowance;
+        if allowance.held() > 0 {
+            self.give_back(writer, 0);
+            allowance.take_back(0, Some(&self.me));
+        }
+    }
+
+    /// Leaves each file of this log at most `kept` bytes ahead.
+    fn give_back(&self, writer: &mut Writer, kept: u64) {
+        self.free_kept_zeros(writer, kept);
+        let list = self.segment_list();
+        let open = list.iter().rev().map_while(|segment| {
+            let tail = segment.tail()?;
+            Some((tail, segment.path(SegmentFileKind::Log)))
+        });
+        let open: Vec<_> = open.collect();
+        let prepared = writer.prepared.iter().map(|next| (&next.tail, &next.path));
+        for (tail, path) in open
+            .iter()
+            .map(|(tail, path)| (&**tail, path))
+            .chain(prepared)
+        {
+            if self.offline.get().is_some() {
+                // Its files may be another log's by now. They count as used space.
+                tail.share.set(0);
+            } else if let Err(error) = tail.give_back(path, kept) {
+                tracing::debug!(%error, "cannot free space that was allocated ahead");
+            }
+        }
+    }
+
+    /// Frees the zeros that recovery has left, if they are more than `kept`.
+    pub(crate) fn free_kept_zeros(&self, writer: &mut Writer, kept: u64) {
+        let zeros = writer.kept_zeros.take_if(|zeros| zeros.bytes > kept);
+        let Some(zeros) = zeros.filter(|_| self.offline.get().is_none()) else {
+            return;
+        };
+        let cut = self.shared.disk().open(&zeros.path).and_then(|file| {
+            // A truncation may have shortened the file.
+            if file.size()? > zeros.position {
+                file.set_len(zeros.position)?;
+            }
+            Ok(())
+        });
+        if let Err(error) = cut.map_err(IoError::on("cut", &zeros.path)) {
+            tracing::debug!(%error, "cannot free space that was allocated ahead");
+        }
+    }
+}

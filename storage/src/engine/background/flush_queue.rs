@@ -1,0 +1,156 @@
+//! The logs for whose sync somebody waits, and which of them a flush thread takes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
+
+use crate::log::Log;
+
+/// When more logs than this wait for a sync, there is a rush. One request over thousands of partitions causes one, such as
+/// the markers of a large transaction.
+const RUSH: usize = 16;
+
+/// Why a log must be synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FlushReason {
+    /// A caller waits for it.
+    Requested,
+    /// The log has been dirty for long enough.
+    Timer,
+    /// The log has many unsynced bytes, or the journal needs it synced.
+    WriteBack,
+    /// The caller needs the checkpoint as well. Never queued.
+    Checkpoint,
+}
+
+impl FlushReason {
+    /// Whether nobody waits for such a sync, so that it takes turns at the disk.
+    pub(crate) const fn is_paced(self) -> bool {
+        matches!(self, Self::Timer | Self::WriteBack)
+    }
+}
+
+/// Which logs a flush thread takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FlushTurn {
+    /// The one that has waited longest.
+    Oldest,
+    /// The same, but in a rush the one that has waited shortest. So a single record does not wait for the thousands of logs
+    /// of another request. Other threads take the oldest, so each log gets its turn.
+    Newest,
+    /// The oldest one, only in a rush or while syncs overlap.
+    Rush,
+}
+
+#[derive(Debug, Default)]
+struct FlushState {
+    requests: VecDeque<Arc<Log>>,
+    /// A sync mostly waits for the disk's answers, so no log should wait for another one's.
+    overlaps: bool,
+    stopped: bool,
+}
+
+impl FlushState {
+    fn is_rush(&self) -> bool {
+        self.requests.len() > RUSH
+    }
+
+    fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
+        match turn {
+            FlushTurn::Rush if !self.is_rush() && !self.overlaps => None,
+            FlushTurn::Newest if self.is_rush() => self.requests.pop_back(),
+            _ => self.requests.pop_front(),
+        }
+    }
+}
+
+/// Logs that must be synced now.
+#[derive(Debug, Default)]
+pub(crate) struct FlushQueue {
+    state: Mutex<FlushState>,
+    ready: Condvar,
+    rush: Condvar,
+}
+
+impl FlushQueue {
+    /// `overlaps` is the verdict of the scheduler.
+    pub(crate) fn request(&self, log: Arc<Log>, overlaps: bool) {
+        let mut state = self.state.lock();
+        if !state.stopped {
+            state.requests.push_back(log);
+            state.overlaps = overlaps;
+            let is_rush = state.is_rush();
+            drop(state);
+            let has_woken = self.ready.notify_one();
+            if is_rush || (overlaps && !has_woken) {
+                self.rush.notify_one();
+            }
+        }
+    }
+
+    /// Takes a log without waiting.
+    pub(crate) fn try_pop(&self) -> Option<Arc<Log>> {
+        self.state.lock().requests.pop_front()
+    }
+
+    /// Waits for the next log; `None` when the queue is stopped and empty.
+    pub(super) fn pop(&self, turn: FlushTurn) -> Option<Arc<Log>> {
+        let mut state = self.state.lock();
+        loop {
+            if let Some(log) = state.take(turn) {
+                return Some(log);
+            }
+            if state.stopped {
+                return None;
+            }
+            if turn == FlushTurn::Rush {
+                self.rush.wait(&mut state);
+            } else {
+                self.ready.wait(&mut state);
+            }
+        }
+    }
+
+    pub(super) fn stop(&self, discard: bool) {
+        let mut state = self.state.lock();
+        state.stopped = true;
+        if discard {
+            state.requests.clear();
+        }
+        self.ready.notify_all();
+        self.rush.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::sim_disk::SimDisk;
+    use crate::testing::{self, create, partition};
+
+    /// A request over very many partitions must not hold up the sync of a single record.
+    #[test]
+    fn the_newest_fsync_request_does_not_wait_behind_a_long_flush_queue() {
+        let engine = testing::start(&SimDisk::new());
+        let metas = (0..).take(RUSH + 3).map(partition);
+        let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();
+        let mut state = FlushState::default();
+        state.requests.extend(logs.iter().cloned());
+        let mut takes = |turn, expected: Option<usize>| {
+            let taken = state.take(turn);
+            let expected = expected.map(|n| Arc::as_ptr(&logs[n]));
+            assert_eq!(taken.as_ref().map(Arc::as_ptr), expected, "{turn:?}");
+        };
+        takes(FlushTurn::Newest, Some(RUSH + 2));
+        takes(FlushTurn::Rush, Some(0));
+        takes(FlushTurn::Oldest, Some(1));
+        // The rush is over.
+        takes(FlushTurn::Rush, None);
+        takes(FlushTurn::Newest, Some(2));
+        takes(FlushTurn::Oldest, Some(3));
+        assert!(state.take(FlushTurn::Rush).is_none());
+        state.overlaps = true;
+        assert!(state.take(FlushTurn::Rush).is_some());
+    }
+}

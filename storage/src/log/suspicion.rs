@@ -1,0 +1,137 @@
+//! Marks logs that open, although a start has proof that the disk has lost or changed something in them.
+//!
+//! - An *incomplete* log may lack records that it had synced. Its replica must not count as complete before it has caught up.
+//!   The mark stays until the controller knows, which is at [`Engine::begin_life`].
+//! - A *suspect* log is incomplete too, and has a start or leader epochs that catching up would not correct. Its replica must be
+//!   rebuilt. The mark stays as long as the log, unless there is no other copy. A log with the file `damaged` is suspect too.
+//!
+//! Each mark is a file in the directory of the log. It is durable before the evidence goes, so a start that is killed leaves
+//! the next one the same doubt.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::data_dir::layout;
+use crate::engine::Engine;
+use crate::error::{IoError, StorageError};
+use crate::io::disk::Disk;
+use crate::log::Log;
+use crate::log::partition_meta::PartitionMeta;
+use crate::log::trim::remove_if_there;
+
+/// The marks of an open log.
+#[derive(Debug, Default)]
+pub(crate) struct Doubts {
+    is_incomplete: AtomicBool,
+    is_suspect: AtomicBool,
+}
+
+impl Doubts {
+    pub(crate) fn set(&self, marks: Marks) {
+        let (is_incomplete, is_suspect) = (&self.is_incomplete, &self.is_suspect);
+        is_incomplete.store(marks.is_incomplete, Ordering::Release);
+        is_suspect.store(marks.is_suspect, Ordering::Release);
+    }
+}
+
+/// The marks in the directory of a log.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Marks {
+    pub(crate) is_incomplete: bool,
+    pub(crate) is_suspect: bool,
+}
+
+impl Marks {
+    /// Marks the log in `dir` as incomplete, durably.
+    pub(crate) fn add_incomplete(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        why: &str,
+    ) -> Result<(), IoError> {
+        tracing::error!(
+            log = %dir.display(), why,
+            "the disk has lost or changed a part of this log; unless it is the only copy, it counts as complete only when it \
+             has caught up"
+        );
+        write_mark(disk, dir, layout::INCOMPLETE, why)?;
+        self.is_incomplete = true;
+        Ok(())
+    }
+
+    /// Marks the log in `dir` as suspect, durably.
+    pub(crate) fn add_suspect(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &Path,
+        why: &str,
+    ) -> Result<(), IoError> {
+        // `incomplete` comes first, because it is what the controller learns. If a kill left only `suspect`, the replica
+        // would stay eligible, and its election would clear the suspicion as if there were no better copy.
+        self.add_incomplete(disk, dir, why)?;
+        write_mark(disk, dir, layout::SUSPECT, why)?;
+        self.is_suspect = true;
+        Ok(())
+    }
+}
+
+fn write_mark(disk: &dyn Disk, dir: &Path, name: &str, why: &str) -> Result<(), IoError> {
+    let file = disk.create_file(&dir.join(name))?;
+    // The text is for people. Only the name counts, so a full disk need not have room for more.
+    let _ = file.write_all_at(format!("{why}\n").as_bytes(), 0);
+    disk.sync_names(dir)
+}
+
+impl Log {
+    /// Whether this start has proof that the log lacks records which it had synced. `false` after [`Engine::begin_life`].
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.doubts.is_incomplete.load(Ordering::Acquire)
+    }
+
+    /// Whether damage was found before this start, or the log start or the leader epochs may be wrong. Catching up corrects
+    /// none of that, so such a log must be replaced if there is another copy.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.doubts.is_suspect.load(Ordering::Acquire)
+    }
+
+    /// Takes a suspect log as it is, durably, because there is no better copy.
+    ///
+    /// # Errors
+    /// The log is offline, or the disk fails: the log stays suspect.
+    pub fn clear_suspicion(&self) -> Result<(), StorageError> {
+        let _sync = self.lock_sync();
+        self.check_online().map_err(StorageError::Offline)?;
+        // Reads find the damage again, as in any only copy.
+        remove_if_there(self.shared.disk(), &self.dir.join(layout::DAMAGED))?;
+        Ok(self.remove_mark(layout::SUSPECT, &self.doubts.is_suspect)?)
+    }
+
+    fn remove_mark(&self, name: &str, flag: &AtomicBool) -> Result<(), IoError> {
+        let disk = self.shared.disk();
+        remove_if_there(disk, &self.dir.join(name))?;
+        disk.sync_names(&self.dir)?;
+        flag.store(false, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl Engine {
+    /// The partitions whose open logs are [incomplete](Log::is_incomplete). Because of any of them,
+    /// [`Engine::session_evidence`] vouches for no log, unless the caller [reports them](Engine::reports_incomplete_logs).
+    #[must_use]
+    pub fn incomplete_logs(&self) -> Vec<PartitionMeta> {
+        let logs = self.logs();
+        let incomplete = logs.iter().filter(|log| log.is_incomplete());
+        incomplete.map(|log| log.meta().clone()).collect()
+    }
+
+    /// Removes the marks of incomplete logs, once the controller knows of them.
+    pub(crate) fn forget_incomplete_logs(&self) -> Result<(), IoError> {
+        let logs = self.logs();
+        let mut incomplete = logs.iter().filter(|log| log.is_incomplete());
+        incomplete
+            .try_for_each(|log| log.remove_mark(layout::INCOMPLETE, &log.doubts.is_incomplete))
+    }
+}
