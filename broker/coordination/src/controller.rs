@@ -31,6 +31,7 @@ use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage
 use crate::reassignment::partitions_of;
 
 pub mod acls;
+pub mod broker_settings;
 pub mod brokers;
 pub mod election;
 pub mod identities;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick, Ticked};
-use highwater_coordination::broker_settings::store_report;
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_coordination::controller::broker_settings::store_report;
 use highwater_coordination::controller::{
     self as decide, ControllerError, CreateTopic, Decision, DurabilityChange, Elect, Registered,
 };

@@ -113,7 +113,8 @@ mod tests {
     use highwater_protocol::messages::ConfigEntry;
 
     use super::*;
-    use crate::broker_settings::{LOGS_MAX, REPLICAS_MAX, store_report};
+    use crate::broker_settings::{LOGS_MAX, REPLICAS_MAX};
+    use crate::controller::broker_settings::store_report;
     use crate::controller::test_cluster::{TestCluster, node, plain_topic, wanted};
     use crate::controller::{add_partitions, create_topic, move_replicas};
 
