@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 
 use highwater_config::{BrokerConfig, Origins};
 use highwater_coordination::health::Stance;
+use highwater_coordinator::queues::host::LedQueues;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionId, TopicName,
@@ -32,7 +33,6 @@ use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::queues::LedQueues;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;

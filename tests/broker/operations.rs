@@ -35,6 +35,7 @@ fn sources() -> String {
     for name in [
         "broker",
         "broker/coordination",
+        "broker/coordinator",
         "broker/quorum",
         "broker/replica",
         "storage",

@@ -15,10 +15,10 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use highwater_coordination::groups::mutant::Mutant as GroupMutant;
-use highwater_coordination::queues::mutant::Mutant as QueueMutant;
-use highwater_coordination::schemas::mutant::Mutant as SchemaMutant;
-use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
+use highwater_coordinator::groups::mutant::Mutant as GroupMutant;
+use highwater_coordinator::queues::mutant::Mutant as QueueMutant;
+use highwater_coordinator::schemas::mutant::Mutant as SchemaMutant;
+use highwater_coordinator::transactions::mutant::Mutant as TransactionMutant;
 use highwater_quorum::mutant::Mutant as QuorumMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 use highwater_tests::cargo;
@@ -133,13 +133,13 @@ fn unit_tests_catch_every_storage_mutant() {
 #[test]
 fn unit_tests_catch_every_transaction_mutant() {
     let mutants = &TransactionMutant::ALL;
-    hunt("highwater_coordination", mutants, tables::of_transactions);
+    hunt("highwater_coordinator", mutants, tables::of_transactions);
 }
 
 #[test]
 fn unit_tests_catch_every_group_mutant() {
     let mutants = &GroupMutant::ALL;
-    hunt("highwater_coordination", mutants, tables::of_groups);
+    hunt("highwater_coordinator", mutants, tables::of_groups);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn unit_tests_catch_every_quorum_mutant() {
 #[test]
 fn unit_tests_catch_every_queue_mutant() {
     hunt(
-        "highwater_coordination",
+        "highwater_coordinator",
         &QueueMutant::ALL,
         tables::of_queues,
     );
@@ -160,7 +160,7 @@ fn unit_tests_catch_every_queue_mutant() {
 
 #[test]
 fn unit_tests_catch_every_schema_registry_mutant() {
-    hunt("highwater_coordination", &SchemaMutant::ALL, |_| {
+    hunt("highwater_coordinator", &SchemaMutant::ALL, |_| {
         Some("the_schema_registry_keeps_its_invariants_under_random_operations")
     });
 }

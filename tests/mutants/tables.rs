@@ -1,9 +1,9 @@
 //! For each mutant, the random or model test that must detect it; `None` leaves that to the simulation of the cluster. The
 //! tests are unit tests of the mutant's own crate: in a dependency, the switch is not compiled.
 
-use highwater_coordination::groups::mutant::Mutant as GroupMutant;
-use highwater_coordination::queues::mutant::Mutant as QueueMutant;
-use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
+use highwater_coordinator::groups::mutant::Mutant as GroupMutant;
+use highwater_coordinator::queues::mutant::Mutant as QueueMutant;
+use highwater_coordinator::transactions::mutant::Mutant as TransactionMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
 
 /// Most of these tests have fixed operations, and draw at random what a loss of power leaves of them.

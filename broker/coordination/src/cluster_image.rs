@@ -308,7 +308,7 @@ impl ClusterImage {
 
     /// A hash of the ids of all topics and their numbers of partitions. It may differ between builds, so it must not be
     /// stored.
-    pub(crate) fn sizes_hash(&self) -> u64 {
+    pub fn sizes_hash(&self) -> u64 {
         self.topics.totals.sizes_hash
     }
 
@@ -643,7 +643,7 @@ impl TopicImage {
     }
 
     /// The partitions that are new or have changed since an earlier state of the topic, each with its number.
-    pub(crate) fn changed_since<'a>(
+    pub fn changed_since<'a>(
         &'a self,
         before: Option<&'a Self>,
     ) -> impl Iterator<Item = (PartitionId, &'a PartitionImage)> {

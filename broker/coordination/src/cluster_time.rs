@@ -8,18 +8,14 @@
 //! because right clocks find it expired. With three clocks a wrong one is outvoted.
 
 mod carried;
-mod grace;
 mod heard;
 #[cfg(test)]
 mod tests;
-mod uptime;
 
 use highwater_protocol::ids::Timestamp;
 
 pub use self::carried::{ClusterClock, Exchange, Stamper};
-pub(crate) use self::grace::Grace;
 pub use self::heard::HeardClocks;
-pub(crate) use self::uptime::Uptime;
 use crate::moment::Moment;
 
 /// A broker stamps by its own clock while that is within this many ms of the cluster's time.

@@ -17,7 +17,6 @@
 //! - [`placement`] chooses the brokers for new partitions
 //! - [`reassignment`] moves of replicas: their targets and their progress
 //! - [`throttles`] how fast the replicas that moves add may be copied
-//! - [`long_ids`] the length of group ids and transactional ids, and their weight in limits
 //! - [`healing`] rebuilds replicas of lost or drained nodes on other nodes
 //! - [`balance`] gives every node its share of replicas, leaders and bytes
 //! - [`disk_relief`] moves replicas off disks that are filling
@@ -35,11 +34,6 @@
 //! - [`witness`] when a broker vouches for another one, and when it gives it up
 //! - [`health`] which links and disks work, and what a broker does that is half alive
 //! - [`timers`] how long the rules of liveness wait, and why
-//! - [`groups`] consumer groups: members, their assignments, and committed offsets
-//! - [`queues`] queues: leases of single records, and their stored state
-//! - [`schemas`] the state of the schema registry
-//! - [`shard`] coordinators of groups and transactions: what they promise each other and their host
-//! - [`transactions`] the coordinator of transactions
 //! - [`moment`] time, as an input
 //! - [`cluster_time`] the time by which brokers stamp and expire, whatever one wall clock says
 //! - [`mutant`] rules that tests can break on purpose
@@ -61,7 +55,6 @@ pub mod controller;
 pub mod disk_relief;
 mod drain;
 mod failure_domains;
-pub mod groups;
 pub mod healing;
 pub mod health;
 pub mod identities;
@@ -70,7 +63,6 @@ mod leader_spread;
 pub mod lease;
 pub mod locality;
 pub mod log_comparison;
-pub mod long_ids;
 pub mod moment;
 pub mod mutant;
 pub mod node_loads;
@@ -80,17 +72,13 @@ pub mod partition_follower;
 pub mod partition_health;
 pub mod partition_leader;
 pub mod placement;
-pub mod queues;
 pub mod quorum_members;
 pub mod quotas;
 pub mod reassignment;
 mod replica_sizes;
 pub mod safe_mode;
-pub mod schemas;
 pub mod security_image;
-pub mod shard;
 mod surplus;
 pub mod throttles;
 pub mod timers;
-pub mod transactions;
 pub mod witness;

@@ -11,20 +11,16 @@
 //! - `doubts` replicas whose logs have opened although the disk was wrong
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
-//! - `shard` a coordinator on a partition that this broker leads; `shards` all coordinators of one kind
-//! - `queues` the queues of the partitions that this broker leads
 //! - `by_topic` groups partitions by topic, as messages have them
 //! - `refusal` why a request is refused; `storage_error` the codes of failures
 //! - `progress`, `dirty_keys` wake the tasks that wait for a partition; `volume` counts the readable bytes
-//! - `mutant` rules broken on purpose; `test_replica` replicas for tests, without a network; `counters` a small
-//!   coordinator for tests
+//! - `mutant` rules broken on purpose; `test_replica` replicas for tests, without a network
 //!
 //! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
 pub mod agreed_settings;
 pub mod by_topic;
-pub mod counters;
 pub mod dirty_keys;
 pub mod doubts;
 pub mod fetch;
@@ -32,18 +28,14 @@ pub mod fetcher;
 pub mod following;
 pub mod key;
 pub mod leaders;
-pub mod markers;
 pub mod mutant;
 pub mod panics;
 pub mod partition;
 pub mod partitions;
 pub mod progress;
-pub mod queues;
 pub mod reconcile;
 pub mod record_protection;
 pub mod refusal;
-pub mod shard;
-pub mod shards;
 pub mod storage_error;
 #[cfg(feature = "testing")]
 pub mod test_replica;

@@ -7,14 +7,8 @@ highwater_protocol::mutants! {
     ProgressNotFetched,
     /// Within a fetch session, a follower does not repeat a report that the leader did not get.
     LostReportForgotten,
-    /// A coordinator answers a change as soon as it is appended.
-    AnsweredBeforeWatermark,
-    /// A coordinator answers requests that only read at once, from a map with changes that are not committed.
-    ReadNotParked,
     /// Readers of committed records get those of open transactions.
     OpenTransactionReadable,
-    /// The marker of a transaction of version 1 is written after its repetition has arrived.
-    OvertakenMarkerWritten,
     /// A replica that was away while tombstones were removed continues its log without them: deleted keys come back.
     StaleLogContinued,
     /// A replica evicts up to its high watermark, whatever the tier has.

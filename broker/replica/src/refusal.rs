@@ -1,6 +1,5 @@
 //! The refusal of a request, as it is sent to a client or another broker.
 
-use highwater_coordination::shard::ShardRefusal;
 use highwater_protocol::error_code::ErrorCode;
 
 /// Why a request is refused.
@@ -13,14 +12,9 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+    /// The error with this code, and this reason for people.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { code, message }
-    }
-}
-
-impl From<ShardRefusal> for Refusal {
-    fn from(ShardRefusal { code, message }: ShardRefusal) -> Self {
         Self { code, message }
     }
 }

@@ -126,8 +126,7 @@ pub(crate) fn registration(
 }
 
 /// The record of a new topic without settings of its own.
-#[cfg(test)]
-pub(crate) fn new_topic(id: TopicId, name: &str, partitions: u32, replicas: u16) -> MetadataRecord {
+pub fn new_topic(id: TopicId, name: &str, partitions: u32, replicas: u16) -> MetadataRecord {
     MetadataRecord::TopicCreated {
         id,
         name: TopicName::new(name).unwrap(),
@@ -139,8 +138,7 @@ pub(crate) fn new_topic(id: TopicId, name: &str, partitions: u32, replicas: u16)
 }
 
 /// The record of a partition whose only replica is its leader.
-#[cfg(test)]
-pub(crate) fn led_by(node: u32, key: Key, partition_epoch: u32, epoch: u32) -> MetadataRecord {
+pub fn led_by(node: u32, key: Key, partition_epoch: u32, epoch: u32) -> MetadataRecord {
     let node = NodeId::new(node);
     let led = highwater_coordination::cluster_image::PartitionImage {
         partition_epoch,
@@ -344,7 +342,7 @@ impl Replica {
     }
 
     /// The role that [`Self::lead_with`] takes.
-    pub(crate) fn leadership(
+    pub fn leadership(
         &self,
         epoch: u32,
         isr: &[u32],
@@ -536,10 +534,9 @@ impl Replica {
     }
 }
 
-#[cfg(test)]
 impl Replica {
     /// An empty replica whose engine works only when a test tells it to.
-    pub(crate) fn manual(node: u32, durability: Durability) -> Self {
+    pub fn manual(node: u32, durability: Durability) -> Self {
         let options = EngineOptions {
             background: highwater_storage::Background::Manual,
             ..EngineOptions::default()
@@ -548,17 +545,20 @@ impl Replica {
     }
 
     /// The only in-sync replica, which leads in epoch 1.
-    pub(crate) fn alone() -> Self {
+    pub fn alone() -> Self {
         let leader = Self::new(1, Durability::Replicated);
         leader.lead(1, &[1], 1);
         leader
     }
 
     /// The replicas 1 and 2, without roles.
-    pub(crate) fn two() -> [Self; 2] {
+    pub fn two() -> [Self; 2] {
         [1, 2].map(|node| Self::new(node, Durability::Replicated))
     }
+}
 
+#[cfg(test)]
+impl Replica {
     /// The leader of epoch 1 and its follower.
     pub(crate) fn pair(isr: &[u32], isr_min: usize) -> [Self; 2] {
         let [leader, follower] = Self::two();

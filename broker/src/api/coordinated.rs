@@ -13,13 +13,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::shard::Machine;
+use highwater_coordinator::shard::Machine;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Accepted, Outcome};
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome};
-use highwater_replica::shards::Shards;
 use tokio::time::Instant;
 
 use super::{Answer, Call, Peer};

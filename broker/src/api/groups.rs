@@ -1,15 +1,15 @@
-//! The requests about consumer groups, for [`highwater_coordination::groups`].
+//! The requests about consumer groups, for [`highwater_coordinator::groups`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups, MemberUser};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups, MemberUser};
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Outcome, not_coordinator};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, not_coordinator};
-use highwater_replica::shards::Shards;
 
 use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
 use super::queues::{is_queue, reminders};

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use highwater_coordinator::queues::host::STORE_BYTES_MAX;
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::hold_notice;
@@ -9,7 +10,6 @@ use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{
     ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse, QuotaLimit,
 };
-use highwater_replica::queues::STORE_BYTES_MAX;
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
 use crate::api::login;

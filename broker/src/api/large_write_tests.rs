@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use highwater_config::SecurityMode;
-use highwater_coordination::groups::GroupRequest;
+use highwater_coordinator::groups::GroupRequest;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};

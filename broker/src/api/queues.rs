@@ -9,14 +9,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
-use highwater_coordination::queues::{QueueReply, QueueRequest};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::queues::{QueueReply, QueueRequest};
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Outcome, not_coordinator};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, not_coordinator};
-use highwater_replica::shards::Shards;
 
 use super::coordinated::{self, CoordinatorRequest, only};
 use super::groups::list;

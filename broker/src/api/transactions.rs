@@ -1,17 +1,17 @@
-//! The requests of producers and administrators about transactions, for [`highwater_coordination::transactions`].
+//! The requests of producers and administrators about transactions, for [`highwater_coordinator::transactions`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::transactions::{Listed, ProducerRequest, Reply, Request, Transactions};
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Outcome, not_coordinator};
+use highwater_coordinator::transactions::{Listed, ProducerRequest, Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::{Transaction, TransactionVersion};
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, not_coordinator};
-use highwater_replica::shards::Shards;
 
 use super::coordinated::{CoordinatorRequest, only};
 use super::{Answer, Call, Handle, Peer};

@@ -1,4 +1,4 @@
-//! WriteMarkers: ends transactions in the partitions that this broker leads. `broker/replica/src/markers/write.rs` has the
+//! WriteMarkers: ends transactions in the partitions that this broker leads. `broker/coordinator/src/transactions/markers/write.rs` has the
 //! decisions.
 
 use std::collections::BTreeSet;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::shard::host::{Accepted, Outcome, not_coordinator};
+use highwater_coordinator::transactions::markers::write::{self as markers, MarkerWrite, Place};
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
-use highwater_replica::markers::write::{self as markers, MarkerWrite, Place};
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Call, Handle};

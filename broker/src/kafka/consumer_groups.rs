@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, SubscriptionChanges};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, SubscriptionChanges};
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::consumer_group_describe::{
     Assignment as DescribedAssignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,

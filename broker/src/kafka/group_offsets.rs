@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest};
+use highwater_coordinator::groups::{GroupReply, GroupRequest};
 use highwater_kafka::api::Request as KafkaRequest;
 use highwater_kafka::error::codes::{
     INVALID_GROUP_ID, NONE, OFFSET_METADATA_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED,

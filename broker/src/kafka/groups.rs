@@ -1,20 +1,20 @@
 //! Groups: finding the coordinator, the classic protocol (JoinGroup, SyncGroup), and administration.
 //!
 //! Highwater's own clients use consumer groups alone. The coordinator has an engine for each of the two protocols
-//! (`broker/coordination/src/groups.rs`), and the same offsets for both.
+//! (`broker/coordinator/src/groups.rs`), and the same offsets for both.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_coordination::groups::classic::consumer_protocol::{
+use highwater_coordinator::groups::classic::consumer_protocol::{
     PROTOCOL_TYPE, encode_assignment, encode_subscription, topic_names,
 };
-use highwater_coordination::groups::classic::{
+use highwater_coordinator::groups::classic::{
     ClassicJoin, ClassicJoined, ClassicLeave, ClassicSender, ClassicState, ClassicSync,
 };
-use highwater_coordination::groups::limits::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-use highwater_coordination::groups::{GroupReply, GroupRequest};
+use highwater_coordinator::groups::limits::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use highwater_coordinator::groups::{GroupReply, GroupRequest};
 use highwater_kafka::error::codes::{
     COORDINATOR_NOT_AVAILABLE, MEMBER_ID_REQUIRED, NONE, TOPIC_AUTHORIZATION_FAILED,
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use highwater_coordination::groups::limits::ID_BYTES_MAX;
+use highwater_coordinator::groups::limits::ID_BYTES_MAX;
+use highwater_coordinator::queues::host::Poll;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
     INVALID_REQUEST, INVALID_SHARE_SESSION_EPOCH, SHARE_SESSION_LIMIT_REACHED,
@@ -23,7 +24,6 @@ use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{self as m, Verdict};
 use highwater_replica::fetch::Outlook;
-use highwater_replica::queues::Poll;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::transactions::{
+use highwater_coordinator::transactions::{
     Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request, is_foreign, kafka_errors,
 };
 use highwater_kafka::api::Request as KafkaRequest;
@@ -195,7 +195,7 @@ async fn add(
     handlers: &Handlers,
     transactional_id: &str,
     identity: m::ProducerIdentity,
-    partitions: Vec<highwater_coordination::transactions::TopicPartition>,
+    partitions: Vec<highwater_coordinator::transactions::TopicPartition>,
 ) -> Result<(), Refusal> {
     let (identity, version) = (transactions::identity(&identity), TransactionVersion::One);
     let add = ProducerRequest::Add {

@@ -4,8 +4,8 @@
 //! divided by the weights, and what a budget does not need goes to the others. A value that the operator has set is taken first.
 
 use highwater_config::BrokerConfig;
-use highwater_coordination::schemas::BYTES_MAX as REGISTRY_BYTES_MAX;
-use highwater_coordination::transactions::IDS_MAX;
+use highwater_coordinator::schemas::BYTES_MAX as REGISTRY_BYTES_MAX;
+use highwater_coordinator::transactions::IDS_MAX;
 use highwater_protocol::limits::{
     DECOMPRESSED_BYTES_MAX_DEFAULT, FRAME_BYTES_MAX_DEFAULT, REPLICAS_PER_BROKER_MAX,
 };
@@ -248,7 +248,7 @@ fn divide<const N: usize>(bytes: u64, claims: [Claim; N]) -> [u64; N] {
 
 #[cfg(test)]
 mod tests {
-    use highwater_coordination::groups::limits::{GROUPS_MAX, ID_BYTES_MAX};
+    use highwater_coordinator::groups::limits::{GROUPS_MAX, ID_BYTES_MAX};
 
     use super::*;
 

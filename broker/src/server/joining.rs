@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use highwater_config::{BrokerConfig, Origins};
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordinator::queues::host::LedQueues;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -17,7 +18,6 @@ use highwater_quorum::{
 use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::queues::LedQueues;
 use highwater_storage::data_dir::pinned::{PinnedDir, reach};
 use tracing::{info, warn};
 

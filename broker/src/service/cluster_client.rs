@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordinator::queues::host::SETTINGS_VALID_MS;
 use highwater_protocol::api::{Api, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
@@ -18,7 +19,6 @@ use highwater_protocol::messages::{
     ListOffsetsRequest, ListOffsetsTopic, OffsetSpec,
 };
 use highwater_replica::key::Key;
-use highwater_replica::queues::SETTINGS_VALID_MS;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::shard::Machine;
+use highwater_coordinator::shard::Machine;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Accepted, Outcome, Shard, check_lease, not_coordinator};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, TopicName};
 use highwater_protocol::internal_topics::{is_internal, partition_of_id};
 use highwater_protocol::messages::{BrokerEndpoint, CoordinatorKind};
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Outcome, Shard, check_lease, not_coordinator};
-use highwater_replica::shards::Shards;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::decisions::{Now, ask};

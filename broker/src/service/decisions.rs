@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::shard::{At, Machine};
+use highwater_coordinator::shard::host::{Accepted, Shard, not_coordinator};
+use highwater_coordinator::shard::{At, Machine};
 use highwater_protocol::ids::{LeaderEpoch, ProducerId};
 use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, Shard, not_coordinator};
 
 use crate::cluster::lease;
 use crate::shared::Shared;

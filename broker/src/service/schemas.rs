@@ -20,7 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::controller::internal_topics::internal_topic;
-use highwater_coordination::schemas::{Change, Refused, Schemas};
+use highwater_coordinator::schemas::{Change, Refused, Schemas};
+use highwater_coordinator::shard::host::{Shard, not_coordinator};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::internal_topics::InternalTopic;
@@ -31,7 +32,6 @@ use highwater_protocol::principal::Principal;
 use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
 use highwater_replica::panics::contain;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Shard, not_coordinator};
 use highwater_schemas::rest::Failure;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::shard::Machine;
-use highwater_coordination::transactions::{
+use highwater_coordinator::shard::Machine;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{Outcome, not_coordinator};
+use highwater_coordinator::transactions::{
     Identity, ProducerRequest, Reply, Request, TopicPartition, Transactions, kafka_errors,
 };
 use highwater_protocol::error_code::ErrorCode;
@@ -16,8 +18,6 @@ use highwater_protocol::transaction_record::{TransactionTopic, TransactionVersio
 use highwater_replica::by_topic;
 use highwater_replica::key::Key;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, not_coordinator};
-use highwater_replica::shards::Shards;
 use highwater_transport::RequestError;
 use tokio::time::{Instant, sleep, timeout_at};
 

@@ -6,16 +6,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_config::{CoordinatorConfig, SecurityMode};
-use highwater_coordination::groups::{GroupSettings, Groups};
-use highwater_coordination::schemas::Schemas;
-use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
+use highwater_coordinator::groups::{GroupSettings, Groups};
+use highwater_coordinator::schemas::Schemas;
+use highwater_coordinator::shard::host::MayAppend;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::transactions::markers::fence::Arrivals;
+use highwater_coordinator::transactions::{Settings as TransactionSettings, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::CoordinatorKind;
-use highwater_replica::markers::fence::Arrivals;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::MayAppend;
-use highwater_replica::shards::Shards;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 

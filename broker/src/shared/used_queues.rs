@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use highwater_replica::queues::LedQueue;
+use highwater_coordinator::queues::host::LedQueue;
 use parking_lot::Mutex;
 
 use super::Shared;

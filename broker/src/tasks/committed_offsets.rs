@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::Groups;
+use highwater_coordinator::groups::Groups;
 use highwater_protocol::messages::OffsetSpec;
 use tokio::runtime::Handle;
 use tokio::time::sleep;

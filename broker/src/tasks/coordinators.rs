@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use highwater_config::machine_scale;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::shard::{Machine, Retentions};
-use highwater_replica::shard::{LoadStep, Shard};
-use highwater_replica::shards::Shards;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{LoadStep, Shard};
+use highwater_coordinator::shard::{Machine, Retentions};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};

@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::GroupUse;
-use highwater_coordination::long_ids;
+use highwater_coordinator::groups::GroupUse;
+use highwater_coordinator::long_ids;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp, TopicId, TopicName};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;

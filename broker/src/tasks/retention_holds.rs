@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::queues::Holds;
+use highwater_coordinator::queues::Holds;
 use highwater_protocol::ids::Offset;
 use tracing::{error, warn};
 

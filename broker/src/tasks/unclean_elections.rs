@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::groups::{Cuts, GroupReply, GroupRequest, Groups, UncleanElection};
+use highwater_coordinator::groups::{Cuts, GroupReply, GroupRequest, Groups, UncleanElection};
+use highwater_coordinator::shard::host::Shard;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
 use highwater_protocol::messages::{EndOfEpochPartition, EndOfEpochRequest, EndOfEpochTopic};
-use highwater_replica::shard::Shard;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Our crates that write to the log of a broker.
-pub(crate) const CRATES: [&str; 10] = [
+pub(crate) const CRATES: [&str; 11] = [
     "highwater_broker",
     "highwater_cli",
     "highwater_client",
     "highwater_console",
+    "highwater_coordinator",
     "highwater_quorum",
     "highwater_replica",
     "highwater_security",

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
-use highwater_coordination::shard::Ticket;
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::shard::Ticket;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{GroupHeartbeatRequest, GroupHeartbeatResponse};

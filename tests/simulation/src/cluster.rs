@@ -8,15 +8,15 @@ use highwater_coordination::cluster_image::{
     BrokerImage, ClusterImage, PartitionImage, TopicImage,
 };
 use highwater_coordination::controller as decide;
-use highwater_coordination::groups::{GroupRequest, Groups};
 use highwater_coordination::moment::Moment;
-use highwater_coordination::transactions::{Request, Transactions};
+use highwater_coordinator::groups::{GroupRequest, Groups};
+use highwater_coordinator::shard::counters::Counters;
+use highwater_coordinator::transactions::{Request, Transactions};
 use highwater_protocol::ids::{ClusterId, DirectoryId, PartitionId, TopicId};
 use highwater_protocol::messages::{JoinClusterRequest, Listener};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::transaction_record::TransactionVersion;
-use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
 use highwater_storage::io::sim_disk::{Dice, SimDisk};

@@ -6,20 +6,22 @@ use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{CreateInternalTopic, create_internal_topic};
-use highwater_coordination::groups::Groups;
-use highwater_coordination::shard::{At, Machine};
-use highwater_coordination::transactions::Transactions;
+use highwater_coordinator::groups::Groups;
+use highwater_coordinator::shard::counters::Counters;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::shard::host::{
+    Accepted, LoadStep, Outcome, Shard, check_lease, not_coordinator,
+};
+use highwater_coordinator::shard::{At, Machine};
+use highwater_coordinator::transactions::Transactions;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use highwater_protocol::internal_topics::partition_of_id;
 use highwater_protocol::messages::CoordinatorKind;
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Accepted, LoadStep, Outcome, Shard, check_lease, not_coordinator};
-use highwater_replica::shards::Shards;
 use highwater_storage::Durability;
 use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;

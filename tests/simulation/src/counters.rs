@@ -1,6 +1,6 @@
 //! Clients of counters, the smallest machine that a coordinator can have.
 
-use highwater_replica::counters::{CounterRequest, Counters};
+use highwater_coordinator::shard::counters::{CounterRequest, Counters};
 
 use crate::client::Client;
 use crate::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! The default retention beside a queue, with the steps of `broker/src/tasks/retention_holds.rs`.
 
-use highwater_coordination::groups::Groups;
-use highwater_coordination::queues::{Holds, QueueReply, QueueRequest};
+use highwater_coordinator::groups::Groups;
+use highwater_coordinator::queues::{Holds, QueueReply, QueueRequest};
 use highwater_protocol::ids::Offset;
 
 use crate::cluster::Cluster;

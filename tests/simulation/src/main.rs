@@ -130,10 +130,11 @@ fn option(name: &str, value: Option<impl ValueEnum>) -> String {
 /// Enables the mutant with this name. Returns whether there is one.
 #[cfg(feature = "mutants")]
 fn break_rule(name: &str) -> bool {
-    use highwater_coordination::groups::mutant as groups;
     use highwater_coordination::mutant as coordination;
-    use highwater_coordination::queues::mutant as queues;
-    use highwater_coordination::transactions::mutant as transactions;
+    use highwater_coordinator::groups::mutant as groups;
+    use highwater_coordinator::queues::mutant as queues;
+    use highwater_coordinator::shard::mutant as hosts;
+    use highwater_coordinator::transactions::mutant as transactions;
     use highwater_replica::mutant as replica;
     use highwater_storage::mutant as storage;
     use highwater_tier::mutant as tier;
@@ -146,6 +147,7 @@ fn break_rule(name: &str) -> bool {
         || among(name, &groups::Mutant::ALL, groups::switch_on)
         || among(name, &queues::Mutant::ALL, queues::switch_on)
         || among(name, &transactions::Mutant::ALL, transactions::switch_on)
+        || among(name, &hosts::Mutant::ALL, hosts::switch_on)
         || among(name, &replica::Mutant::ALL, replica::switch_on)
         || among(name, &storage::Mutant::ALL, storage::switch_on)
         || among(name, &tier::Mutant::ALL, tier::switch_on)

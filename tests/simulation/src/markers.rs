@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::partition_leader::AckWhen;
-use highwater_coordination::transactions::{Reply, Request, Transactions};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::shard::host::{Outcome, Shard};
+use highwater_coordinator::transactions::markers::write::{self, MarkerWrite, Place};
+use highwater_coordinator::transactions::markers::{Delivered, Delivery, MarkerSender};
+use highwater_coordinator::transactions::{Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
-use highwater_replica::markers::write::{self, MarkerWrite, Place};
-use highwater_replica::markers::{Delivered, Delivery, MarkerSender};
 use highwater_replica::partition::{Acknowledgement, Partition};
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, Shard};
 use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 

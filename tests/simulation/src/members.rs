@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, Offset, PartitionId, TopicName};
 use highwater_protocol::messages::{

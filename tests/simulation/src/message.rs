@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use highwater_coordination::active_controller::LogQuestion;
-use highwater_coordination::groups::{GroupReply, GroupRequest};
 use highwater_coordination::moment::Moment;
-use highwater_coordination::transactions::{self, ProducerRequest};
+use highwater_coordinator::groups::{GroupReply, GroupRequest};
+use highwater_coordinator::queues::host::Worker;
+use highwater_coordinator::shard::counters::{CounterReply, CounterRequest};
+use highwater_coordinator::transactions::{self, ProducerRequest};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
@@ -14,9 +16,7 @@ use highwater_protocol::messages::{
     ReportDeathRequest, ReportDeathResponse, WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
-use highwater_replica::counters::{CounterReply, CounterRequest};
 use highwater_replica::key::Key;
-use highwater_replica::queues::Worker;
 
 use crate::comparisons::Answered;
 use crate::probes::ProbeCall;

@@ -10,12 +10,14 @@ use highwater_coordination::active_controller::{
 };
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::cluster_time::{ClusterClock, HeardClocks};
-use highwater_coordination::groups::{GroupSettings, Groups};
 use highwater_coordination::lease::LeaseState;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::AckWhen;
-use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
 use highwater_coordination::witness::Witness;
+use highwater_coordinator::groups::{GroupSettings, Groups};
+use highwater_coordinator::shard::counters::Counters;
+use highwater_coordinator::transactions::markers::fence::Arrivals;
+use highwater_coordinator::transactions::{Settings as TransactionSettings, Transactions};
 use highwater_protocol::ids::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, TopicId,
 };
@@ -24,9 +26,7 @@ use highwater_protocol::messages::{
     BrokerHeartbeatResponse, CommitTierRequest, ConfigChange, CoordinatorKind, IsrProposal,
     RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
 };
-use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
-use highwater_replica::markers::fence::Arrivals;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Hosted;
 use highwater_replica::reconcile::OpenedPartition;

@@ -1,10 +1,13 @@
-//! A queue on the brokers: `highwater_replica::queues`, with the steps of `broker/src/api/queues/`.
+//! A queue on the brokers: `highwater_coordinator::queues::host`, with the steps of `broker/src/api/queues/`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
-use highwater_coordination::queues::{QueueReply, QueueRequest, Time};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::queues::host::{
+    DeadLetters, Errand, LedQueue, LedQueues, Poll, Served, Settling, Step, Worker,
+};
+use highwater_coordinator::queues::{QueueReply, QueueRequest, Time};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
@@ -14,9 +17,6 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::fetch::Fetches;
 use highwater_replica::key::Key;
-use highwater_replica::queues::{
-    DeadLetters, Errand, LedQueue, LedQueues, Poll, Served, Settling, Step, Worker,
-};
 use highwater_replica::refusal::Refusal;
 use tokio::sync::oneshot::error::TryRecvError;
 

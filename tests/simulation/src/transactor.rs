@@ -4,14 +4,14 @@
 //!
 //! Some have the first protocol: they add partitions themselves, and keep their identity and sequence numbers over many
 //! transactions. A request that arrives after its producer has given it up could concern the next one, and nothing protects from
-//! that (`broker/coordination/src/transactions/version_one.rs`). So such a request has no effect here. A producer that does not know
+//! that (`broker/coordinator/src/transactions/version_one.rs`). So such a request has no effect here. A producer that does not know
 //! whether its last batch was written takes another identity, like Java's (KIP-360).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
-use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Transactions};
+use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
+use highwater_coordinator::transactions::{Identity, ProducerRequest, Reply, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::groups::{GroupRequest, Groups};
-use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Transactions};
+use highwater_coordinator::groups::{GroupRequest, Groups};
+use highwater_coordinator::shard::host::Shard;
+use highwater_coordinator::transactions::{Identity, ProducerRequest, Reply, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{Acks, CommitInTransaction, OffsetCommitRequest};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 use highwater_replica::partition::TransactionalWrite;
-use highwater_replica::shard::Shard;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::groups::Groups;
-use highwater_coordination::queues::{QueueReply, QueueRequest};
+use highwater_coordinator::groups::Groups;
+use highwater_coordinator::queues::host::Worker;
+use highwater_coordinator::queues::{QueueReply, QueueRequest};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
@@ -14,7 +15,6 @@ use highwater_protocol::messages::{
     QueueAction, QueuePosition, SettlePartition, Settlement, Verdict,
 };
 use highwater_replica::key::Key;
-use highwater_replica::queues::Worker;
 
 use crate::client::Client;
 use crate::cluster::{Cluster, topic_name};

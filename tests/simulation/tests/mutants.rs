@@ -7,10 +7,11 @@
 #[path = "mutants/half_alive.rs"]
 mod half_alive;
 
-use highwater_coordination::groups::mutant::{self as groups, Mutant as GroupMutant};
 use highwater_coordination::mutant::{Mutant, switch_on};
-use highwater_coordination::queues::mutant::{self as queues, Mutant as QueueMutant};
-use highwater_coordination::transactions::mutant::{
+use highwater_coordinator::groups::mutant::{self as groups, Mutant as GroupMutant};
+use highwater_coordinator::queues::mutant::{self as queues, Mutant as QueueMutant};
+use highwater_coordinator::shard::mutant::{self as hosts, Mutant as HostMutant};
+use highwater_coordinator::transactions::mutant::{
     self as transactions, Mutant as TransactionMutant,
 };
 use highwater_replica::mutant::{self as replica, Mutant as ReplicaMutant};
@@ -109,10 +110,6 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
     }
     for mutant in ReplicaMutant::ALL {
         let (seed, focus) = match mutant {
-            ReplicaMutant::AnsweredBeforeWatermark | ReplicaMutant::ReadNotParked => {
-                (0, Focus::Counters)
-            }
-            ReplicaMutant::OvertakenMarkerWritten => (0, Focus::OlderTransactions),
             ReplicaMutant::StaleLogContinued => (0, Focus::Exiles),
             ReplicaMutant::FollowerServesLogEnd
             | ReplicaMutant::FollowerServesBeforeAgreement
@@ -124,9 +121,16 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
         };
         unnoticed.extend(survivor_from(seed, mutant, replica::switch_on, focus));
     }
+    for mutant in HostMutant::ALL {
+        let focus = match mutant {
+            HostMutant::AnsweredBeforeWatermark | HostMutant::ReadNotParked => Focus::Counters,
+            HostMutant::OvertakenMarkerWritten => Focus::OlderTransactions,
+        };
+        unnoticed.extend(survivor_from(0, mutant, hosts::switch_on, focus));
+    }
     // Markers are a response of their coordinator: with this mutant, they are sent before the decision is committed.
-    let (early, focus) = (ReplicaMutant::AnsweredBeforeWatermark, Focus::Transactions);
-    unnoticed.extend(survivor(early, replica::switch_on, Some(focus)));
+    let (early, focus) = (HostMutant::AnsweredBeforeWatermark, Focus::Transactions);
+    unnoticed.extend(survivor(early, hosts::switch_on, Some(focus)));
     for (mutant, focus) in OF_STORAGE {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
     }

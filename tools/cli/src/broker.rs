@@ -20,12 +20,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 use crate::config::{fault_lines, file_name};
-use crate::console;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::options;
-use crate::output;
 use crate::security::{Secured, check_stays_closed, secure};
 use crate::systemd::Systemd;
+use crate::{console, options, output};
 
 /// The log target of what the person who starts the broker needs to know.
 const HINT_TARGET: &str = "highwater_cli::broker::hint";
@@ -326,15 +324,20 @@ impl StopSignals {
     }
 }
 
-/// The directives for a value of `log.level`. A level for the broker is also that of its quorum, unless another one follows.
+/// The directives for a value of `log.level`. A level for the broker is also that of its quorum, and one for the replicas that
+/// of the coordinators, unless another one follows.
 fn log_filter(level: &str) -> String {
     // The Raft library repeatedly reports every unavailable node as an error. The broker itself
     // logs the relevant events.
     let mut filter = "openraft=off,".to_owned();
-    for target in ["highwater_broker=", "highwater_broker::quorum="] {
+    for (target, also) in [
+        ("highwater_broker=", "highwater_quorum"),
+        ("highwater_broker::quorum=", "highwater_quorum"),
+        ("highwater_replica=", "highwater_coordinator"),
+    ] {
         let directives = level.split(',');
         for level in directives.filter_map(|one| one.trim().strip_prefix(target)) {
-            filter.push_str(&format!("highwater_quorum={level},"));
+            filter.push_str(&format!("{also}={level},"));
         }
     }
     filter + level

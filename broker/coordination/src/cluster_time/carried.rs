@@ -208,8 +208,8 @@ impl ClusterClock {
     }
 
     /// The time of expiry of a single broker whose heartbeat is answered at this moment.
-    #[cfg(test)]
-    pub(crate) fn alone_at(&mut self, now: Moment, own: Timestamp) -> ExpiryTime {
+    #[cfg(feature = "testing")]
+    pub fn alone_at(&mut self, now: Moment, own: Timestamp) -> ExpiryTime {
         self.on_answer(&Exchange {
             sent: now,
             received: now,

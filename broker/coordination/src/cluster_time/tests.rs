@@ -320,11 +320,3 @@ fn a_slow_heartbeat_response_does_not_make_a_broker_assign_older_timestamps() {
     assert_eq!(world.beat_slowly(1, 3_600_000), None);
     assert_eq!(world.errors(1), SUSPENDED);
 }
-
-#[test]
-fn the_grace_period_before_a_coordinator_expires_state_starts_at_its_first_timer_tick() {
-    let (mut grace, first) = (Grace::default(), Moment::from_millis(77));
-    assert!(!grace.is_over(first));
-    assert!(!grace.is_over(first.plus_millis(PAUSE_MS - 1)));
-    assert!(grace.is_over(first.plus_millis(PAUSE_MS)));
-}

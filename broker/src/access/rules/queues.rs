@@ -1,15 +1,15 @@
 //! The rules of the APIs about queues. A queue is a group.
 
-use highwater_coordination::queues::Queues;
+use highwater_coordinator::queues::Queues;
+use highwater_coordinator::queues::host::Poll;
+use highwater_coordinator::shard::host::not_coordinator;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Delete, Describe, Read, Write};
 use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::messages::{self as m, QueueAction};
 use highwater_protocol::queue_settings::share_group_dead_letters;
-use highwater_replica::queues::Poll;
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::not_coordinator;
 
 use crate::access::parts::sift;
 use crate::access::{Guard, Guarded, Rights};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_coordination::controller::{protection, replicas_on};
-use highwater_coordination::groups::Groups;
 use highwater_coordination::partition_health::PartitionHealth;
-use highwater_coordination::schemas::Schemas;
-use highwater_coordination::shard::Machine;
-use highwater_coordination::transactions::Transactions;
+use highwater_coordinator::groups::Groups;
+use highwater_coordinator::schemas::Schemas;
+use highwater_coordinator::shard::Machine;
+use highwater_coordinator::shard::host::shards::Shards;
+use highwater_coordinator::transactions::Transactions;
 use highwater_replica::partition::Partition;
-use highwater_replica::shards::Shards;
 use highwater_storage::SYNC_LATENCY_BOUNDS_US;
 
 use crate::shared::Shared;

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordinator::queues::host::LedQueue;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     PeekQueueRequest, PeekQueueResponse, PeekedPartition, QueuePeek,
 };
-use highwater_replica::queues::LedQueue;
 use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, sleep};
 

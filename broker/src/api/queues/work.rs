@@ -1,18 +1,18 @@
-//! Lease and Settle. `highwater_replica::queues` decides; here are the waiting and the broker's own lease, without which another
+//! Lease and Settle. `highwater_coordinator::queues::host` decides; here are the waiting and the broker's own lease, without which another
 //! leader may be leasing the same records.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::groups::limits::ID_BYTES_MAX;
+use highwater_coordinator::groups::limits::ID_BYTES_MAX;
+use highwater_coordinator::queues::host::{LedQueue, Poll, Step, Worker};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     LeaseRequest, LeaseResponse, QuotaLimit, SettleRequest, SettleResponse, SettledPartition,
     Verdict,
 };
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
-use highwater_replica::queues::{LedQueue, Poll, Step, Worker};
 use highwater_replica::refusal::Refusal;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};

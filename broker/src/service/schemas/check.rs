@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use highwater_coordination::schemas::Schemas;
+use highwater_coordinator::schemas::Schemas;
 use highwater_protocol::messages::AclOperation::Describe;
 use highwater_protocol::schema_record::{
     Digest, Level, StoredReference, StoredSchema, VersionKey, VersionValue,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use highwater_coordination::schemas::Schemas;
+use highwater_coordinator::schemas::Schemas;
 use highwater_protocol::schema_record::{
     Digest, SchemaType, StoredReference, StoredSchema, VersionValue,
 };

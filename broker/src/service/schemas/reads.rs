@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::schemas::{Schemas, size};
+use highwater_coordinator::schemas::{Schemas, size};
 use highwater_protocol::messages::AclOperation::Describe;
 use highwater_protocol::schema_record::{Digest, Level, Mode, VersionValue};
 use highwater_schemas::rest::{Entry, Failure, Reference, State};

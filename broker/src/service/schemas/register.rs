@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::schemas::{Basis, Change, Done, Import, Registration, Schemas, Wanted};
+use highwater_coordinator::schemas::{Basis, Change, Done, Import, Registration, Schemas, Wanted};
 use highwater_protocol::messages::AclOperation::{Alter, Write};
 use highwater_protocol::schema_record::{Mode, VersionValue};
 use highwater_schemas::Schema;

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use highwater_coordination::schemas::{Change, Done, Schemas};
+use highwater_coordinator::schemas::{Change, Done, Schemas};
+use highwater_coordinator::shard::host::Shard;
 use highwater_protocol::messages::AclOperation::{self, Alter, Delete, Describe};
 use highwater_protocol::messages::{CallRegistryRequest, CallRegistryResponse, ResourceKind};
 use highwater_protocol::schema_record::Level;
-use highwater_replica::shard::Shard;
 use highwater_schemas::json_memory;
 use highwater_schemas::rest::{Failure, State, unescape};
 use serde::de::DeserializeOwned;

@@ -1,6 +1,6 @@
 //! The routes `/config` and `/mode`. The empty subject stands for the defaults.
 
-use highwater_coordination::schemas::{Change, Schemas};
+use highwater_coordinator::schemas::{Change, Schemas};
 use highwater_protocol::messages::AclOperation::{AlterConfigs, Describe};
 use highwater_protocol::schema_record::{Level, Mode};
 use highwater_schemas::rest::Failure;

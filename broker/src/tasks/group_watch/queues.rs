@@ -1,6 +1,6 @@
 //! Measures the queues that this broker coordinates.
 
-use highwater_coordination::shard::At;
+use highwater_coordinator::shard::At;
 use highwater_protocol::messages::{DescribeQueueRequest, DescribeQueueResponse};
 use highwater_protocol::views::QueueView;
 

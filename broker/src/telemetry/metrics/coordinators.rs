@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use highwater_coordination::groups::{RebalanceReason, Rebalances};
+use highwater_coordinator::groups::{RebalanceReason, Rebalances};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};

@@ -1,12 +1,12 @@
-use super::*;
-use highwater_coordination::groups::{RebalanceReason, Rebalances};
 use highwater_coordination::health::{Condition, HealthView};
 use highwater_coordination::partition_health::{LeaderEvents, PartitionHealth};
+use highwater_coordinator::groups::{RebalanceReason, Rebalances};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 use highwater_protocol::transaction_record::TransactionState;
 use highwater_storage::{CompactionReport, DiskStats, Work};
 
+use super::*;
 use crate::telemetry::lag::{GroupLag, GroupLags, Lag};
 
 fn line<'a>(text: &'a str, start: &str) -> Option<&'a str> {

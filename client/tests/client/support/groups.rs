@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use highwater_client::{ErrorCode, LeaderEpoch, NodeId};
 use highwater_conformance::responses;
-use highwater_coordination::groups::{GroupReply, GroupRequest};
-use highwater_coordination::transactions::Identity;
+use highwater_coordinator::groups::{GroupReply, GroupRequest};
+use highwater_coordinator::transactions::Identity;
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::messages as m;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::moment::Moment;
-use highwater_coordination::shard::{At, Decision, Machine, ShardRecord, Ticket};
+use highwater_coordinator::shard::{At, Decision, Machine, ShardRecord, Ticket};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicName};
 use highwater_protocol::metadata_record::MetadataRecord;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use highwater_client::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
 use highwater_conformance::log::Log;
-use highwater_coordination::groups::{GroupRequest, TransactionEnd};
-use highwater_coordination::transactions::{
+use highwater_coordinator::groups::{GroupRequest, TransactionEnd};
+use highwater_coordinator::transactions::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply as Answer, Request, TopicPartition,
 };
 use highwater_protocol::api::Api;

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use highwater_client::{ClusterId, ErrorCode, PartitionId, TopicId};
-use highwater_coordination::groups::Groups;
-use highwater_coordination::transactions::Transactions;
+use highwater_coordinator::groups::Groups;
+use highwater_coordinator::transactions::Transactions;
 use highwater_protocol::messages::CoordinatorKind;
 use highwater_protocol::metadata_record::MetadataRecord;
 use parking_lot::Mutex;

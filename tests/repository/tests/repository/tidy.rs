@@ -19,6 +19,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("coordination", "protocol"),
     ("config", "protocol"),
     ("replica", "protocol storage coordination config"),
+    ("coordinator", "protocol storage coordination replica"),
     ("quorum", "protocol storage coordination replica transport"),
     ("tier", "protocol storage coordination config replica"),
     ("kafka", "protocol"),
@@ -46,11 +47,11 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "bench",
-        "client config coordination kafka objects protocol rig security storage terminal transport registry schemas",
+        "client config coordination coordinator kafka objects protocol rig security storage terminal transport registry schemas",
     ),
     (
         "broker",
-        "protocol storage coordination config replica tier objects quorum kafka transport security schemas",
+        "protocol storage coordination coordinator config replica tier objects quorum kafka transport security schemas",
     ),
     (
         "cli",
@@ -59,7 +60,7 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("highwater", "cli features quorum replica"),
     (
         "simulation",
-        "tier replica storage coordination config protocol",
+        "tier replica storage coordination coordinator config protocol",
     ),
     ("repository", ""),
     ("features", "protocol"),
@@ -73,6 +74,37 @@ fn sources_with(mark: &str) -> Vec<PathBuf> {
     let sources = source_files().into_iter();
     let found = sources.filter(|(_, text)| text.contains(mark));
     found.map(|(path, _)| path).collect()
+}
+
+/// Their crate also has their hosts, so its dependencies cannot keep them from I/O and locks.
+#[test]
+fn the_state_machines_of_coordinators_use_no_replica_storage_or_lock() {
+    let is_host = |path: &Path| {
+        let module = path.with_extension("");
+        module
+            .iter()
+            .any(|part| part == "host" || part == "markers")
+    };
+    let mut checked = 0;
+    for (path, text) in source_files() {
+        if path.starts_with("broker/coordinator/src") && !is_host(&path) {
+            for impure in [
+                "highwater_replica",
+                "highwater_storage",
+                "tokio",
+                "parking_lot",
+                "tracing",
+            ] {
+                assert!(
+                    !text.contains(&format!("{impure}::")),
+                    "{} uses {impure}",
+                    path.display()
+                );
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 50, "the state machines were found");
 }
 
 #[test]

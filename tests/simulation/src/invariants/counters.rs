@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_replica::counters::{Count, CounterReply, CounterRequest};
+use highwater_coordinator::shard::counters::{Count, CounterReply, CounterRequest};
 
 use super::Oracle;
 

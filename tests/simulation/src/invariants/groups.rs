@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use highwater_coordination::cluster_time::PAUSE_MS;
-use highwater_coordination::groups::{GroupSettings, Groups, OffsetsRecord};
 use highwater_coordination::moment::Moment;
-use highwater_coordination::shard::{At, Expired, Machine};
+use highwater_coordinator::groups::{GroupSettings, Groups, OffsetsRecord};
+use highwater_coordinator::shard::{At, Expired, Machine};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use highwater_coordination::transactions::Identity;
+use highwater_coordinator::transactions::Identity;
 use highwater_protocol::control_batch::Control;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::messages::{AbortedBatches, CoordinatorKind};

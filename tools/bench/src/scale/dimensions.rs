@@ -3,11 +3,11 @@
 use highwater_client::{PartitionId, PartitionName};
 use highwater_config::BrokerConfig;
 use highwater_coordination::controller::acls::RULES_MAX;
-use highwater_coordination::groups::limits::{
+use highwater_coordinator::groups::limits::{
     self as of_groups, COMMIT_PARTITIONS_MAX, GROUPS_MAX, MEMBERS_MAX, TOPIC_COUNTS_AS,
 };
-use highwater_coordination::transactions::{IDS_MAX, PARTITIONS_OF_TRANSACTION_MAX};
-use highwater_coordination::{queues, schemas};
+use highwater_coordinator::transactions::{IDS_MAX, PARTITIONS_OF_TRANSACTION_MAX};
+use highwater_coordinator::{queues, schemas};
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_MAX};
 use highwater_protocol::queue_settings::UNFINISHED_MAX;

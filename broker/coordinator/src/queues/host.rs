@@ -1,0 +1,420 @@
+//! The queues of the partitions that this broker leads: the host of `QueuePartition` (`highwater-coordination`).
+//!
+//! ```text
+//! Lease  ─▶ Poll::look ─ reads the log ─┐
+//! Settle ─▶ LedQueue::settle ───────────┴▶ Served ─▶ LedQueue::due ─▶ Errand: LoadQueue, StoreQueue, AppendDeadLetters
+//! ```
+//!
+//! The caller runs the errands of each queue and reports their results. Locks are taken in the order queue, served partition,
+//! partition. None is held while the log is read.
+//!
+//! - `served` one queue in one partition, from its load until it is fenced or idle
+//! - `poll` a request for leases; `scan` its pass over one partition; `suspects` what a share consumer may get
+//! - `dead_letters` their records; `epochs` whether the log still has what a stored state describes
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use highwater_coordination::moment::Moment;
+use highwater_protocol::codec::Reserved;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::{TopicId, TopicName};
+use highwater_protocol::messages::{
+    LoadQueueRequest, LoadQueueResponse, PeekedPartition, QueueDefinition, QueuePeek,
+    SettlePartition, StoreQueueRequest, StoreQueueResponse, Verdict,
+};
+use highwater_protocol::queue_settings::QueueSettings;
+use highwater_replica::dirty_keys::DirtyKeys;
+use highwater_replica::fetch::Fetches;
+use highwater_replica::key::Key;
+use highwater_replica::leaders::Leaders;
+use highwater_replica::refusal::Refusal;
+use parking_lot::Mutex;
+
+use crate::queues::{Time, check_settlements};
+
+mod dead_letters;
+mod epochs;
+mod poll;
+mod scan;
+mod served;
+mod suspects;
+
+pub use dead_letters::DeadLetters;
+pub use poll::{Poll, Step};
+pub use served::{SETTINGS_VALID_MS, Served, Settled, Settling};
+
+/// Most partitions that are served, counted once for each of their queues.
+const SERVED_MAX: usize = 100_000;
+
+/// A request to the coordinator takes no further partition once it has so many partitions, holders, pages and KiB.
+const STORED_AT_ONCE: usize = 1000;
+
+/// More than such a request has, with the largest state of a partition as its last.
+pub const STORE_BYTES_MAX: u32 = 8 << 20;
+
+/// Most loads and appends of dead letters that a queue has in flight.
+const ERRANDS_MAX: usize = 32;
+
+/// Pause after the coordinator has failed, in ms.
+const RETRY_MS: u64 = 50;
+
+/// The sender of a request.
+#[derive(Debug, Clone)]
+pub struct Worker {
+    /// The id that it has chosen.
+    pub member_id: Arc<str>,
+    /// Identifies its connection. The share session of a Kafka client counts as one, whichever connections it uses.
+    pub connection: u64,
+}
+
+/// What a queue needs of other brokers.
+#[derive(Debug)]
+pub enum Errand {
+    /// For the coordinator. The result goes to [`LedQueue::on_loaded`].
+    Load(Arc<Served>, LoadQueueRequest),
+    /// For the coordinator. The result goes to [`LedQueue::on_stored`].
+    Store(StoreQueueRequest),
+    /// [`Served::dead_letters`] are due in this topic. The result goes to [`LedQueue::on_dead_letters`].
+    DeadLetters(Arc<Served>, TopicName),
+}
+
+/// All queues that workers use on this broker.
+#[derive(Debug, Default)]
+pub struct LedQueues {
+    queues: Mutex<BTreeMap<Arc<str>, Arc<LedQueue>>>,
+    /// Every queue and served partition holds a clone, so the number of references counts them.
+    served: Arc<()>,
+    /// The same for each worker that a partition knows.
+    workers: Arc<()>,
+}
+
+impl LedQueues {
+    /// The queue with this name, and whether it is new. Then the caller runs its errands until [`Self::retire`] succeeds.
+    ///
+    /// # Errors
+    /// `Busy`
+    pub fn open(&self, name: &str) -> Result<(Arc<LedQueue>, bool), Refusal> {
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(name) {
+            return Ok((Arc::clone(queue), false));
+        }
+        let queue = Arc::new(LedQueue {
+            name: Arc::from(name),
+            marks: Arc::default(),
+            served: count(&self.served)?,
+            workers: Arc::clone(&self.workers),
+            polls: AtomicUsize::new(0),
+            partitions: Mutex::default(),
+            errands: Mutex::default(),
+        });
+        queues.insert(Arc::clone(&queue.name), Arc::clone(&queue));
+        Ok((queue, true))
+    }
+
+    /// The topics in which a queue knows this worker.
+    pub fn topics_of(&self, name: &str, member_id: &str) -> BTreeSet<TopicId> {
+        let queue = self.queues.lock().get(name).cloned();
+        let all = queue.iter().flat_map(|queue| queue.all());
+        let known = all.filter(|served| served.state.lock().holder(member_id).is_some());
+        known.map(|served| served.key().0).collect()
+    }
+
+    /// A queue was changed. Nothing more of it is leased until its settings have been fetched again.
+    pub fn expire_settings(&self, name: &str) {
+        let queue = self.queues.lock().get(name).cloned();
+        for served in queue.iter().flat_map(|queue| queue.all()) {
+            served.expire_settings();
+        }
+    }
+
+    /// Forgets a queue if it serves no partition, and only the caller holds it.
+    pub fn retire(&self, queue: &Arc<LedQueue>) -> bool {
+        let mut queues = self.queues.lock();
+        Arc::strong_count(queue) == 2
+            && queue.partitions.lock().is_empty()
+            && queues.remove(&queue.name).is_some()
+    }
+}
+
+fn count(served: &Arc<()>) -> Result<Arc<()>, Refusal> {
+    match Arc::strong_count(served) {
+        ..=SERVED_MAX => Ok(Arc::clone(served)),
+        _ => Err(Refusal::new(
+            ErrorCode::Busy,
+            format!("this broker serves {SERVED_MAX} partitions of queues, which is the limit"),
+        )),
+    }
+}
+
+/// A queue, in the partitions that this broker leads.
+#[derive(Debug)]
+pub struct LedQueue {
+    name: Arc<str>,
+    marks: Arc<DirtyKeys>,
+    served: Arc<()>,
+    workers: Arc<()>,
+    /// Counts the polls, which begin at different partitions.
+    polls: AtomicUsize,
+    partitions: Mutex<BTreeMap<Key, Arc<Served>>>,
+    /// Taken before `partitions`.
+    errands: Mutex<Errands>,
+}
+
+#[derive(Debug, Default)]
+struct Errands {
+    /// The partitions of the write in flight. What is settled meanwhile shares the next one.
+    storing: Vec<Arc<Served>>,
+    /// Partitions that wait for a write, and the one whose turn it is.
+    unstored: BTreeSet<Key>,
+    turn: Option<Key>,
+    retry_at: Moment,
+    /// Other errands in flight.
+    others: usize,
+    /// Partitions that may have one, once there is room.
+    deferred: BTreeSet<Key>,
+    parsed: Option<(QueueDefinition, Arc<QueueSettings>)>,
+}
+
+impl Errands {
+    fn settings(&mut self, definition: &QueueDefinition) -> Result<Arc<QueueSettings>, Refusal> {
+        if let Some((known, settings)) = &self.parsed
+            && known == definition
+        {
+            return Ok(Arc::clone(settings));
+        }
+        let settings = definition
+            .parse()
+            .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let settings = Arc::new(settings);
+        self.parsed = Some((definition.clone(), Arc::clone(&settings)));
+        Ok(settings)
+    }
+}
+
+impl LedQueue {
+    /// The name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Marked whenever an errand may be due.
+    pub fn marks(&self) -> &DirtyKeys {
+        &self.marks
+    }
+
+    fn serve(
+        &self,
+        leaders: Leaders<'_>,
+        at: TopicPartition,
+        now: Moment,
+    ) -> Result<Arc<Served>, Refusal> {
+        let key = (at.topic_id, at.partition);
+        let known = self.partitions.lock().get(&key).cloned();
+        if let Some(served) = known.filter(|served| served.is_current()) {
+            return Ok(served);
+        }
+        let partition = leaders.find(key, None)?;
+        partition.check_live(ErrorCode::OffsetNotAvailable)?;
+        let new = Arc::new(Served::new(self, partition, count(&self.served)?, now));
+        let mut partitions = self.partitions.lock();
+        let served = partitions.entry(key).or_insert_with(|| Arc::clone(&new));
+        if !served.is_current() {
+            *served = new;
+        }
+        self.marks.mark(key);
+        Ok(Arc::clone(served))
+    }
+
+    fn all(&self) -> Vec<Arc<Served>> {
+        self.partitions.lock().values().cloned().collect()
+    }
+
+    /// Loads a partition without a worker, so that it counts its expired records and writes its dead letters.
+    ///
+    /// # Errors
+    /// This broker cannot serve the partition.
+    pub fn load(
+        &self,
+        leaders: Leaders<'_>,
+        at: TopicPartition,
+        now: Moment,
+    ) -> Result<(), Refusal> {
+        self.serve(leaders, at, now).map(drop)
+    }
+
+    /// Lists unfinished records without leasing them; `None` while the partition is being loaded. The caller then asks again
+    /// with the same `loading`, through which it learns why a load has failed.
+    ///
+    /// # Errors
+    /// This broker cannot serve the partition, or the load has failed.
+    pub fn peek(
+        &self,
+        leaders: Leaders<'_>,
+        asked: &QueuePeek,
+        loading: &mut Option<Arc<Served>>,
+        now: Moment,
+    ) -> Result<Option<PeekedPartition>, Refusal> {
+        if let Some(refusal) = loading.as_ref().and_then(|served| served.failure()) {
+            return Err(refusal);
+        }
+        let served = loading.insert(self.serve(leaders, asked.at, now)?);
+        Ok(served.peek(asked, now))
+    }
+
+    /// Applies a worker's verdicts in one partition.
+    ///
+    /// # Errors
+    /// Nothing was changed.
+    pub fn settle(
+        &self,
+        leaders: Leaders<'_>,
+        worker: &Worker,
+        asked: SettlePartition,
+        now: Moment,
+    ) -> Result<Settling, Refusal> {
+        check_settlements(&asked.settlements)?;
+        Ok(self
+            .serve(leaders, asked.at, now)?
+            .settle(worker, asked, now))
+    }
+
+    /// Ends a worker's polls, and its leases with this verdict.
+    pub fn leave(&self, member_id: &str, verdict: Verdict, now: Moment) {
+        for served in self.all() {
+            served.leave(member_id, verdict, now);
+        }
+    }
+
+    /// Ends the leases of the workers that were last heard on this connection.
+    pub fn disconnect(&self, connection: u64, now: Moment) {
+        for served in self.all() {
+            served.disconnect(connection, now);
+        }
+    }
+
+    /// Whether a worker that was last heard on this connection holds a lease.
+    pub fn has_leases_on(&self, connection: u64) -> bool {
+        self.all().iter().any(|one| one.has_leases_on(connection))
+    }
+
+    /// The errands to begin now. To be called after a mark or a result, and as a tick about ten times a second.
+    pub fn due(&self, is_tick: bool, time: Time) -> Vec<Errand> {
+        let mut errands = self.errands.lock();
+        let get = |key: &Key| self.partitions.lock().get(key).cloned();
+        let marked = self.marks.take();
+        let mut due = Vec::new();
+        for served in if is_tick {
+            self.all()
+        } else {
+            marked.iter().filter_map(get).collect()
+        } {
+            let key = served.key();
+            if served.upkeep(time.now) {
+                errands.unstored.insert(key);
+            }
+            if !served.is_current() {
+                let mut partitions = self.partitions.lock();
+                if partitions
+                    .get(&key)
+                    .is_some_and(|one| Arc::ptr_eq(one, &served))
+                {
+                    partitions.remove(&key);
+                }
+            } else {
+                errands.deferred.insert(key);
+            }
+        }
+        while errands.others < ERRANDS_MAX
+            && let Some(key) = errands.deferred.pop_first()
+        {
+            if let Some(errand) = get(&key).and_then(|served| served.errand(time.now)) {
+                errands.others += 1;
+                due.push(errand);
+            }
+        }
+        if !errands.storing.is_empty() || time.now < errands.retry_at {
+            return due;
+        }
+        let (mut partitions, mut size) = (Vec::new(), 0);
+        while size < STORED_AT_ONCE
+            && let Some(&first) = errands.unstored.first()
+        {
+            let key = errands
+                .unstored
+                .range(errands.turn.unwrap_or(first)..)
+                .next()
+                .map_or(first, |key| *key);
+            errands.unstored.remove(&key);
+            errands.turn = errands.unstored.range(key..).next().copied();
+            if let Some(served) = get(&key)
+                && let Some(write) = served.write(time)
+            {
+                let pages = write.pages.iter().map(|page| 1 + page.runs.len() / 1024);
+                size += 1 + pages.sum::<usize>() + write.report.holders.len();
+                partitions.push(write);
+                errands.storing.push(served);
+            }
+        }
+        if !partitions.is_empty() {
+            due.push(Errand::Store(StoreQueueRequest {
+                queue: self.name.to_string(),
+                partitions,
+                reserved: Reserved,
+            }));
+        }
+        due
+    }
+
+    /// The result of [`Errand::Load`].
+    pub fn on_loaded(
+        &self,
+        fetches: &Fetches<'_>,
+        served: &Served,
+        result: Result<LoadQueueResponse, Refusal>,
+        time: Time,
+    ) {
+        let mut errands = self.errands.lock();
+        errands.others -= 1;
+        served.on_loaded(
+            fetches,
+            result.and_then(|loaded| Ok((errands.settings(&loaded.definition)?, loaded))),
+            time,
+        );
+    }
+
+    /// The result of [`Errand::Store`]; `None` if it has failed, or its outcome is unknown.
+    pub fn on_stored(&self, response: Option<StoreQueueResponse>, now: Moment) {
+        let mut errands = self.errands.lock();
+        let (definition, results) = response
+            .map(|response| (response.definition, response.partitions))
+            .unwrap_or_default();
+        let settings = definition.and_then(|definition| errands.settings(&definition).ok());
+        for (index, served) in std::mem::take(&mut errands.storing).into_iter().enumerate() {
+            match (
+                results.get(index).map(|result| (result.error, result.room)),
+                &settings,
+            ) {
+                (Some((ErrorCode::None, room)), Some(settings)) => {
+                    served.on_stored(Arc::clone(settings), room, now);
+                }
+                (Some((ErrorCode::QueueFenced, _)), _) => served.on_fenced(),
+                _ => errands.retry_at = now.plus_millis(RETRY_MS),
+            }
+            self.marks.mark(served.key());
+        }
+    }
+
+    /// The result of [`Errand::DeadLetters`]: those that are committed.
+    pub fn on_dead_letters(
+        &self,
+        served: &Served,
+        result: Result<DeadLetters, Refusal>,
+        now: Moment,
+    ) {
+        self.errands.lock().others -= 1;
+        served.on_dead_letters(result, now);
+    }
+}

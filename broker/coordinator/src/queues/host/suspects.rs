@@ -1,0 +1,57 @@
+//! Keeps a suspect apart from a share consumer's other records, in all partitions that this broker leads.
+//!
+//! Highwater's own workers do that themselves. Kafka's clients know nothing of suspects, and fetch ahead while they work, so a
+//! crash would cost an attempt of every record that they hold.
+
+use std::collections::BTreeSet;
+
+use highwater_coordination::moment::Moment;
+use highwater_replica::key::Key;
+
+use super::LedQueue;
+
+/// What a worker may lease now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Allowance {
+    Anything,
+    /// It holds nothing, and a suspect is next in this partition.
+    SuspectFirst(Key),
+    /// It holds other records.
+    NoSuspect,
+    /// It holds a suspect, or must finish its records to make way for one.
+    Nothing,
+}
+
+/// The allowance of a share consumer that fetches from the partitions `asked`.
+pub(super) fn allowance(
+    queue: &LedQueue,
+    member_id: &str,
+    asked: &BTreeSet<Key>,
+    now: Moment,
+) -> Allowance {
+    let (mut is_busy, mut must_make_way, mut suspect) = (false, false, None);
+    for served in queue.all() {
+        let mut state = served.state.lock();
+        let holder = state.holder(member_id);
+        let Some(machine) = state.machine() else {
+            continue;
+        };
+        if holder.is_some_and(|holder| machine.has_lone_lease(holder)) {
+            return Allowance::Nothing;
+        }
+        is_busy |= holder.is_some_and(|holder| machine.leases().contains_key(&holder));
+        if asked.contains(&served.key())
+            && let Some(waited_ms) = machine.next_suspect_waited_ms(now)
+        {
+            suspect = Some(served.key());
+            // Only renewed records are held for longer than a lease, and those could hold up the queue for hours.
+            must_make_way |= waited_ms < u64::from(machine.settings().lease_ms);
+        }
+    }
+    match suspect {
+        _ if is_busy && must_make_way => Allowance::Nothing,
+        _ if is_busy => Allowance::NoSuspect,
+        Some(key) => Allowance::SuspectFirst(key),
+        None => Allowance::Anything,
+    }
+}
