@@ -1,7 +1,7 @@
 //! Authorization: checks each request against the rights of its caller.
 //!
 //! ```text
-//! request -> rules.rs: the rule of its API -> Rights -> the rules in the metadata (coordination/authorizer.rs)
+//! request -> rules.rs: the rule of its API -> Rights -> the rules in the metadata (the crate cluster)
 //!   refused as a whole, or the parts that are not allowed are taken out (parts.rs)
 //!  -> the handler, which knows nothing of rights
 //!  <- the refusals are put into the response, and what the caller may not see is taken out
@@ -21,8 +21,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use highwater_cluster::metadata::authorizer::{Ruling, Subject, UNKNOWN_GROUPS};
 use highwater_config::SecurityMode;
-use highwater_coordination::authorizer::{Ruling, Subject, UNKNOWN_GROUPS};
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId};

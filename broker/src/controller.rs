@@ -1,7 +1,7 @@
 //! The active controller: the decisions of the quorum's leader.
 //!
 //! ```text
-//! request -> turn (one at a time) -> decide on the applied image (coordination) -> propose
+//! request -> turn (one at a time) -> decide on the applied image (the crate cluster) -> propose
 //!         -> committed and applied here -> answer
 //! ```
 //!
@@ -37,14 +37,12 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_cluster::cluster_time::HeardClocks;
+use highwater_cluster::controller::active::{ActiveController, Deputy, PolicySettings, Situation};
+use highwater_cluster::controller::{ControllerError, Decision};
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::placement::healing::HealingSettings;
 use highwater_config::Switch;
-use highwater_coordination::active_controller::{
-    ActiveController, Deputy, PolicySettings, Situation,
-};
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::cluster_time::HeardClocks;
-use highwater_coordination::controller::{ControllerError, Decision};
-use highwater_coordination::healing::HealingSettings;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_quorum::{ProposeError, Quorum};

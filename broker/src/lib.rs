@@ -1,5 +1,5 @@
 //! The broker of Highwater: sockets, tasks, time, and the admin endpoint, around the replicas
-//! of `highwater-replica`, the decisions of `highwater-coordination` and the metadata log of `highwater-quorum`.
+//! of `highwater-replica`, the decisions of `highwater-cluster` and the metadata log of `highwater-quorum`.
 //!
 //! The API of this crate is the broker for tests: [`EmbeddedBroker`] and [`EmbeddedCluster`]. What the documentation hides is for
 //! Highwater's own tools and tests, and can change in any release.

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::partition_health::LeaderEvents;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::metadata::partition_health::LeaderEvents;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_quorum::Applied;
 use highwater_replica::following::Following;

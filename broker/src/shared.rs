@@ -16,8 +16,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
+use highwater_cluster::liveness::health::Stance;
 use highwater_config::{BrokerConfig, Origins};
-use highwater_coordination::health::Stance;
 use highwater_coordinator::queues::host::LedQueues;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{

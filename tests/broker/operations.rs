@@ -34,7 +34,7 @@ fn sources() -> String {
     let mut found = String::new();
     for name in [
         "broker",
-        "broker/coordination",
+        "broker/cluster",
         "broker/coordinator",
         "broker/quorum",
         "broker/replica",

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Client, NewTopic};
+use highwater_cluster::controller::nodes::NEWCOMERS_MAX;
 use highwater_config::BrokerConfig;
-use highwater_coordination::controller::nodes::NEWCOMERS_MAX;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
 use highwater_protocol::messages::DescribeQuorumRequest;

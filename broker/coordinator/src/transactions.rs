@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use connections::LastConnection;
 use held::Held;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, Timestamp};
 use highwater_protocol::transaction_record::{Transaction, TransactionRecord, TransactionState};

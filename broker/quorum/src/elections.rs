@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -47,9 +47,8 @@ use super::reluctance::Reluctance;
 use super::resignation::Resignation;
 use super::silence::Silence;
 use super::state_machine::Applied;
-use super::stopped;
-use super::timers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
+use super::{stopped, timers};
 
 /// This node's last contact with a leader.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::MetadataRecord;
@@ -18,10 +18,9 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{oneshot, watch};
 
-use super::Quorum;
 use super::error::ProposeError;
-use super::timers;
 use super::types::{Outcome, TypeConfig};
+use super::{Quorum, timers};
 
 /// Maximum size of the records of one entry. An entry is never split, and a leader may be replaced if one takes longer than an
 /// election timeout to reach a majority. The largest decisions, about 20,000 partitions of a broker, have some 2 MiB.

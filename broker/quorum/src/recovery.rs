@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};

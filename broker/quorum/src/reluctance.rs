@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
 use tokio::time::Instant;
 
 use super::timers;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftProbeRequest, RaftProbeResponse};
 use openraft::async_runtime::WatchReceiver;
@@ -24,13 +24,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::Quorum;
 use super::leadership::{in_contact, leading_vote};
 use super::peers::Peers;
-use super::resignation;
 use super::tenure::{Conduct, Tenure};
-use super::timers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
+use super::{Quorum, resignation, timers};
 
 /// The verdict about this node, and whether it is silent.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
+use highwater_cluster::metadata::image::{ApplyError, ClusterImage};
 use highwater_protocol::codec::{DecodeError, Decoder, Encoder, Wire};
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{RaftLogId, RaftMembership};

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::data_dir::pinned::reach;
 use openraft::RaftSnapshotBuilder;

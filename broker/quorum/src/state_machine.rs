@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::{Stream, StreamExt};
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
 use highwater_protocol::metadata_version::MetadataVersions;

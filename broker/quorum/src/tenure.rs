@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
 use tokio::time::Instant;
 
 use super::elections::is_majority;

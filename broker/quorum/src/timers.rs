@@ -1,7 +1,7 @@
 //! The timers of the quorum: how long each rule waits, and why.
 //!
 //! Each derives from the election timeout, `cluster.election.timeout`, which is 1 s by default. A rule that waits for exactly that
-//! long has no entry here. The tests state the order that the timers must keep. `highwater_coordination::timers` has the timers for
+//! long has no entry here. The tests state the order that the timers must keep. `highwater_cluster::liveness::timers` has the timers for
 //! brokers, links and disks.
 
 use std::time::Duration;

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use highwater_config::BrokerConfig;
-use highwater_coordination::broker_settings::{
+use highwater_cluster::metadata::broker_settings::{
     BrokerSettings, LOGS_MAX, REPLICAS_MAX, Values, to_report,
 };
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::ConfigEntry;
 

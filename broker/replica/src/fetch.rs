@@ -18,8 +18,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::locality::Locality;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::locality::Locality;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{FetchRedirect, FetchRequest, FetchTopicResult};
 use highwater_storage::FileRange;

@@ -18,8 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_coordination::backlog::Answered;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::backlog::Answered;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};

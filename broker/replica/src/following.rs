@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use highwater_coordination::cluster_image::PartitionImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::PartitionImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
 use highwater_storage::Durability;
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 

@@ -18,15 +18,14 @@
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use highwater_cluster::replication::follower::PartitionFollower;
+use highwater_cluster::replication::leader::{AckWhen, PartitionLeader, WrittenMeans};
 use highwater_config::TopicConfig;
-use highwater_coordination::partition_follower::PartitionFollower;
-use highwater_coordination::partition_leader::{AckWhen, PartitionLeader, WrittenMeans};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicName};

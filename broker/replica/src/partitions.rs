@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 use std::sync::{Arc, OnceLock, Weak};
 
-use highwater_coordination::health::FollowerConditions;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::is_suspension;
+use highwater_cluster::liveness::health::FollowerConditions;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::is_suspension;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use highwater_coordination::partition_leader::AckWhen;
+use highwater_cluster::replication::leader::AckWhen;
 use highwater_protocol::ids::Offset;
 use parking_lot::Mutex;
 use smallvec::SmallVec;

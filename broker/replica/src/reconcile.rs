@@ -24,13 +24,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use highwater_coordination::cluster_image::{
-    BrokerImage, ClusterImage, PartitionImage, TopicImage,
+use highwater_cluster::controller::quorum_recovery::EPOCHS_SKIPPED;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use highwater_cluster::metadata::image_changes::{
+    LocalChange, LocalRole, led_elsewhere, local_changes,
 };
-use highwater_coordination::controller::quorum_recovery::EPOCHS_SKIPPED;
-use highwater_coordination::image_changes::{LocalChange, LocalRole, led_elsewhere, local_changes};
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::PartitionView;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
 use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
 use highwater_storage::data_dir::pinned::reach;

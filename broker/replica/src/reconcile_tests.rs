@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
+use highwater_cluster::replication::leader::FollowerFetch;
 use highwater_config::BrokerConfig;
-use highwater_coordination::partition_leader::FollowerFetch;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use highwater_cluster::controller::ControllerError;
+use highwater_cluster::controller::protection::{forbidden, means_records};
 use highwater_config::{Protection, Tiered, TopicConfig};
-use highwater_coordination::controller::ControllerError;
-use highwater_coordination::controller::protection::{forbidden, means_records};
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
 use highwater_protocol::record::{RecordIter, RecordLimits};

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::{Departure, PartitionView, ReplicaView};
 use highwater_config::{BrokerConfig, CleanupPolicy, TopicConfig};
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::{Departure, PartitionView, ReplicaView};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::control_batch::Marker;
@@ -140,7 +140,7 @@ pub fn new_topic(id: TopicId, name: &str, partitions: u32, replicas: u16) -> Met
 /// The record of a partition whose only replica is its leader.
 pub fn led_by(node: u32, key: Key, partition_epoch: u32, epoch: u32) -> MetadataRecord {
     let node = NodeId::new(node);
-    let led = highwater_coordination::cluster_image::PartitionImage {
+    let led = highwater_cluster::metadata::image::PartitionImage {
         partition_epoch,
         leader: Some(node),
         leader_epoch: LeaderEpoch::new(epoch),

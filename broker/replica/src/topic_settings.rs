@@ -6,15 +6,15 @@ mod kafka_names;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use highwater_cluster::controller::internal_topics::ISR_MIN_KEY;
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
+use highwater_cluster::placement::lasting_brokers;
 use highwater_config::kafka::{self, KafkaSetting, VALUE_BYTES_MAX};
 use highwater_config::{
     BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, MIRROR_ID,
     RESTORE_ID, Tiered, TopicConfig, TopicOverrides, TopicSetting, TopicSettingSource,
     topic_settings,
 };
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
-use highwater_coordination::placement::lasting_brokers;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};

@@ -8,9 +8,9 @@ mod transactions;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
+use highwater_cluster::controller::catch_up::check_caught_up;
+use highwater_cluster::metadata::image::TopicImage;
 use highwater_config::{BrokerConfig, SecurityMode};
-use highwater_coordination::catch_up::check_caught_up;
-use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;

@@ -34,7 +34,7 @@ use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::request::Parts;
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AclOperation, ResourceKind};

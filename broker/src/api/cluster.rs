@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::quorum_members::Members;
+use highwater_cluster::controller::quorum_members::Members;
 use highwater_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use highwater_replica::refusal::Refusal;
 

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
+use highwater_cluster::controller::ControllerError;
 use highwater_config::{TopicSetting, TopicSettingSource, kafka};
-use highwater_coordination::controller::ControllerError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     AUTO_REPLICAS, ConfigDescription, ConfigSource, DescribeConfigsRequest,

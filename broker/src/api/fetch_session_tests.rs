@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_client::{Client, NewTopic, Producer, ProducerRecord, Reader};
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages as m;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::controller::internal_topics::internal_topic;
+use highwater_cluster::controller::internal_topics::internal_topic;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::internal_topics::is_internal;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::authorizer::prefixes;
+use highwater_cluster::metadata::authorizer::prefixes;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{
     DescribeQuotasRequest, DescribeQuotasResponse, MeasureStorageRequest, MeasureStorageResponse,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use highwater_coordination::partition_leader::{
+use highwater_cluster::replication::leader::{
     AckWhen, Departure, FollowerFetch, PartitionView, ReplicaView,
 };
 use highwater_protocol::ids::{

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::cluster_image::TopicImage;
+use highwater_cluster::metadata::image::TopicImage;
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_request_header};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_coordinator::shard::host::shards::Shards;
 use highwater_coordinator::shard::host::{Outcome, not_coordinator};
 use highwater_coordinator::transactions::{Listed, ProducerRequest, Reply, Request, Transactions};

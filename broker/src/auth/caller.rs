@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{NodeId, Timestamp};
 use highwater_protocol::masked::Masked;
 use highwater_protocol::principal::Principal;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use highwater_config::{self as config, BrokerConfig, KafkaConfig, SecurityMode};
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_config as config;
+use highwater_config::{BrokerConfig, KafkaConfig, SecurityMode};
 use highwater_protocol::ids::{NodeId, Timestamp};
 use highwater_protocol::principal::Principal;
 use highwater_security::tls::{

@@ -1,9 +1,9 @@
-//! What this broker knows about the links and disks of the cluster. `broker/coordination/src/health.rs` has the rules, and
+//! What this broker knows about the links and disks of the cluster. `broker/cluster/src/liveness/health.rs` has the rules, and
 //! `membership/probes.rs` does the measuring.
 
 use std::sync::Arc;
 
-use highwater_coordination::health::{Facts, Monitor, Outlook, Presence, Stance};
+use highwater_cluster::liveness::health::{Facts, Monitor, Outlook, Presence, Stance};
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! The lease: the time until which this broker may answer clients for the partitions that it leads.
 //!
 //! The controller gives a broker's partitions to others only after the broker's session has ended. The lease of
-//! an old leader ends before that (`broker/coordination/src/lease.rs` has the rule), and no reader gets stale data from
+//! an old leader ends before that (`broker/cluster/src/liveness/lease.rs` has the rule), and no reader gets stale data from
 //! the old leader.
 //!
 //! The lease is checked **after** the read or the append and before the answer: a process that is suspended
@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_coordination::lease::{LeaseChange, LeaseState};
-use highwater_coordination::moment::Moment;
-use highwater_coordination::witness::ROUNDS_PER_TIMEOUT;
+use highwater_cluster::liveness::lease::{LeaseChange, LeaseState};
+use highwater_cluster::liveness::witness::ROUNDS_PER_TIMEOUT;
+use highwater_cluster::moment::Moment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};

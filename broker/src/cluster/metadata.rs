@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::ids::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -1,13 +1,13 @@
-//! This broker as a witness of the others. `broker/coordination/src/witness.rs` has the rules.
+//! This broker as a witness of the others. `broker/cluster/src/liveness/witness.rs` has the rules.
 //!
 //! The clock is read while the state is locked: otherwise a vouch could be noted with a time before a question that it follows.
 
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::lease::{is_watched, lease_ms};
-use highwater_coordination::witness::{Incarnation, Witness, to_ping};
+use highwater_cluster::liveness::lease::{is_watched, lease_ms};
+use highwater_cluster::liveness::witness::{Incarnation, Witness, to_ping};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::acls::{create_acls, delete_acls};
+use highwater_cluster::controller::acls::{create_acls, delete_acls};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::active_controller::{ActiveController, AddedBrokers, Situation};
+use highwater_cluster::controller::active::{ActiveController, AddedBrokers, Situation};
 use highwater_protocol::messages::BalanceResponse;
 use tokio::time::Instant;
 use tracing::{debug, info};

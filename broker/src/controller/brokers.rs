@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::active_controller::Event;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, TopicImage};
-use highwater_coordination::controller::{self as decide, ControllerError, Decision};
+use highwater_cluster::controller::active::Event;
+use highwater_cluster::controller::{self as decide, ControllerError, Decision};
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage, TopicImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use highwater_cluster::controller::{ControllerError, open_members};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::{ControllerError, open_members};
 use highwater_protocol::api::{Api, AskedBy, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::controller::broker_settings::store_report;
+use highwater_cluster::controller::broker_settings::store_report;
 use highwater_protocol::messages::BrokerHeartbeatRequest;
 
 use super::brokers::answer_heartbeat;

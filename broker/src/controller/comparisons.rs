@@ -1,5 +1,5 @@
 //! Elects the leaders of partitions with an empty ISR: asks their candidates for their logs, and lets
-//! `broker/coordination/src/active_controller/comparisons.rs` decide. A task of its own, because a broker that does not answer
+//! `broker/cluster/src/controller/active/comparisons.rs` decide. A task of its own, because a broker that does not answer
 //! must not hold up the upkeep.
 
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use highwater_coordination::active_controller::{Compared, Grounds, LogQuestion, log_questions};
+use highwater_cluster::controller::active::{Compared, Grounds, LogQuestion, log_questions};
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{PartitionsOfTopic, ReplicaLogsRequest, ReplicaLogsResponse};
 use tokio::time::{Instant, timeout_at};

@@ -1,9 +1,9 @@
-//! Keeps heartbeats from waiting for the policy. `broker/coordination/src/active_controller/deputy.rs` decides which of them can be
+//! Keeps heartbeats from waiting for the policy. `broker/cluster/src/controller/active/deputy.rs` decides which of them can be
 //! answered without it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use highwater_coordination::active_controller::{ActiveController, Situation};
+use highwater_cluster::controller::active::{ActiveController, Situation};
 use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use super::{ChangeError, Controller, LOCK_RETRY, millis};

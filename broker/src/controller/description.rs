@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::active_controller::ActiveController;
-use highwater_coordination::broker_registry::BrokerRegistry;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
-use highwater_coordination::controller as decide;
-use highwater_coordination::quorum_members::Members;
+use highwater_cluster::controller as decide;
+use highwater_cluster::controller::active::ActiveController;
+use highwater_cluster::controller::broker_registry::BrokerRegistry;
+use highwater_cluster::controller::quorum_members::Members;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{

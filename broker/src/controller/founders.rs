@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use tokio::time::{sleep_until, timeout_at};
 
 use super::Controller;

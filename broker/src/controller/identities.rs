@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::identities::{
+use highwater_cluster::controller::identities::{
     FIRST_USER, alter_user, check_login_remains, create_first_user, create_token, delete_user,
     end_certificates, lacks_first_user, revoke_token,
 };
-use highwater_coordination::identities::{Token, User};
+use highwater_cluster::metadata::identities::{Token, User};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{

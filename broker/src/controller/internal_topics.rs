@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::internal_topics::allocate_schema_ids;
-use highwater_coordination::controller::{CreateInternalTopic, create_internal_topic};
+use highwater_cluster::controller::internal_topics::allocate_schema_ids;
+use highwater_cluster::controller::{CreateInternalTopic, create_internal_topic};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::{

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::authorizer::Acls;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::authorizer::Acls;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::principal::Principal;
 use parking_lot::Mutex;
 

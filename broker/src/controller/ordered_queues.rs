@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_cluster::metadata::image::TopicImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId};
 use highwater_protocol::messages::{PartitionsOfTopic, QueueHold};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::lost_logs::release_logs;
-use highwater_coordination::controller::{self as decide, Elect};
-use highwater_coordination::reassignment::moves_in_flight;
+use highwater_cluster::controller::lost_logs::release_logs;
+use highwater_cluster::controller::{self as decide, Elect};
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::placement::reassignment::moves_in_flight;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::quotas::{alter_quotas, checked_quota};
+use highwater_cluster::controller::quotas::{alter_quotas, checked_quota};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::{AlterQuotasRequest, AlterQuotasResponse, Quota};
 
 use super::Controller;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
-use highwater_coordination::controller as decide;
+use highwater_cluster::controller as decide;
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{MoveReason, SetReplicasRequest, SetReplicasResponse};

@@ -1,14 +1,14 @@
 //! Fences silent brokers before their sessions end: asks their witnesses, and lets
-//! `broker/coordination/src/active_controller/silence.rs` decide. A task of its own, because the upkeep may wait long for a
+//! `broker/cluster/src/controller/active/silence.rs` decide. A task of its own, because the upkeep may wait long for a
 //! change of the voters.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use highwater_coordination::active_controller::{Inquired, Suspicion};
-use highwater_coordination::lease::lease_ms;
-use highwater_coordination::witness::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
+use highwater_cluster::controller::active::{Inquired, Suspicion};
+use highwater_cluster::liveness::lease::lease_ms;
+use highwater_cluster::liveness::witness::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::WitnessRequest;

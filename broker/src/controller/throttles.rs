@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::throttles::alter_throttles;
+use highwater_cluster::controller::throttles::alter_throttles;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::{AlterThrottlesRequest, AlterThrottlesResponse};
 
 use super::Controller;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::tier::{commit_tier, drop_tier};
+use highwater_cluster::controller::tier::{commit_tier, drop_tier};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::{CommitTierRequest, DropTierRequest, DropTierResponse};
 
 use super::Controller;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use highwater_cluster::controller::internal_topics::{ISR_MIN_KEY, skip_first_schema_ids};
+use highwater_cluster::controller::{self as decide, ControllerError, CreateTopic, Decision};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
+use highwater_cluster::placement::place_beside_filling;
 use highwater_config::{Durability, Tiered, TopicConfig, kafka};
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::controller::internal_topics::{ISR_MIN_KEY, skip_first_schema_ids};
-use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic, Decision};
-use highwater_coordination::placement::place_beside_filling;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;

@@ -1,14 +1,14 @@
-//! Runs the upkeep of the active controller: `broker/coordination/src/active_controller/upkeep.rs` decides about
-//! sessions, healing and balancing, and `broker/coordination/src/quorum_members.rs` about the members of the quorum.
+//! Runs the upkeep of the active controller: `broker/cluster/src/controller/active/upkeep.rs` decides about
+//! sessions, healing and balancing, and `broker/cluster/src/controller/quorum_members.rs` about the members of the quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::active_controller::{ActiveController, Event, Tick};
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::health::Outlook;
-use highwater_coordination::quorum_members::{Members, MembersPlan};
-use highwater_coordination::timers::TICKS_PER_SESSION;
+use highwater_cluster::controller::active::{ActiveController, Event, Tick};
+use highwater_cluster::controller::quorum_members::{Members, MembersPlan};
+use highwater_cluster::liveness::health::Outlook;
+use highwater_cluster::liveness::timers::TICKS_PER_SESSION;
+use highwater_cluster::metadata::image::ClusterImage;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use highwater_cluster::controller::acls::check_acl;
 use highwater_config::SecurityMode;
-use highwater_coordination::controller::acls::check_acl;
 use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, SECURITY_DISABLED};
 use highwater_kafka::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,

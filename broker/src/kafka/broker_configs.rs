@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 
+use highwater_cluster::controller::internal_topics::replicas_and_minimum;
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{BrokerConfig, KafkaConfig, Kind, SecurityMode, Setting, find};
-use highwater_coordination::controller::internal_topics::replicas_and_minimum;
 use highwater_kafka::api::Request;
 use highwater_kafka::error::codes::{
     CLUSTER_AUTHORIZATION_FAILED, INVALID_CONFIG, INVALID_REQUEST, NONE,

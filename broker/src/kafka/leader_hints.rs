@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER};
 use highwater_kafka::messages::leaders::{LeaderIdAndEpoch, NodeEndpoint};
 use highwater_protocol::ids::NodeId;

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::acls::authorized_operations;
-use super::cluster::{Entrance, endpoints, endpoints_with_failed, node_number};
+use super::cluster::{endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
 use crate::access::{CLUSTER, Rights};
@@ -305,6 +305,7 @@ mod tests {
     use crate::api::Peer;
     use crate::api::compacted_topic_tests::create;
     use crate::kafka::KafkaConnection;
+    use crate::kafka::cluster::Entrance;
     use crate::kafka::test_client::{frame_in, send_frame};
 
     /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind};

@@ -1,6 +1,6 @@
 //! DescribeClientQuotas and AlterClientQuotas, for the limits that Kafka has, too.
 
-use highwater_coordination::controller::quotas::checked_quota;
+use highwater_cluster::controller::quotas::checked_quota;
 use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, UNSUPPORTED_VERSION};
 use highwater_kafka::messages::{alter_client_quotas as alter, describe_client_quotas as describe};
 use highwater_protocol::messages::{self as m, Quota, QuotaEntity, QuotaLimit};

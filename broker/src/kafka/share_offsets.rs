@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::TopicImage;
+use highwater_cluster::metadata::image::TopicImage;
 use highwater_kafka::error::codes::{
     INVALID_REQUEST, NONE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
 };

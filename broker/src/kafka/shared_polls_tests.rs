@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use highwater_cluster::metadata::quotas::Limits;
 use highwater_config::Switch;
-use highwater_coordination::quotas::Limits;
 use highwater_kafka::api::{encode_request, read_response};
 use highwater_kafka::error::codes::{NONE, NOT_LEADER_OR_FOLLOWER, TOPIC_AUTHORIZATION_FAILED};
 use highwater_kafka::messages::fetch::{FetchPartition, PartitionData};

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use highwater_coordination::cluster_image::PartitionImage;
+use highwater_cluster::metadata::image::PartitionImage;
 use highwater_kafka::error::codes::{
     INVALID_REQUEST, INVALID_TOPIC, NONE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION,
 };

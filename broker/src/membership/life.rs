@@ -6,8 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::lease::{LeaseChange, after_heartbeat};
-use highwater_coordination::timers::{HEARTBEAT_TIMEOUTS_PER_SESSION, HEARTBEATS_PER_SESSION_MIN};
+use highwater_cluster::liveness::lease::{LeaseChange, after_heartbeat};
+use highwater_cluster::liveness::timers::{
+    HEARTBEAT_TIMEOUTS_PER_SESSION, HEARTBEATS_PER_SESSION_MIN,
+};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::{BrokerConfig, SecurityMode};
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{ClusterId, DirectoryId, NodeId, QuorumGeneration};
 use highwater_quorum::Stored;
 use highwater_storage::data_dir::layout;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::lease::lease_ms;
-use highwater_coordination::witness::ROUNDS_PER_TIMEOUT;
+use highwater_cluster::liveness::lease::lease_ms;
+use highwater_cluster::liveness::witness::ROUNDS_PER_TIMEOUT;
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::WitnessRequest;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::health::{
+use highwater_cluster::liveness::health::{
     Completed, Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE,
 };
-use highwater_coordination::moment::Moment;
-use highwater_coordination::timers::STUCK_PATIENCES;
+use highwater_cluster::liveness::timers::STUCK_PATIENCES;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{Probe, ProbeLinkRequest};
 use highwater_storage::{DiskStats, Work};

@@ -14,9 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_cluster::controller::{NumbersSkipped, recovered_image};
+use highwater_cluster::metadata::image::{ApplyError, ClusterImage};
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
-use highwater_coordination::controller::{NumbersSkipped, recovered_image};
 use highwater_protocol::ids::{ClusterId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSecurity};
 use highwater_protocol::metadata_record::MetadataRecord;

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, Listener};
 use highwater_quorum::Stored;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
 use highwater_storage::io::disk::{Disk, FsDisk};
 

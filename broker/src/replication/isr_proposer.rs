@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_coordination::health::Outlook;
-use highwater_coordination::partition_leader::AlterOutcome;
+use highwater_cluster::liveness::health::Outlook;
+use highwater_cluster::replication::leader::AlterOutcome;
 use highwater_protocol::api::{Repeat, Request};
 use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, IsrProposal};

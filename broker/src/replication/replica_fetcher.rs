@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::ReplicationConfig;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::following::{Following, Lane};

@@ -6,13 +6,13 @@
 //! - [`Clock::expiry`] for what is deleted or released because of its age;
 //! - [`Clock::of_machine`] for what is about this machine, or is compared with the world outside of the cluster.
 //!
-//! The rules of the first two are in [`highwater_coordination::cluster_time`]. Waits use tokio's monotonic timers.
+//! The rules of the first two are in [`highwater_cluster::cluster_time`]. Waits use tokio's monotonic timers.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use highwater_coordination::cluster_time::{ClusterClock, Exchange, Stamper};
-use highwater_coordination::moment::Moment;
+use highwater_cluster::cluster_time::{ClusterClock, Exchange, Stamper};
+use highwater_cluster::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::BrokerHeartbeatResponse;

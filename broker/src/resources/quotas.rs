@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::quotas::Limits;
+use highwater_cluster::metadata::quotas::Limits;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
 use highwater_replica::refusal::Refusal;

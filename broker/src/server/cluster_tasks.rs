@@ -13,7 +13,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use highwater_cluster::controller::quorum_members::voters_of;
 use highwater_config::BrokerConfig;
-use highwater_coordination::quorum_members::voters_of;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::free_loopback_addresses;
 use tempfile::TempDir;

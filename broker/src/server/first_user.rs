@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use highwater_cluster::controller::identities::lacks_first_user;
 use highwater_config::SecurityMode;
-use highwater_coordination::controller::identities::lacks_first_user;
 use tracing::warn;
 
 use crate::controller::identities::read_password;

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::{BrokerConfig, Origins};
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordinator::queues::host::LedQueues;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::{BrokerConfig, ConfigErrors, SecurityMode};
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
 use highwater_protocol::messages::{Listener, ListenerSecurity};
 use highwater_quorum::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::partition_leader::AckWhen;
+use highwater_cluster::replication::leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_replica::dirty_keys::DirtyKeys;

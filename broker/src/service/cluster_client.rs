@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordinator::queues::host::SETTINGS_VALID_MS;
 use highwater_protocol::api::{Api, Request};
 use highwater_protocol::error_code::ErrorCode;

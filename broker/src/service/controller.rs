@@ -9,9 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_cluster::controller::ControllerError;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::ControllerError;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_protocol::principal::Principal;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_coordinator::shard::Machine;
 use highwater_coordinator::shard::host::shards::Shards;
 use highwater_coordinator::shard::host::{Accepted, Outcome, Shard, check_lease, not_coordinator};

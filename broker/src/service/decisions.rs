@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordinator::shard::host::{Accepted, Shard, not_coordinator};
 use highwater_coordinator::shard::{At, Machine};
 use highwater_protocol::ids::{LeaderEpoch, ProducerId};
@@ -18,7 +18,7 @@ pub(crate) struct Now {
     index: u64,
     image: Arc<ClusterImage>,
     expiry: highwater_protocol::expiry_time::ExpiryTime,
-    now: highwater_coordination::moment::Moment,
+    now: highwater_cluster::moment::Moment,
 }
 
 impl Now {

@@ -15,7 +15,7 @@ mod session;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::is_shared;
 use highwater_protocol::ids::{PartitionId, TopicId};

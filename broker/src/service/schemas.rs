@@ -19,7 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::controller::internal_topics::internal_topic;
+use highwater_cluster::controller::internal_topics::internal_topic;
 use highwater_coordinator::schemas::{Change, Refused, Schemas};
 use highwater_coordinator::shard::host::{Shard, not_coordinator};
 use highwater_protocol::error_code::ErrorCode;

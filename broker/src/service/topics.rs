@@ -2,7 +2,7 @@
 //!
 //! The error for a caller without the permission does not tell whether a name exists.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{AclOperation, ResourceKind};

@@ -7,7 +7,7 @@ mod session;
 
 use std::collections::HashMap;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::principal::Principal;
 use parking_lot::Mutex;
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use highwater_coordination::lease::LeaseChange;
+use highwater_cluster::liveness::lease::LeaseChange;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{BrokerHeartbeatResponse, PartitionsOfTopic};
@@ -199,7 +199,7 @@ mod tests {
     use std::pin::pin;
     use std::sync::Arc;
 
-    use highwater_coordination::moment::Moment;
+    use highwater_cluster::moment::Moment;
 
     use super::*;
     use crate::cluster::lease;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::TopicId;
 
 /// A name or an id, which no topic need have.

@@ -7,8 +7,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::machine_scale;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordinator::shard::host::shards::Shards;
 use highwater_coordinator::shard::host::{LoadStep, Shard};
 use highwater_coordinator::shard::{Machine, Retentions};

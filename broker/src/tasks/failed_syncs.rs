@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_storage::{Log, LogHealth, OfflineReason};
 use tokio_util::sync::CancellationToken;
 use tracing::error;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use highwater_cluster::cluster_time::PAUSE_MS;
 use highwater_config::Tiered;
-use highwater_coordination::cluster_time::PAUSE_MS;
 use highwater_protocol::ids::Offset;
 use highwater_replica::partition::Partition;
 use highwater_storage::data_dir::ballast;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_coordinator::shard::host::Shard;
 use highwater_coordinator::transactions::markers::{Delivered, Delivery, MarkerSender};
 use highwater_coordinator::transactions::{Reply, Request, Transactions};

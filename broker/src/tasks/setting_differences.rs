@@ -1,6 +1,6 @@
 //! Logs the settings of which the brokers have different values. Only the log has those of a broker that is away.
 
-use highwater_coordination::broker_settings::BrokerSettings;
+use highwater_cluster::metadata::broker_settings::BrokerSettings;
 use tracing::{info, warn};
 
 use crate::shared::Shared;

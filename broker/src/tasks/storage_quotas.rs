@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::quotas::judge_storage;
+use highwater_cluster::controller::quotas::judge_storage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::MeasureStorageRequest;
 use tracing::{debug, info, warn};
 

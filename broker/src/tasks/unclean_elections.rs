@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_coordinator::groups::{Cuts, GroupReply, GroupRequest, Groups, UncleanElection};
 use highwater_coordinator::shard::host::Shard;
 use highwater_protocol::error_code::ErrorCode;

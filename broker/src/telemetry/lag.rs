@@ -6,7 +6,7 @@ mod latest;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};
 use highwater_protocol::messages::{ListOffsetsPartitionResult, OffsetSpec};
 use highwater_protocol::views::{QueueCounts, lag_records};

@@ -10,8 +10,8 @@ mod carry;
 mod carry_tests;
 mod doubts;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
 };

@@ -1,7 +1,7 @@
 //! The `restore.id` of a topic that is being filled with another topic's stored records. It is all that an interrupted run
 //! leaves for the next one.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{RESTORE_ID, TierPointer};
 use ring::digest::{SHA256, digest};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{TierChange, TierCommit, TierObject, TierPointer};
 use highwater_replica::partition::Partition;

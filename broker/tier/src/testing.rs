@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use highwater_cluster::moment::Moment;
 use highwater_config::{BrokerConfig, Tiered, TopicConfig};
-use highwater_coordination::moment::Moment;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;

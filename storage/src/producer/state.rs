@@ -4,7 +4,7 @@
 //! every replica and after every restart. The only exception: producers are forgotten after a day of silence, or
 //! sooner if room is short (`producer_budget.rs`), which makes a broker accept more, never less.
 //!
-//! This module is in this crate, and not with the other decision logic in `coordination`, because a verdict is valid
+//! This module is in this crate, and not with the other decision logic in `highwater-cluster`, because a verdict is valid
 //! only in the critical section of the append that follows it, because truncation reverts the state together with the
 //! batches, and because recovery rebuilds it from their headers. Rules in one crate and data in another would be two
 //! versions of the same thing.

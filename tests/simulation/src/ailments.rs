@@ -1,6 +1,6 @@
 //! The faults of brokers that are half alive: what they do to calls and syncs, and when they come and go.
 
-use highwater_coordination::health::PADDING_BYTES_MAX;
+use highwater_cluster::liveness::health::PADDING_BYTES_MAX;
 use highwater_storage::io::sim_disk::Dice;
 
 use crate::message::{CLIENTS, Envelope, Message};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::active_controller::ActiveController;
-use highwater_coordination::cluster_time::HeardClocks;
-use highwater_coordination::lease::{LeaseChange, after_heartbeat};
+use highwater_cluster::cluster_time::HeardClocks;
+use highwater_cluster::controller::active::ActiveController;
+use highwater_cluster::liveness::lease::{LeaseChange, after_heartbeat};
 use highwater_coordinator::groups::GroupSettings;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::IncarnationId;

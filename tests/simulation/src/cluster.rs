@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::{
-    BrokerImage, ClusterImage, PartitionImage, TopicImage,
-};
-use highwater_coordination::controller as decide;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::controller as decide;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use highwater_cluster::moment::Moment;
 use highwater_coordinator::groups::{GroupRequest, Groups};
 use highwater_coordinator::shard::counters::Counters;
 use highwater_coordinator::transactions::{Request, Transactions};

@@ -1,7 +1,7 @@
 //! Comparisons of logs before an election from an empty ISR, as in `broker/src/controller/comparisons.rs`. An answer may
 //! arrive in any later round, so the controller has to recognize those that no longer hold.
 
-use highwater_coordination::active_controller::{LogQuestion, log_questions};
+use highwater_cluster::controller::active::{LogQuestion, log_questions};
 use highwater_protocol::messages::{ReplicaLogsRequest, ReplicaLogsResponse};
 
 use crate::cluster::Cluster;

@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use highwater_coordination::active_controller::{self, ActiveController, Situation, Tick, Ticked};
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::controller::broker_settings::store_report;
-use highwater_coordination::controller::{
+use highwater_cluster::controller::active::{
+    self as active_controller, ActiveController, Situation, Tick, Ticked,
+};
+use highwater_cluster::controller::broker_settings::store_report;
+use highwater_cluster::controller::{
     self as decide, ControllerError, CreateTopic, Decision, DurabilityChange, Elect, Registered,
 };
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, RegisterBrokerResponse,

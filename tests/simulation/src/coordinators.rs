@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::{CreateInternalTopic, create_internal_topic};
+use highwater_cluster::controller::{CreateInternalTopic, create_internal_topic};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_coordinator::groups::Groups;
 use highwater_coordinator::shard::counters::Counters;
 use highwater_coordinator::shard::host::shards::Shards;

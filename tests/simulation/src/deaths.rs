@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::DirectoryId;
 use highwater_protocol::messages::ReportDeathRequest;
 use highwater_storage::{Engine, EngineOptions};

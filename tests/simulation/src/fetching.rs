@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;

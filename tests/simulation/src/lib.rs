@@ -1,6 +1,6 @@
 //! Simulates a whole cluster in one thread and virtual time, with all kinds of faults.
 //!
-//! It runs the code of the product: the decisions of `highwater-coordination` (controller, cluster image, broker
+//! It runs the code of the product: the decisions of `highwater-cluster` (controller, cluster image, broker
 //! registry, leaders, followers), the replicas of `highwater-replica`, and the logs of `highwater-storage` on a disk in
 //! memory that can lose power. Events replace the tasks, sockets and clocks of the broker, with the same steps in the
 //! same order. The metadata log is a model of Raft's guarantees (`quorum`). All randomness comes from the seed, so the

@@ -130,7 +130,7 @@ fn option(name: &str, value: Option<impl ValueEnum>) -> String {
 /// Enables the mutant with this name. Returns whether there is one.
 #[cfg(feature = "mutants")]
 fn break_rule(name: &str) -> bool {
-    use highwater_coordination::mutant as coordination;
+    use highwater_cluster::mutant as cluster;
     use highwater_coordinator::groups::mutant as groups;
     use highwater_coordinator::queues::mutant as queues;
     use highwater_coordinator::shard::mutant as hosts;
@@ -143,7 +143,7 @@ fn break_rule(name: &str) -> bool {
         switch_on(found.copied());
         found.is_some()
     }
-    among(name, &coordination::Mutant::ALL, coordination::switch_on)
+    among(name, &cluster::Mutant::ALL, cluster::switch_on)
         || among(name, &groups::Mutant::ALL, groups::switch_on)
         || among(name, &queues::Mutant::ALL, queues::switch_on)
         || among(name, &transactions::Mutant::ALL, transactions::switch_on)

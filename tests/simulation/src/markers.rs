@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::partition_leader::AckWhen;
+use highwater_cluster::replication::leader::AckWhen;
 use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordinator::shard::host::{Outcome, Shard};
 use highwater_coordinator::transactions::markers::write::{self, MarkerWrite, Place};

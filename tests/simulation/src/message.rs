@@ -1,8 +1,8 @@
 //! Messages on the network.
 
 use bytes::Bytes;
-use highwater_coordination::active_controller::LogQuestion;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::controller::active::LogQuestion;
+use highwater_cluster::moment::Moment;
 use highwater_coordinator::groups::{GroupReply, GroupRequest};
 use highwater_coordinator::queues::host::Worker;
 use highwater_coordinator::shard::counters::{CounterReply, CounterRequest};

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::active_controller::{
+use highwater_cluster::cluster_time::{ClusterClock, HeardClocks};
+use highwater_cluster::controller::active::{
     ActiveController, Inquired, Judged, LogQuestion, Tick, Ticked,
 };
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::cluster_time::{ClusterClock, HeardClocks};
-use highwater_coordination::lease::LeaseState;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::AckWhen;
-use highwater_coordination::witness::Witness;
+use highwater_cluster::liveness::lease::LeaseState;
+use highwater_cluster::liveness::witness::Witness;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::AckWhen;
 use highwater_coordinator::groups::{GroupSettings, Groups};
 use highwater_coordinator::shard::counters::Counters;
 use highwater_coordinator::transactions::markers::fence::Arrivals;

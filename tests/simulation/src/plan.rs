@@ -1,8 +1,8 @@
 //! The plan of a run, derived from its seed: the cluster, its topics, and the frequency of each fault. Every seed
 //! enables only a few faults, and some enable none, so that faults which mask each other do not always occur together.
 
-use highwater_coordination::active_controller::PolicySettings;
-use highwater_coordination::healing::HealingSettings;
+use highwater_cluster::controller::active::PolicySettings;
+use highwater_cluster::placement::healing::HealingSettings;
 use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
 use highwater_storage::Durability;
 use highwater_storage::io::sim_disk::Dice;

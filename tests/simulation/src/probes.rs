@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use highwater_coordination::health::{
+use highwater_cluster::liveness::health::{
     Condition, Facts, Fitness, HealthView, Monitor, Outlook, Presence, Stance,
 };
-use highwater_coordination::lease::{LeaseChange, LeaseState};
-use highwater_coordination::moment::Moment;
-use highwater_coordination::timers::Timers;
+use highwater_cluster::liveness::lease::{LeaseChange, LeaseState};
+use highwater_cluster::liveness::timers::Timers;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{BrokerHeartbeatResponse, Probe};
 

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::metadata_record::MetadataRecord;
 
 /// The leadership of a node in the metadata log.

@@ -9,7 +9,7 @@
 //!   has deleted. A run reports this as R17, like everything that never happens.
 
 use bytes::Bytes;
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{FetchPartitionResult, Isolation};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::{ConsumerNeeds, FetchSessions, Fetches, TierReads};
 use highwater_replica::following::{Following, Lane};

@@ -1,7 +1,7 @@
 //! ISR proposals from leaders to the controller, with the steps of `broker/src/replication/isr_proposer.rs` in the same order; and
 //! the disk.
 
-use highwater_coordination::partition_leader::AlterOutcome;
+use highwater_cluster::replication::leader::AlterOutcome;
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use highwater_replica::by_topic;
 use highwater_replica::following::Lane;

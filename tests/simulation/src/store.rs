@@ -11,7 +11,7 @@ use std::sync::mpsc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use highwater_cluster::controller::tier as decide;
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
 use highwater_config::Tiered;
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
-use highwater_coordination::controller::tier as decide;
 use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::messages::{
     CommitTierRequest, ConfigChange, DropTierPartition, DropTierRequest, TierChange, TierCommit,

@@ -1,7 +1,7 @@
 //! The volume of the wrong broker fails to mount and comes back, so the broker alternates between two data directories. Each has to
 //! replace the other before it can register, as in `broker/src/membership/self_repair.rs`.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::DirectoryId;
 use highwater_protocol::messages::{JoinClusterRequest, RegisterBrokerRequest};

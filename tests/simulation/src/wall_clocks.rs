@@ -6,9 +6,9 @@
 //!
 //! In a plan without a wrong clock, each broker takes its monotonic clock for the time.
 
-use highwater_coordination::cluster_time::{ClusterClock, Exchange, PAUSE_MS, TOLERANCE_MS};
-use highwater_coordination::lease::lease_ms;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::cluster_time::{ClusterClock, Exchange, PAUSE_MS, TOLERANCE_MS};
+use highwater_cluster::liveness::lease::lease_ms;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, ClockMedians};

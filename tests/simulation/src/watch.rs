@@ -1,6 +1,6 @@
 //! Checks the cluster from outside after each step.
 
-use highwater_coordination::cluster_image::BrokerImage;
+use highwater_cluster::metadata::image::BrokerImage;
 use highwater_replica::key::Key;
 
 use crate::cluster::{Cluster, partition_in, partitions};

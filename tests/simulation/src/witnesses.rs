@@ -1,12 +1,12 @@
 //! Pings, vouches and early fencings, as in `membership/pings.rs`, `api/witness.rs` and `controller/silence.rs` in
 //! `broker/src`.
 
-use highwater_coordination::active_controller::Suspicion;
-use highwater_coordination::lease::{is_watched, lease_ms};
-use highwater_coordination::moment::Moment;
-use highwater_coordination::witness::{
+use highwater_cluster::controller::active::Suspicion;
+use highwater_cluster::liveness::lease::{is_watched, lease_ms};
+use highwater_cluster::liveness::witness::{
     Incarnation, LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT, is_objection, to_ping,
 };
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::BrokerEpoch;
 
 use crate::cluster::Cluster;

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use highwater_coordination::active_controller::{Compared, Grounds};
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::controller::active::{Compared, Grounds};
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_storage::io::sim_disk::SimDisk;
 
 use crate::cluster::Cluster;

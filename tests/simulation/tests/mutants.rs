@@ -7,7 +7,7 @@
 #[path = "mutants/half_alive.rs"]
 mod half_alive;
 
-use highwater_coordination::mutant::{Mutant, switch_on};
+use highwater_cluster::mutant::{Mutant, switch_on};
 use highwater_coordinator::groups::mutant::{self as groups, Mutant as GroupMutant};
 use highwater_coordinator::queues::mutant::{self as queues, Mutant as QueueMutant};
 use highwater_coordinator::shard::mutant::{self as hosts, Mutant as HostMutant};

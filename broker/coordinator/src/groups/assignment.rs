@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::group_record::{MemberValue, TopicPartition};
 use highwater_protocol::messages::GroupEngine;
 

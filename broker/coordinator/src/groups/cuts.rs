@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
-use highwater_coordination::partition_change::UNCLEAN_EPOCH_STEP;
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
+use highwater_cluster::replication::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_protocol::group_record::{
     GroupRecord, OffsetValue, PendingOffsetValue, TopicPartition,
 };

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, OffsetValue, TopicPartition};
 use highwater_protocol::ids::{Offset, Timestamp};

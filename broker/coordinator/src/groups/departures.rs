@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::messages::GroupHeartbeatRequest;
 use highwater_protocol::partitioner::murmur2;
 

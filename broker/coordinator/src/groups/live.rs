@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::group_record::MemberValue;
 
 use super::GroupReply;

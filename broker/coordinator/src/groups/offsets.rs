@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{
     GroupRecord, MemberValue, OffsetValue, PendingOffsetValue, TopicPartition,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 
 use super::turn::GroupId;
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordination::authorizer::Subject;
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::authorizer::Subject;
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::group_record::{MemberValue, TopicPartition};
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{AclOperation, ResourceKind};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage, SharedVec, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage, SharedVec, TopicImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::MemberValue;
 use highwater_protocol::ids::{TopicId, TopicName};

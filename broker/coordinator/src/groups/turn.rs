@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::GroupRecord;
 use highwater_protocol::queue_record::QueueRecord;

@@ -1,4 +1,4 @@
-//! The queues of the partitions that this broker leads: the host of `QueuePartition` (`highwater-coordination`).
+//! The queues of the partitions that this broker leads: the host of `QueuePartition` (`highwater-cluster`).
 //!
 //! ```text
 //! Lease  ─▶ Poll::look ─ reads the log ─┐
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;

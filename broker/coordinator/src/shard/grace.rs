@@ -1,7 +1,7 @@
 //! The time that a new coordinator waits before it deletes anything because of its age.
 
-use highwater_coordination::cluster_time::PAUSE_MS;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::cluster_time::PAUSE_MS;
+use highwater_cluster::moment::Moment;
 
 /// A broker that is started with a wrong clock sees no step, and if it is the only one, no other clock outvotes it. Offsets
 /// and transactional ids are small and hard to replace, so their coordinator leaves time to correct the clock.

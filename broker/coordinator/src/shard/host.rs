@@ -1,4 +1,4 @@
-//! The host of a coordinator: a machine (`highwater-coordination`, `shard`) on a partition that this broker leads.
+//! The host of a coordinator: a machine (`highwater-cluster`, `shard`) on a partition that this broker leads.
 //!
 //! ```text
 //! request -> decide -> append one batch -> apply -> park the response -> high watermark -> lease -> response
@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::{AckWhen, PartitionLeader};
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::{AckWhen, PartitionLeader};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp};

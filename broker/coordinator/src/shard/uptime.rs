@@ -5,7 +5,7 @@
 //! stored is lost, which only delays an expiry.
 
 use bytes::Bytes;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::uptime_record::{UptimeRecord, UptimeSpan};
 

@@ -12,8 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::messages::{

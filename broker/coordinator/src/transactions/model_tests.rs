@@ -8,21 +8,21 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{PartitionId, ProducerEpoch};
 use highwater_protocol::random::Random;
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionVersion,
 };
-use host::Host;
-use partition::{Batch, Fate, Partition};
-use producer::{Producer, Received, Sent};
 
 use super::tests::requests::{add, topic, topic_created, verify};
 use super::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply, Request, Settings, TopicPartition,
 };
 use crate::shard::Ticket;
+use host::Host;
+use partition::{Batch, Fate, Partition};
+use producer::{Producer, Received, Sent};
 
 mod host;
 mod partition;

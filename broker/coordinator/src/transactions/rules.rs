@@ -3,7 +3,7 @@
 //! [`decide`] applies a request to a state. In most cases the request can be answered; while a transaction is being
 //! ended, requests that belong to the next one are held.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::messages::{MIRROR_ID, RESTORE_ID};

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftLogId, RaftProbeRequest};
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_coordination::health::{Condition, Fitness, HealthView, Outlook};
+use highwater_cluster::liveness::health::{Condition, Fitness, HealthView, Outlook};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, PATIENCE, followers, node, topic, until};

@@ -2,8 +2,7 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;

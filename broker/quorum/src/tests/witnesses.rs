@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, StartNumber};
 use highwater_protocol::messages::Listener;
 use highwater_protocol::metadata_record::MetadataRecord;

@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{Acks, FetchPartitionResult};

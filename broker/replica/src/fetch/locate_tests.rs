@@ -1,7 +1,7 @@
 //! Fetches on a thread that must not wait for the disk.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::Acks;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::locality::Locality;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::{FetchAnswer, FetchRefusal, FollowerFetch};
+use highwater_cluster::metadata::locality::Locality;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::{FetchAnswer, FetchRefusal, FollowerFetch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::PartitionImage;
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::image::PartitionImage;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{EpochEnd, FetchPartition};

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
+use highwater_cluster::metadata::locality::Locality;
+use highwater_cluster::moment::Moment;
 use highwater_config::CleanupPolicy;
-use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
-use highwater_coordination::locality::Locality;
-use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, Timestamp};
 use highwater_protocol::messages::{

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchTopic, Isolation};
 use highwater_storage::Durability;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use highwater_cluster::metadata::image::PartitionImage;
+use highwater_cluster::metadata::locality::Locality;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::FollowerProgress;
 use highwater_config::CleanupPolicy;
-use highwater_coordination::cluster_image::PartitionImage;
-use highwater_coordination::locality::Locality;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::FollowerProgress;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::backlog::Backlog;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::backlog::Backlog;
 use highwater_protocol::ids::Offset;
 
 use super::request::{Asked, Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_coordination::partition_follower::Ask;
+use highwater_cluster::replication::follower::Ask;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::partition_follower::{
+use highwater_cluster::replication::follower::{
     Ask, FollowedAnswer, FollowerStep, LogPosition, PartitionFollower, Quarantine,
 };
 use highwater_protocol::compacted_batch::{EmptyBatch, filler};

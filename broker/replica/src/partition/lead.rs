@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::health::FollowerConditions;
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::{
+use highwater_cluster::liveness::health::FollowerConditions;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::{
     AckState, AckWhen, AlterOutcome, FetchAnswer, FetchRefusal, FollowerFetch, FollowerProgress,
     NotEnoughReplicas, PartitionLeader, PartitionView, TakeOver,
 };

@@ -5,8 +5,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_leader::PartitionLeader;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::PartitionLeader;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::{Partition, Role, State};

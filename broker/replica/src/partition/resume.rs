@@ -12,11 +12,11 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use highwater_config::Tiered;
-use highwater_coordination::partition_follower::{Ask, Quarantine};
-use highwater_coordination::partition_leader::{
+use highwater_cluster::replication::follower::{Ask, Quarantine};
+use highwater_cluster::replication::leader::{
     FetchAnswer, FetchRefusal, FollowerFetch, PartitionLeader, TieredLog,
 };
+use highwater_config::Tiered;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{FetchPartitionResult, TierPointer};

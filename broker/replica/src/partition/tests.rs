@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_change::UNCLEAN_EPOCH_STEP;
-use highwater_coordination::partition_leader::AckWhen;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::leader::AckWhen;
+use highwater_cluster::replication::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};

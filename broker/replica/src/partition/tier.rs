@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
+use highwater_cluster::replication::leader::continues_tier;
 use highwater_config::Tiered;
-use highwater_coordination::partition_leader::continues_tier;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::TierPointer;

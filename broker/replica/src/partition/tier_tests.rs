@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_cluster::moment::Moment;
+use highwater_cluster::replication::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_config::{BrokerConfig, Tiered, TopicConfig};
-use highwater_coordination::moment::Moment;
-use highwater_coordination::partition_change::UNCLEAN_EPOCH_STEP;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};

@@ -123,8 +123,8 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use highwater_coordination::moment::Moment;
-    use highwater_coordination::partition_leader::{AckWhen, FollowerFetch};
+    use highwater_cluster::moment::Moment;
+    use highwater_cluster::replication::leader::{AckWhen, FollowerFetch};
     use highwater_protocol::error_code::ErrorCode;
     use highwater_protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence};
     use highwater_protocol::transaction_record::TransactionResult;

@@ -1,6 +1,6 @@
 //! How the leader's log start reaches its followers. Until they have it, a failover would bring deleted records back.
 
-use highwater_coordination::partition_leader::AckState;
+use highwater_cluster::replication::leader::AckState;
 use highwater_protocol::ids::{NodeId, Offset};
 
 use super::{Partition, Role};

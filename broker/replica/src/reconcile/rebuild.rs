@@ -1,7 +1,7 @@
 //! Replaces a log that cannot be used with an empty one. The old log is set aside, because it may be the last copy of some records.
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::image_changes::LocalRole;
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image_changes::LocalRole;
 use highwater_protocol::ids::PartitionId;
 use highwater_storage::StorageError;
 use tracing::{error, info};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::partition_health::PartitionHealth;
+use highwater_cluster::metadata::partition_health::PartitionHealth;
 use highwater_protocol::messages::{
     BalanceAction, BalanceRequest, BalanceResponse, DescribeClusterRequest, DescribeQuorumRequest,
     DescribeQuorumResponse,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_cluster::metadata::image::TopicImage;
 use highwater_config::TimestampPolicy;
-use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::batch_builder::{BatchBuilder, HeaderPair};
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;

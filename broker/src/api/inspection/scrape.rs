@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_coordination::controller::{protection, replicas_on};
-use highwater_coordination::partition_health::PartitionHealth;
+use highwater_cluster::controller::{protection, replicas_on};
+use highwater_cluster::metadata::partition_health::PartitionHealth;
 use highwater_coordinator::groups::Groups;
 use highwater_coordinator::schemas::Schemas;
 use highwater_coordinator::shard::Machine;

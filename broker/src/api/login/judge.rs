@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use highwater_coordination::authorizer::UNKNOWN_GROUPS;
+use highwater_cluster::metadata::authorizer::UNKNOWN_GROUPS;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::limits::USER_NAME_BYTES_MAX;
 use highwater_protocol::masked::Masked;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordinator::groups::limits::ID_BYTES_MAX;
 use highwater_coordinator::queues::Time;
 use highwater_coordinator::queues::host::{DeadLetters, Errand, LedQueue, Served};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;

@@ -2,8 +2,8 @@ use std::future::ready;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{RequestHeader, decode_body, encode_error_response};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::metadata::quotas::{Limits, Quotas, address_name};
 use highwater_config::SecurityMode;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::quotas::{Limits, Quotas, address_name};
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;

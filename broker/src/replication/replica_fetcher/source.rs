@@ -4,8 +4,8 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::throttles::MoveRates;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::metadata::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
 use highwater_replica::following::{Lane, Source, Standing};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::BrokerConfig;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, Timestamp};

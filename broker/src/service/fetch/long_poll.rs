@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, Isolation};
 use highwater_replica::dirty_keys::DirtyKeys;

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use highwater_coordination::partition_leader::AckWhen;
+use highwater_cluster::replication::leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, TimestampType};

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet, btree_map};
 use std::sync::{Arc, Weak};
 
-use highwater_coordination::locality::Locality;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::locality::Locality;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::{TierConfig, TopicConfig};
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::{ClusterId, QuorumGeneration, Timestamp, TopicId};
 use highwater_protocol::messages::METADATA_IS_OLDER;
 use highwater_replica::agreed_settings::{Agreed, AgreedSettings};

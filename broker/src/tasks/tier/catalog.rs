@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::topic_settings;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;

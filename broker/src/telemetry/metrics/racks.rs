@@ -1,6 +1,6 @@
 //! The counters of consumers that name their rack.
 
-use highwater_coordination::locality::Locality;
+use highwater_cluster::metadata::locality::Locality;
 use highwater_replica::fetch::Answer;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;

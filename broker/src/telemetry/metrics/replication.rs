@@ -1,6 +1,6 @@
 //! The replication counters.
 
-use highwater_coordination::partition_health::LeaderEvents;
+use highwater_cluster::metadata::partition_health::LeaderEvents;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;

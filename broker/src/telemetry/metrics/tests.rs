@@ -1,5 +1,5 @@
-use highwater_coordination::health::{Condition, HealthView};
-use highwater_coordination::partition_health::{LeaderEvents, PartitionHealth};
+use highwater_cluster::liveness::health::{Condition, HealthView};
+use highwater_cluster::metadata::partition_health::{LeaderEvents, PartitionHealth};
 use highwater_coordinator::groups::{RebalanceReason, Rebalances};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
 use highwater_protocol::messages::{GroupEngine, GroupState};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{ConfigEntry, RESTORE_ID};
 

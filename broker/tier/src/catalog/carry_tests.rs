@@ -1,7 +1,7 @@
 //! Each way in which metadata can be older than a catalog.
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::TopicConfig;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_config::{TopicConfig, TopicOverrides};
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::TierPointer;
 use highwater_replica::key::Key;

@@ -1,6 +1,6 @@
 //! When the pending records were committed, by this broker's clock. Their timestamps cannot tell: producers choose them.
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use super::{Keeper, millis};

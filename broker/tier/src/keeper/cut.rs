@@ -1,8 +1,8 @@
 //! Replaces a piece whose first records are deleted. They would otherwise stay in the store for as long as its last ones, which is
 //! for ever in a topic without a retention.
 
+use highwater_cluster::moment::Moment;
 use highwater_config::Tiered;
-use highwater_coordination::moment::Moment;
 
 use super::attempt::Attempt;
 use super::{Keeper, State, View, millis};

@@ -3,7 +3,7 @@
 //! A manifest names only objects of its predecessor and of its own round. So dead objects stay dead, and the sweep of a
 //! former leader does no harm.
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::messages::TierObject;
 use highwater_replica::key::Key;
 

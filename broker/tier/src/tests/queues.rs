@@ -1,6 +1,6 @@
 //! Queues in catalogs.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};

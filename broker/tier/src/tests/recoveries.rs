@@ -1,7 +1,7 @@
 //! What comes back from the store alone.
 
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::CleanupPolicy;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{self as m, ConfigEntry, TierPointer};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_coordinator::shard::{At, Decision, Machine, ShardRecord, Ticket};
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicName};

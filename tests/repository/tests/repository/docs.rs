@@ -88,7 +88,7 @@ fn links_and_source_paths_in_the_readme_and_the_code_map_resolve() {
     let folders = [
         "",
         "broker/src",
-        "broker/coordination/src",
+        "broker/cluster/src",
         "protocol/src",
         "storage/src",
     ];

@@ -16,12 +16,12 @@ const TOP_FOLDERS_MAX: usize = 14;
 const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ("protocol", ""),
     ("storage", "protocol"),
-    ("coordination", "protocol"),
+    ("cluster", "protocol"),
     ("config", "protocol"),
-    ("replica", "protocol storage coordination config"),
-    ("coordinator", "protocol storage coordination replica"),
-    ("quorum", "protocol storage coordination replica transport"),
-    ("tier", "protocol storage coordination config replica"),
+    ("replica", "protocol storage cluster config"),
+    ("coordinator", "protocol storage cluster replica"),
+    ("quorum", "protocol storage cluster replica transport"),
+    ("tier", "protocol storage cluster config replica"),
     ("kafka", "protocol"),
     ("schemas", "protocol"),
     ("registry", "client objects protocol schemas"),
@@ -43,24 +43,24 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
     ),
     (
         "transfer",
-        "client config coordination diagnosis kafka objects protocol registry schemas security terminal tier",
+        "client config cluster diagnosis kafka objects protocol registry schemas security terminal tier",
     ),
     (
         "bench",
-        "client config coordination coordinator kafka objects protocol rig security storage terminal transport registry schemas",
+        "client config cluster coordinator kafka objects protocol rig security storage terminal transport registry schemas",
     ),
     (
         "broker",
-        "protocol storage coordination coordinator config replica tier objects quorum kafka transport security schemas",
+        "protocol storage cluster coordinator config replica tier objects quorum kafka transport security schemas",
     ),
     (
         "cli",
-        "broker client config console coordination diagnosis kafka storage protocol verify rig security bench conformance terminal transfer registry schemas",
+        "broker client config console cluster diagnosis kafka storage protocol verify rig security bench conformance terminal transfer registry schemas",
     ),
     ("highwater", "cli features quorum replica"),
     (
         "simulation",
-        "tier replica storage coordination coordinator config protocol",
+        "tier replica storage cluster coordinator config protocol",
     ),
     ("repository", ""),
     ("features", "protocol"),
@@ -258,7 +258,7 @@ fn crates_have_only_their_allowed_dependencies() {
         }
         let rule = MAY_DEPEND_ON.iter().find(|(of, _)| *of == name);
         let (_, allowed) = rule.unwrap_or_else(|| panic!("{name} has no rule"));
-        let is_pure = ["protocol", "storage", "coordination"].contains(&name);
+        let is_pure = ["protocol", "storage", "cluster"].contains(&name);
         let dependencies = package["dependencies"].as_array().unwrap().iter();
         for dependency in dependencies.filter(|dependency| dependency["kind"].is_null()) {
             let other = dependency["name"].as_str().unwrap();

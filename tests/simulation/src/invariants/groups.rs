@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use highwater_coordination::cluster_time::PAUSE_MS;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::cluster_time::PAUSE_MS;
+use highwater_cluster::moment::Moment;
 use highwater_coordinator::groups::{GroupSettings, Groups, OffsetsRecord};
 use highwater_coordinator::shard::{At, Expired, Machine};
 use highwater_protocol::expiry_time::ExpiryTime;

@@ -13,10 +13,10 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, PartitionImage};
-use highwater_coordination::partition_change::check_image;
-use highwater_coordination::partition_leader::PartitionLeader;
-use highwater_coordination::reassignment::origin_of;
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage, PartitionImage};
+use highwater_cluster::placement::reassignment::origin_of;
+use highwater_cluster::replication::leader::PartitionLeader;
+use highwater_cluster::replication::partition_change::check_image;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::{FetchRequest, IsrProposal};
 use highwater_replica::key::Key;

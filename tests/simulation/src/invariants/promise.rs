@@ -9,8 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::{BrokerImage, PartitionImage};
-use highwater_coordination::health::{Condition, HealthView};
+use highwater_cluster::liveness::health::{Condition, HealthView};
+use highwater_cluster::metadata::image::{BrokerImage, PartitionImage};
 use highwater_replica::key::Key;
 
 use super::Oracle;

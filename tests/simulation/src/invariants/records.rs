@@ -10,7 +10,7 @@
 //!
 //! Only a declared unclean election replaces the committed records with those of the new leader.
 
-use highwater_coordination::cluster_image::PartitionImage;
+use highwater_cluster::metadata::image::PartitionImage;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_replica::key::Key;
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_coordination::partition_follower::Ask;
+use highwater_cluster::replication::follower::Ask;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse};

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, PartitionImage};
+use highwater_cluster::metadata::image::{BrokerImage, ClusterImage, PartitionImage};
 use highwater_protocol::ids::TopicId;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::Tiered;
-use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, ProducerId};
 use highwater_protocol::messages::{Isolation, TierPointer, TierProblem};

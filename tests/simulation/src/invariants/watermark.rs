@@ -4,7 +4,7 @@
 //!   metadata. It never decreases within an incarnation, except when the log is recreated empty or in a declared
 //!   unclean election. It is never past the log end.
 
-use highwater_coordination::partition_leader::PartitionLeader;
+use highwater_cluster::replication::leader::PartitionLeader;
 use highwater_replica::key::Key;
 
 use super::Oracle;

@@ -1,6 +1,6 @@
 //! A trial for each rule about brokers that are half alive. `--trial NAME --mutant NAME` repeats one.
 
-use highwater_coordination::mutant::{Mutant, switch_on};
+use highwater_cluster::mutant::{Mutant, switch_on};
 use highwater_simulation::plan::{Plan, Trial};
 use highwater_simulation::run_plan;
 

@@ -1,8 +1,8 @@
 //! The limits that are sizes, and what users do at each.
 
 use highwater_client::{PartitionId, PartitionName};
+use highwater_cluster::controller::acls::RULES_MAX;
 use highwater_config::BrokerConfig;
-use highwater_coordination::controller::acls::RULES_MAX;
 use highwater_coordinator::groups::limits::{
     self as of_groups, COMMIT_PARTITIONS_MAX, GROUPS_MAX, MEMBERS_MAX, TOPIC_COUNTS_AS,
 };

@@ -9,9 +9,9 @@ use highwater_client::{
     Acl, AclPattern, AclPermission, Quota, QuotaEntity, QuotaLimit, ResourceKind, Secret,
     Timestamp, TopicName,
 };
+use highwater_cluster::controller::acls::check_acl;
+use highwater_cluster::controller::quotas::checked_quota;
 use highwater_config::{MIRROR_ID, RESTORE_ID, input, kafka, syntax_problem};
-use highwater_coordination::controller::acls::check_acl;
-use highwater_coordination::controller::quotas::checked_quota;
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::principal::is_user_name;
 use highwater_protocol::text::{self, TextError};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes};
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::PartitionsOfTopic;

@@ -6,8 +6,8 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicName};
 use highwater_protocol::messages::{

@@ -1,7 +1,7 @@
 //! The loads and writes of partition leaders.
 
 use bytes::Bytes;
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};

@@ -1,7 +1,7 @@
 //! The dead letters of a partition. A record is done only once its dead letter is committed, so a failure may repeat one.
 
 use bytes::Bytes;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::batch_builder::{BatchBuilder, HeaderPair};
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{Offset, Timestamp, TopicName};

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::aborted::Aborted;
 use highwater_protocol::compacted_batch::{Remains, thin_within};
 use highwater_protocol::error_code::ErrorCode;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_replica::key::Key;
 
 use super::LedQueue;

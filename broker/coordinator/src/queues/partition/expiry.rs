@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::Offset;
 
 use super::{QueuePartition, Seen};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{JobState, PeekedJob, PeekedPartition, QueuePeek};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::internal_topics::internal_topic;
+use highwater_cluster::controller::internal_topics::internal_topic;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId};
 use highwater_protocol::internal_topics::{InternalTopic, partition_of_id};
 use highwater_replica::dirty_keys::DirtyKeys;

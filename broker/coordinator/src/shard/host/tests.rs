@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::replication::leader::ReplicaView;
 use highwater_config::TopicConfig;
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::partition_leader::ReplicaView;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::NodeId;

@@ -1,6 +1,6 @@
 //! The uptime of a shard, from one coordinator to the next through a real log.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::group_record::{OffsetValue, TopicPartition};
 use highwater_protocol::ids::TopicId;

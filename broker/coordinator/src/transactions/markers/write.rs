@@ -3,7 +3,7 @@
 //! In a partition with records, a marker is a batch of its own. The offsets that a transaction commits are state of a
 //! coordinator of groups, so the marker for a partition of `__offsets` is a request to this coordinator.
 
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};

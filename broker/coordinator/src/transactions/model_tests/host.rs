@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp};
 use highwater_protocol::transaction_record::TransactionRecord;

@@ -1,8 +1,8 @@
 //! A coordinator whose log accepts and commits everything at once.
 
-use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::cluster_time::ClusterClock;
-use highwater_coordination::moment::Moment;
+use highwater_cluster::cluster_time::ClusterClock;
+use highwater_cluster::metadata::image::ClusterImage;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::transaction_record::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::health::Fitness;
+use highwater_cluster::liveness::health::Fitness;
 
 use super::{LinkFault, Plan, TIMEOUT, VACANCY_MAX, World, node_ids};
 use crate::Trust;

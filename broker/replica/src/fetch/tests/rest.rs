@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_storage::Durability;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use highwater_coordination::partition_health::PartitionHealth;
+use highwater_cluster::metadata::partition_health::PartitionHealth;
 use highwater_protocol::ids::NodeId;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use highwater_coordination::health::{Condition, HealthView};
+use highwater_cluster::liveness::health::{Condition, HealthView};
 use highwater_protocol::ids::NodeId;
 use highwater_transport::names;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};

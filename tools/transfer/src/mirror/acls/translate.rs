@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_client::{Acl, AclOperation, AclPattern, AclPermission, ResourceKind};
-use highwater_coordination::controller::acls::check_acl;
+use highwater_cluster::controller::acls::check_acl;
 use highwater_kafka::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use highwater_protocol::internal_topics::InternalTopic;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_client::{Admin, AdminError, ErrorCode, Timestamp};
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 use highwater_objects::Store;
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::expiry_time::ExpiryTime;

@@ -3,7 +3,7 @@
 //! The response to a load or a write has every change that was committed before the request began. A coordinator confirms a
 //! change only when each broker has let its settings expire, or when they have expired by themselves.
 
-use highwater_coordination::moment::Moment;
+use highwater_cluster::moment::Moment;
 
 /// Settings are valid for this time after the request for them began, in ms.
 pub const SETTINGS_VALID_MS: u64 = 5000;

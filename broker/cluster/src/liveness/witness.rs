@@ -1,0 +1,284 @@
+//! Every broker is a witness of the others: it vouches for those that ping it, and gives up those that are silent.
+//!
+//! A watched broker has a lease only while enough other brokers have vouched for it lately ([`vouches_needed`]). So the
+//! controller may fence a broker before its session ends once so many have given it up that the rest are too few. To give a
+//! broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease.
+//!
+//! A witness can make that promise only about a broker that has pinged it, or that the controller has *introduced* to it
+//! ([`Witness::introduction`]). A witness that has started since the broker fell silent needs the introduction.
+//!
+//! The caller keeps a [`Witness`] under one lock, and reads the clock while it holds that lock.
+
+use std::collections::BTreeMap;
+
+use highwater_protocol::ids::{BrokerEpoch, NodeId};
+
+use crate::liveness::lease::is_watched;
+use crate::liveness::timers::MISSED_ROUNDS_MIN;
+pub use crate::liveness::timers::{LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT};
+use crate::metadata::image::ClusterImage;
+use crate::moment::Moment;
+use crate::mutant::{Mutant, mutate};
+
+/// An early fencing needs this many witnesses.
+pub(crate) const WITNESSES_MIN: usize = 2;
+
+/// The longest session that can be configured, and so the longest ban.
+const SESSION_MAX_MS: u64 = 3_600_000;
+
+/// The number of other brokers whose vouches a lease needs, in a cluster with this many registered brokers. It is the most
+/// that leaves every lease in a majority of the brokers valid: one among three or four, two among five or six, and so on.
+pub(crate) fn vouches_needed(brokers: usize) -> usize {
+    (brokers.saturating_sub(1) / 2).max(1)
+}
+
+/// One registration of a node.
+pub type Incarnation = (NodeId, BrokerEpoch);
+
+/// Whether the answer of a witness ends the controller's inquiry without a fencing. A broker that has fallen silent answers
+/// without an epoch. It knows nothing about the suspect, so it is only missing, as a dead broker would be.
+#[must_use]
+pub fn is_objection(agrees: bool, epoch: BrokerEpoch) -> bool {
+    !agrees && epoch != BrokerEpoch::ZERO
+}
+
+/// One process's record of the brokers in its image: their last pings, their vouches for it, and their bans.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Witness {
+    peers: BTreeMap<NodeId, Peer>,
+    /// Whether any broker has answered a ping of this one since the last round.
+    was_answered: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Peer {
+    epoch: BrokerEpoch,
+    is_fenced: bool,
+    /// The position in the metadata log of the first image here in which its node was registered, under any epoch.
+    listed_at: u64,
+    /// The highest position in the metadata log that its pings have named.
+    applied: u64,
+    /// Rounds since its last ping or answer in which another broker answered.
+    missed: u8,
+    heard: Option<Heard>,
+    ban: Option<Ban>,
+    /// When this broker sent the latest ping that the peer has answered with a vouch.
+    vouched: Option<Moment>,
+}
+
+/// The last ping of a broker, or else its introduction, with that broker's settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Heard {
+    at: Moment,
+    timeout_ms: u64,
+    session_ms: u64,
+}
+
+/// No vouch for a broker that was given up: its fencing may be committed at any time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Ban {
+    /// By then the broker needs another heartbeat, which either prevents the fencing or waits for it.
+    until: Moment,
+    /// The position in the metadata log of the latest question. A fencing up to there is not the one asked about.
+    index: u64,
+}
+
+impl Witness {
+    /// Takes the image, at the position `index` of the metadata log, up to which this broker has given up leaderships. Must
+    /// be called before that position counts for the broker's own lease.
+    pub fn on_image(&mut self, index: u64, image: &ClusterImage) {
+        let before = std::mem::take(&mut self.peers);
+        for (node, broker) in image.brokers() {
+            let Some(epoch) = broker.epoch() else {
+                continue;
+            };
+            let known = before.get(&node).filter(|peer| peer.epoch == epoch);
+            let ban = known.and_then(|peer| peer.ban);
+            let peer = Peer {
+                epoch,
+                is_fenced: broker.fenced,
+                listed_at: before.get(&node).map_or(index, |peer| peer.listed_at),
+                applied: known.map_or(0, |peer| peer.applied),
+                missed: known.map_or(0, |peer| peer.missed),
+                heard: known.and_then(|peer| peer.heard),
+                vouched: known.and_then(|peer| peer.vouched),
+                ban: ban.filter(|ban| !broker.fenced || index <= ban.index),
+            };
+            self.peers.insert(node, peer);
+        }
+    }
+
+    /// This broker begins a round of pings. The last round counts against the silent brokers only if another one answered:
+    /// otherwise this broker may have stood still or been cut off itself.
+    pub fn on_round(&mut self) {
+        if std::mem::take(&mut self.was_answered) {
+            for peer in self.peers.values_mut() {
+                peer.missed = peer.missed.saturating_add(1);
+            }
+        }
+    }
+
+    /// A ping of this broker was answered, with yes or no. `from` has the epoch that the answer names.
+    pub fn on_answer(&mut self, from: Incarnation) {
+        self.was_answered = true;
+        if let Some(peer) = self.peer_mut(from) {
+            peer.missed = 0;
+        }
+    }
+
+    /// A ping that this broker has `sent` was answered with a vouch. Returns the time for
+    /// [`LeaseState::vouched`](crate::liveness::lease::LeaseState::vouched): the latest one since which enough brokers have vouched.
+    #[must_use]
+    pub fn on_vouch(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
+        let peer = self.peers.get_mut(&from)?;
+        peer.vouched = peer.vouched.max(Some(sent));
+        let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.vouched).collect();
+        times.sort_unstable();
+        let needed = vouches_needed(self.peers.len());
+        times.into_iter().nth_back(needed - 1)
+    }
+
+    /// Notes a ping with the failover timeout and the session of its sender, and returns whether this broker vouches for
+    /// it. `may_vouch` is [`LeaseState::may_vouch`](crate::liveness::lease::LeaseState::may_vouch) after the ping's arrival.
+    pub fn on_ping(
+        &mut self,
+        from: Incarnation,
+        timeout_ms: u64,
+        session_ms: u64,
+        may_vouch: bool,
+        now: Moment,
+    ) -> bool {
+        let Some(peer) = self.peer_mut(from) else {
+            return false;
+        };
+        peer.missed = 0;
+        peer.heard = Some(Heard {
+            at: now,
+            timeout_ms,
+            session_ms: session_ms.min(SESSION_MAX_MS),
+        });
+        let is_banned = mutate!(
+            peer.ban.is_some_and(|ban| now < ban.until),
+            VouchedAfterGivingUp => false
+        );
+        may_vouch && !peer.is_fenced && !is_banned
+    }
+
+    /// A ping has named the position `index` of the metadata log, whose image its sender had given to [`Self::on_image`].
+    pub fn on_position(&mut self, from: Incarnation, index: u64) {
+        if let Some(peer) = self.peer_mut(from) {
+            peer.applied = peer.applied.max(index);
+        }
+    }
+
+    /// The session of a silent broker, if the controller's question may introduce that broker to the witness `to`.
+    ///
+    /// The subject's pings here have proved that its lease needs vouches, and how long they last. They must also have proved
+    /// that it knows the node `to`. Otherwise it needs fewer vouches than the controller assumes, and `to` must count as
+    /// missing to make up for that.
+    #[must_use]
+    pub fn introduction(
+        &self,
+        subject: Incarnation,
+        to: NodeId,
+        timeout_ms: u64,
+        now: Moment,
+    ) -> Option<u64> {
+        let (peer, witness) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
+        let is_known = peer.applied >= witness.listed_at;
+        let heard = peer.heard?;
+        (is_known && self.is_silent(subject, timeout_ms, now)).then_some(heard.session_ms)
+    }
+
+    /// A question with this failover timeout has introduced a broker with this session. This process must be registered.
+    ///
+    /// If that broker was never heard here, this counts as its last ping. The last process of this node may have vouched for it
+    /// until the registration of this one, and that vouch must run out too.
+    pub fn on_introduction(
+        &mut self,
+        subject: Incarnation,
+        timeout_ms: u64,
+        session_ms: u64,
+        now: Moment,
+    ) {
+        if let Some(peer) = self.peer_mut(subject)
+            && peer.heard.is_none()
+        {
+            peer.heard = Some(Heard {
+                at: now,
+                timeout_ms,
+                session_ms: session_ms.min(SESSION_MAX_MS),
+            });
+        }
+    }
+
+    /// Whether [`Self::give_up`] would agree now. Changes nothing.
+    ///
+    /// Only a ping or an introduction proves that a broker's lease needs vouches, and says how long they last.
+    #[must_use]
+    pub fn is_silent(&self, subject: Incarnation, timeout_ms: u64, now: Moment) -> bool {
+        let (node, epoch) = subject;
+        let Some(peer) = self.peers.get(&node).filter(|peer| peer.epoch == epoch) else {
+            return false;
+        };
+        let has_run_out = peer.heard.is_some_and(|heard| {
+            heard.timeout_ms <= timeout_ms && now.millis_since(heard.at) >= timeout_ms
+        });
+        let was_missed = mutate!(peer.missed >= MISSED_ROUNDS_MIN, OwnPauseCounts => true);
+        has_run_out && was_missed && !peer.is_fenced
+    }
+
+    /// Answers the controller's question, which has its failover timeout and its position `index` in the metadata log.
+    /// After a yes, this broker does not vouch for the subject for a session, or until it has seen it fenced.
+    pub fn give_up(
+        &mut self,
+        subject: Incarnation,
+        timeout_ms: u64,
+        index: u64,
+        now: Moment,
+    ) -> bool {
+        if !self.is_silent(subject, timeout_ms, now) {
+            return false;
+        }
+        if let Some(peer) = self.peer_mut(subject)
+            && let Some(heard) = peer.heard
+        {
+            let ban = peer.ban.get_or_insert_default();
+            ban.until = ban.until.max(now.plus_millis(heard.session_ms));
+            ban.index = ban.index.max(index);
+        }
+        true
+    }
+
+    fn peer_mut(&mut self, (node, epoch): Incarnation) -> Option<&mut Peer> {
+        self.peers.get_mut(&node).filter(|peer| peer.epoch == epoch)
+    }
+}
+
+/// The brokers that `me` pings in each round: all other active ones, while it is watched and not fenced.
+#[must_use]
+pub fn to_ping(image: &ClusterImage, me: Incarnation, timeout_ms: Option<u64>) -> Vec<NodeId> {
+    let (node, epoch) = me;
+    let own = image.broker(node);
+    let is_unfenced = own.is_some_and(|own| own.epoch() == Some(epoch) && !own.fenced);
+    if !is_unfenced || !is_watched(image, node, timeout_ms) {
+        return Vec::new();
+    }
+    let others = witnesses_of(image, node);
+    others.map(|(other, _)| other).collect()
+}
+
+/// The witnesses of a broker: all other active brokers, by id.
+pub(crate) fn witnesses_of(
+    image: &ClusterImage,
+    subject: NodeId,
+) -> impl Iterator<Item = Incarnation> {
+    image
+        .brokers()
+        .filter(move |(node, broker)| *node != subject && broker.is_active())
+        .filter_map(|(node, broker)| Some((node, broker.epoch()?)))
+}
+
+#[cfg(test)]
+#[path = "witness_tests.rs"]
+mod tests;
