@@ -1,5 +1,6 @@
 //! The broker of Highwater: sockets, tasks, time, and the admin endpoint, around the replicas
-//! of `highwater-replica`, the decisions of `highwater-cluster` and the metadata log of `highwater-quorum`.
+//! of `highwater-replica`, the decisions of `highwater-cluster`, the coordinators of `highwater-coordinator` and the
+//! metadata log of `highwater-quorum`.
 //!
 //! The API of this crate is the broker for tests: [`EmbeddedBroker`] and [`EmbeddedCluster`]. What the documentation hides is for
 //! Highwater's own tools and tests, and can change in any release.
@@ -15,9 +16,9 @@
 //! | `controller` | the active controller, and the client for requests to it |
 //! | `shared` | `Shared`, the state that all tasks hold. The types in it do not import it |
 //! | `access` | authorization: a rule for each API |
-//! | `service` | what clients ask for, whichever protocol they speak |
+//! | `service` | what clients ask for, in any protocol: produce, fetch, calls to coordinators and the controller, the schema registry |
 //! | `api` | a handler for each API of Highwater's own protocol; logins |
-//! | `kafka` | Kafka's protocol, translated into calls of these handlers |
+//! | `kafka` | Kafka's protocol, which calls the service or is translated for these handlers |
 //! | `net` | listeners, network threads, connections |
 //! | `replication` | follower fetches and ISR proposals |
 //! | `tasks` | background work: coordinators, retention, compaction, scrubbing |

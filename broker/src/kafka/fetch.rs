@@ -93,7 +93,10 @@ fn params(request: FetchRequest, version: i16) -> FetchParams {
     });
     let mut topics: Vec<_> = topics.collect();
     let mut forgotten = Vec::new();
-    if request.session_epoch != NEW_SESSION && request.session_epoch != NO_SESSION {
+    if let NEW_SESSION | NO_SESSION = request.session_epoch {
+        // A request that is refused a new session is read without one.
+        keep_once(&mut topics);
+    } else {
         forgotten.extend(
             request
                 .forgotten_topics_data
@@ -103,8 +106,8 @@ fn params(request: FetchRequest, version: i16) -> FetchParams {
                     topic: topic_ref(topic.topic, topic.topic_id),
                 }),
         );
+        leave_out(&mut topics, &forgotten);
     }
-    keep_once(&mut topics, &forgotten, request.session_epoch == NO_SESSION);
     FetchParams {
         limits: FetchLimits {
             wait_ms_max: known(request.max_wait_ms).unwrap_or(0),
@@ -143,25 +146,36 @@ fn partition_params(one: &FetchPartition) -> m::FetchPartition {
     }
 }
 
-/// Leaves out the partitions that the request also forgets, or has named before. Otherwise a small request could have a very
-/// large response. A session has each partition once anyway, so repetitions matter only `without_session`.
-fn keep_once(
-    topics: &mut [TopicPartitions<m::FetchPartition>],
-    forgotten: &[TopicPartitions<PartitionId>],
-    without_session: bool,
-) {
+/// Leaves out partitions that were named before. Otherwise a small request could have a very large response.
+fn keep_once(topics: &mut [TopicPartitions<m::FetchPartition>]) {
     // The usual request needs no hash table: ascending numbers cannot repeat.
-    let cannot_repeat = matches!(topics, [only] if only.partitions.is_sorted_by(|one, next| one.partition < next.partition));
-    if forgotten.is_empty() && (cannot_repeat || !without_session) {
+    if matches!(topics, [only] if only.partitions.is_sorted_by(|one, next| one.partition < next.partition))
+    {
         return;
     }
     let mut named: HashMap<&TopicRef, HashSet<PartitionId>> = HashMap::new();
-    for one in forgotten {
-        named.entry(&one.topic).or_default().extend(&one.partitions);
-    }
     for TopicPartitions { topic, partitions } in topics {
         let named = named.entry(topic).or_default();
         partitions.retain(|one| named.insert(one.partition));
+    }
+}
+
+/// In Kafka, a partition that a request both names and forgets leaves the session.
+fn leave_out(
+    topics: &mut [TopicPartitions<m::FetchPartition>],
+    forgotten: &[TopicPartitions<PartitionId>],
+) {
+    let mut by_topic: HashMap<&TopicRef, HashSet<PartitionId>> = HashMap::new();
+    for one in forgotten {
+        by_topic
+            .entry(&one.topic)
+            .or_default()
+            .extend(&one.partitions);
+    }
+    for TopicPartitions { topic, partitions } in topics {
+        if let Some(forgotten) = by_topic.get(topic) {
+            partitions.retain(|one| !forgotten.contains(&one.partition));
+        }
     }
 }
 
@@ -392,10 +406,12 @@ mod tests {
         );
         assert_eq!(request, [of("a", &[2, 0]), of("b", &[2]), of("a", &[1])]);
         for partitions in [&[0, 1][..], &[0, 1, 1], &[0, 1, 0]] {
-            assert_eq!(
-                requested(NO_SESSION, &[("a", partitions)], &[]),
-                [of("a", &[0, 1])]
-            );
+            for epoch in [NO_SESSION, NEW_SESSION] {
+                assert_eq!(
+                    requested(epoch, &[("a", partitions)], &[]),
+                    [of("a", &[0, 1])]
+                );
+            }
         }
     }
 

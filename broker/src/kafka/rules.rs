@@ -3,6 +3,7 @@
 //! A request that is translated meets the rule of Highwater's own API (`access/rules.rs`). Checked here is what goes to a
 //! coordinator directly or is answered in this module, and what Kafka's clients expect another error code for. Topics with
 //! partitions are checked by the [`Plan`](super::partitions::Plan), which cannot be made without an operation.
+//! Those of Produce and Fetch are checked by the service.
 
 use highwater_kafka::api::Request;
 use highwater_kafka::error::codes::{

@@ -43,13 +43,23 @@ struct Offload {
 
 /// A future that completes when the next request of the connection may begin.
 #[derive(Debug)]
-pub(crate) struct Barrier(oneshot::Receiver<Infallible>);
+pub(crate) struct Barrier {
+    opened: oneshot::Receiver<Infallible>,
+    /// It opens only with the result, for which the client can set any timeout.
+    pub(crate) awaits_result: bool,
+}
 
 impl Barrier {
     /// A barrier, and the guard that opens it when it is dropped.
     fn new() -> (Self, impl Send) {
-        let (guard, barrier) = oneshot::channel();
-        (Self(barrier), guard)
+        let (guard, opened) = oneshot::channel();
+        (
+            Self {
+                opened,
+                awaits_result: false,
+            },
+            guard,
+        )
     }
 }
 
@@ -57,7 +67,7 @@ impl Future for Barrier {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        self.0.poll_unpin(context).map(|_| ())
+        self.opened.poll_unpin(context).map(|_| ())
     }
 }
 
@@ -75,7 +85,12 @@ impl<T: Send + 'static> Eventual<T> {
         work: impl Future<Output = T> + Send + 'static,
         held_bytes: usize,
     ) -> Self {
-        Self::delayed(work.map(Self::Ready), held_bytes)
+        let (mut barrier, guard) = Barrier::new();
+        barrier.awaits_result = true;
+        Self::Pending(Pending {
+            barrier: Some(barrier),
+            ..Pending::new(work.inspect(move |_| drop(guard)), held_bytes)
+        })
     }
 
     /// The result of a call that has to wait before it has its effects. The barrier opens when it has had them.

@@ -170,16 +170,10 @@ pub(crate) fn replicate(
     reader: Reader,
     request: FetchRequest,
 ) -> Eventual<Result<Fetched, FetchError>> {
+    let completion = Completion::Follower(reader.payers.clone());
     let outlook = shared.fetches().outlook(&request, lease::now());
     Eventual::in_session(shared, RequestClass::Followers, outlook, move |shared| {
-        long_poll::read(
-            shared,
-            reader,
-            request,
-            Locality::Unknown,
-            Completion::Follower,
-        )
-        .fetched
+        long_poll::read(shared, reader, request, Locality::Unknown, completion).fetched
     })
 }
 

@@ -171,19 +171,31 @@ pub(crate) fn produce(shared: &Arc<Shared>, producer: Producer, params: ProduceP
 struct Size {
     partitions: usize,
     record_bytes: usize,
+    /// The memory of the topics and their names.
+    topic_bytes: usize,
 }
 
 impl Size {
     fn of(params: &ProduceParams) -> Self {
         Self {
             partitions: params.partitions().count(),
+            topic_bytes: params
+                .topics
+                .iter()
+                .map(|one| size_of_val(one) + one.topic.name_bytes())
+                .sum(),
             record_bytes: params.partitions().map(|one| one.records.len()).sum(),
         }
     }
 
     /// The memory of a request whose batches wait. One batch keeps the whole frame.
     const fn held_bytes(self) -> usize {
-        self.record_bytes + self.partitions * PARTITION_BYTES
+        self.record_bytes + self.result_bytes()
+    }
+
+    /// The memory of a request that waits only for its acknowledgement.
+    const fn result_bytes(self) -> usize {
+        self.topic_bytes + self.partitions * PARTITION_BYTES
     }
 }
 
@@ -224,7 +236,7 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
     };
     let throttle_ms = producer.payers.throttle_ms(QuotaLimit::ProduceBytes);
     let mut producing = Producing {
-        results: Results::new(&producer, params.topics.len(), size.partitions, throttle_ms),
+        results: Results::new(&producer, params.topics.len(), size, throttle_ms),
         producer,
         acks: params.acks,
         timeout: params.timeout,
@@ -235,11 +247,11 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
     let (mut waiting, mut refused) = (Vec::new(), RefusedTopics::default());
     for TopicPartitions { topic, partitions } in params.topics {
         let topic_id = match (&transaction_right, &rights) {
-            (Err(error), _) => Err(ProduceError::TransactionalIdNotAuthorized(
+            (Err(error), _) => Err(ProduceError::TransactionalIdNotAuthorized(Arc::new(
                 refused.add(error.clone()),
-            )),
+            ))),
             (Ok(()), Some(rights)) => authorize(shared, rights, AclOperation::Write, &topic)
-                .map_err(|error| ProduceError::Topic(refused.add(error))),
+                .map_err(|error| ProduceError::Topic(Arc::new(refused.add(error)))),
             (Ok(()), None) => Ok(topic.clone().into_parts().1),
         };
         producing.results.add_topic(topic, partitions.len());

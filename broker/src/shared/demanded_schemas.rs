@@ -1,4 +1,4 @@
-//! What a leader knows about the schemas that its topics demand. `api/produce/validation` fills and uses it.
+//! What a leader knows about the schemas that its topics demand. `service/produce/validation` fills and uses it.
 //!
 //! Nothing expires: only an answer of the registry replaces or evicts an entry. So what is known outlasts any outage.
 

@@ -71,8 +71,12 @@ impl Connection<'_> {
         // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
         let waits_long =
             |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;
-        let holds_request =
-            self.postponed.is_some() || self.throttle.until().is_some_and(waits_long);
+        let holds_request = self.postponed.is_some()
+            || self
+                .barrier
+                .as_ref()
+                .is_some_and(|barrier| barrier.awaits_result)
+            || self.throttle.until().is_some_and(waits_long);
         if holds_request && self.half_closed.is_none() {
             // Nothing is read, which would find out that the client is gone.
             let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();

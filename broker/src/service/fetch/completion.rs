@@ -26,7 +26,8 @@ use crate::telemetry::metrics::Delivery;
 
 /// What a fetch keeps for its result while it reads.
 pub(super) enum Completion {
-    Follower,
+    /// A broker has no quota. But without security, a client can call itself a follower.
+    Follower(Payers),
     Consumer(Consumer),
 }
 
@@ -60,14 +61,15 @@ impl Completion {
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
         let answer = fetch.finish(&shared.fetch_sessions);
         match self {
-            Self::Follower => for_follower(shared, answer),
+            Self::Follower(payers) => for_follower(shared, answer, &payers),
             Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
         }
     }
 }
 
-fn for_follower(shared: &Shared, answer: Answer) -> Fetched {
+fn for_follower(shared: &Shared, answer: Answer, payers: &Payers) -> Fetched {
     shared.metrics.replication().sent(answer.bytes);
+    payers.charge(QuotaLimit::FetchBytes, answer.bytes);
     let topics = answer.topics.into_iter().map(|topic| FetchedTopic {
         topic: TopicRef::Id(topic.topic_id),
         id: Some(topic.topic_id),
@@ -83,7 +85,7 @@ fn for_follower(shared: &Shared, answer: Answer) -> Fetched {
         topics,
         redirects: answer.redirects,
         returns_to_leader: Vec::new(),
-        throttle_ms: 0,
+        throttle_ms: payers.throttle_ms(QuotaLimit::FetchBytes),
         session_id: None,
     }
 }

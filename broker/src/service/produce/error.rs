@@ -6,6 +6,7 @@ use highwater_protocol::record::RecordError;
 use highwater_protocol::record_batch::BatchError;
 use highwater_replica::partition::Partition;
 use highwater_replica::refusal::Refusal;
+use std::sync::Arc;
 
 use crate::service::acknowledgement::AckError;
 use crate::service::refusal;
@@ -16,9 +17,9 @@ pub(super) const REJECTED_MAX: usize = 1000;
 /// The error of one partition of a produce request.
 #[derive(Debug, Clone)]
 pub(crate) enum ProduceError {
-    /// The caller may not write to the topic, or it does not exist.
-    Topic(Refusal),
-    TransactionalIdNotAuthorized(Refusal),
+    /// The caller may not write to the topic, or it does not exist. All of its partitions share the message.
+    Topic(Arc<Refusal>),
+    TransactionalIdNotAuthorized(Arc<Refusal>),
     TransactionWithoutAcksAll,
     /// An earlier batch of the producer was refused, and has to be sent first (`gaps.rs`).
     AfterGap,
@@ -62,9 +63,8 @@ impl From<Refusal> for ProduceError {
 impl ProduceError {
     pub(crate) const fn code(&self) -> ErrorCode {
         match self {
-            Self::Topic(error)
-            | Self::TransactionalIdNotAuthorized(error)
-            | Self::Malformed { error, .. }
+            Self::Topic(error) | Self::TransactionalIdNotAuthorized(error) => error.code,
+            Self::Malformed { error, .. }
             | Self::InvalidRecords { error, .. }
             | Self::Other(error) => error.code,
             Self::TransactionWithoutAcksAll => ErrorCode::InvalidRequest,
@@ -77,9 +77,8 @@ impl ProduceError {
     /// The reason, for people.
     pub(crate) fn message(&self) -> &str {
         match self {
-            Self::Topic(error)
-            | Self::TransactionalIdNotAuthorized(error)
-            | Self::Malformed { error, .. }
+            Self::Topic(error) | Self::TransactionalIdNotAuthorized(error) => &error.message,
+            Self::Malformed { error, .. }
             | Self::InvalidRecords { error, .. }
             | Self::Other(error) => &error.message,
             Self::TransactionWithoutAcksAll => "transactions need acks=all",

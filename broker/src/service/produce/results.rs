@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::error::REJECTED_MAX;
 use super::gaps::Gaps;
 use super::preconditions::append_refusal;
-use super::{PARTITION_BYTES, PartitionBatches, ProduceError, Producer};
+use super::{PartitionBatches, ProduceError, Producer, Size};
 use crate::service::acknowledgement::{Wait, acknowledged};
 use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
@@ -57,8 +57,8 @@ pub(super) type Position = (usize, usize);
 pub(super) struct Results {
     produced: Produced,
     waits: Vec<Wait<Position>>,
-    /// The memory of names and messages.
-    text_bytes: usize,
+    /// The memory of all this, with the messages of errors.
+    held_bytes: usize,
     has_error: bool,
     /// The number of records that errors name.
     rejected: usize,
@@ -67,19 +67,14 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn new(
-        producer: &Producer,
-        topics: usize,
-        partitions: usize,
-        throttle_ms: u32,
-    ) -> Self {
+    pub(super) fn new(producer: &Producer, topics: usize, size: Size, throttle_ms: u32) -> Self {
         Self {
             produced: Produced {
                 topics: Vec::with_capacity(topics),
                 throttle_ms,
             },
-            waits: Vec::with_capacity(partitions),
-            text_bytes: 0,
+            waits: Vec::with_capacity(size.partitions),
+            held_bytes: size.result_bytes(),
             has_error: false,
             rejected: 0,
             client: producer.origin.address,
@@ -88,7 +83,6 @@ impl Results {
     }
 
     pub(super) fn add_topic(&mut self, topic: TopicRef, partitions: usize) {
-        self.text_bytes += topic.name_bytes();
         let partitions = Vec::with_capacity(partitions);
         self.produced
             .topics
@@ -155,7 +149,7 @@ impl Results {
                     .batch_refused(&id.to_string(), self.client, &refusal)
             }
         }
-        self.text_bytes += refusal.message.len();
+        self.held_bytes += refusal.message.len();
         self.has_error = true;
         self.set(position, Err(error));
     }
@@ -199,7 +193,7 @@ impl Results {
     }
 
     pub(super) const fn held_bytes(&self) -> usize {
-        self.waits.capacity() * PARTITION_BYTES + self.text_bytes
+        self.held_bytes
     }
 
     /// Whether the appends wait only for this broker's disk.
