@@ -160,8 +160,8 @@ fn named((kind, name): Resource<'_>) -> String {
 impl<'a> Rights<'a> {
     /// `api` is the name of the API or the route, for the audit log and metrics.
     pub(crate) fn of(shared: &'a Shared, origin: &'a Origin, api: &'static str) -> Self {
-        let is_checked = shared.config.security_mode() != SecurityMode::Off;
-        let applied = is_checked.then(|| shared.quorum.applied());
+        let is_checked = shared.security.mode != SecurityMode::Off;
+        let applied = is_checked.then(|| shared.cluster.quorum.applied());
         Self {
             shared,
             origin,
@@ -192,7 +192,7 @@ impl<'a> Rights<'a> {
     }
 
     fn is_enforced(&self) -> bool {
-        self.shared.config.security_mode() == SecurityMode::On
+        self.shared.security.mode == SecurityMode::On
     }
 
     /// The index in the metadata log of the rules. While it is the same, so are the rights.
@@ -412,7 +412,7 @@ impl<'a> Rights<'a> {
         asked: Option<(AclOperation, Resource<'_>)>,
         detail: Option<&dyn fmt::Display>,
     ) -> Result<(), Refusal> {
-        let (audit, is_allowed) = (&self.shared.audit, ground.allows());
+        let (audit, is_allowed) = (&self.shared.security.audit, ground.allows());
         let changes = asked.is_some_and(|(operation, _)| is_change(operation));
         let is_routine = self.is_recheck || !changes && !audit.records_all();
         if self.applied.is_none() || is_allowed && is_routine {

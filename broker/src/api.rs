@@ -173,7 +173,7 @@ pub(crate) fn dispatch(
             };
             let reason =
                 format!("it uses Kafka's protocol on a port for Highwater's own; {remedy}");
-            shared.foreign.note(remote, &reason);
+            shared.telemetry.foreign.note(remote, &reason);
         }
         let message = "the first request of a connection must be Hello";
         return Answer::Last(Response::error(
@@ -361,11 +361,11 @@ pub(crate) struct Call<'a, R: Request> {
 impl<R: Answered> Call<'_, R> {
     /// Passes to the handler what the rule of the API leaves of the request. A caller's request has no other way there.
     fn guarded(mut self, handler: Handler<R>, mut request: R) -> Answer {
-        if self.shared.config.security_mode() == SecurityMode::Off {
+        if self.shared.security.mode == SecurityMode::Off {
             return handler(request, self);
         }
         let origin = self.peer.origin();
-        let rights = Rights::of(self.shared, &origin, R::API.name());
+        let rights = Rights::of(&self.shared, &origin, R::API.name());
         let (guard, refused_bytes) = (request.guard(&rights), rights.held());
         drop(rights);
         match guard {

@@ -138,7 +138,7 @@ fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
 
 /// Answers a request, unless the rule of its API refuses it.
 fn guarded<R: Translate>(request: R, call: Call<'_>) -> Answer {
-    if call.shared.config.security_mode() == SecurityMode::Off {
+    if call.shared.security.mode == SecurityMode::Off {
         return request.answer(call);
     }
     let refusal = request.refusal(&call.rights());
@@ -166,7 +166,7 @@ pub(crate) fn dispatch(
         return CLOSE;
     };
     // No error code makes every client look for another broker, so that it goes on without this one.
-    if let Err(refusal) = shared.check_serves_clients() {
+    if let Err(refusal) = shared.readiness.check_serves_clients() {
         debug!(
             reason = refusal.message,
             "a Kafka client has to ask another broker, because this one no longer serves"
@@ -191,6 +191,7 @@ pub(crate) fn dispatch(
     let Some(api) = api.filter(|api| api.versions().contains(&start.version)) else {
         if let Some(remote) = peer.remote {
             shared
+                .telemetry
                 .foreign
                 .note(remote, &unsupported(start.api, start.version));
         }
@@ -329,7 +330,7 @@ struct Call<'a> {
 
 impl Call<'_> {
     fn rights(&self) -> Rights<'_> {
-        Rights::of(self.shared, &self.origin, self.api.name())
+        Rights::of(&self.shared, &self.origin, self.api.name())
     }
 
     fn entrance(&self) -> Entrance {

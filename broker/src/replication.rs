@@ -43,16 +43,17 @@ pub(crate) struct Replication {
 /// Creates the reconciliation of this broker with the metadata.
 pub(crate) fn reconcile(shared: &Arc<Shared>) -> Reconcile {
     Reconcile::new(ReconcileDeps {
-        node: shared.node_id,
-        incarnation: shared.incarnation,
-        engine: Arc::clone(&shared.engine),
-        partitions: Arc::clone(&shared.partitions),
+        node: shared.cluster.node_id,
+        incarnation: shared.membership.incarnation,
+        engine: Arc::clone(&shared.replicas.engine),
+        partitions: Arc::clone(&shared.replicas.partitions),
         following: Arc::new(Following::default()),
-        settings: Arc::clone(&shared.settings),
+        settings: Arc::clone(&shared.replicas.settings),
         lag_time_max: shared.config.replication.lag_time_max,
         threads: ROLE_THREADS,
         // After a recovery the metadata may never learn of what was lost, so this holds for good.
-        is_newcomer: shared.identity.stage != Stage::Member || shared.identity.quorum.number() > 0,
+        is_newcomer: shared.cluster.identity.stage != Stage::Member
+            || shared.cluster.identity.quorum.number() > 0,
     })
 }
 
@@ -64,16 +65,16 @@ impl Replication {
         runtime: &Handle,
     ) -> io::Result<Self> {
         let stop = CancellationToken::new();
-        let cell = Arc::clone(&shared.broker_epoch);
+        let cell = Arc::clone(&shared.membership.broker_epoch);
         let broker_epoch: Arc<dyn Fn() -> Option<BrokerEpoch> + Send + Sync> =
             Arc::new(move || Some(cell.get()).filter(|epoch| *epoch != BrokerEpoch::ZERO));
-        let client = Arc::clone(&shared.controller_client);
+        let client = Arc::clone(&shared.cluster.controller_client);
         let proposer = IsrProposer {
-            node: shared.node_id,
+            node: shared.cluster.node_id,
             broker_epoch: Arc::clone(&broker_epoch),
-            partitions: Arc::clone(&shared.partitions),
+            partitions: Arc::clone(&shared.replicas.partitions),
             lag_time_max: shared.config.replication.lag_time_max,
-            outlook: shared.health.watch(),
+            outlook: shared.cluster.health.watch(),
             call: Arc::new(move |request, timeout| {
                 let client = Arc::clone(&client);
                 Box::pin(async move { client.call(request, timeout).await })
@@ -82,22 +83,22 @@ impl Replication {
             stop: stop.clone(),
         };
         spawn::on(runtime, proposer.run());
-        let applied = shared.quorum.watch_applied();
+        let applied = shared.cluster.quorum.watch_applied();
         // Appends date their segments, so they wait until the cluster has checked this broker's clock.
         let clock = Arc::clone(&shared.clock);
         let deps = FetcherDeps {
-            node: shared.node_id,
+            node: shared.cluster.node_id,
             broker_epoch: Arc::new(move || broker_epoch().filter(|_| clock.is_checked())),
             image: Arc::new(move || Arc::clone(&applied.borrow().image)),
             following: Arc::clone(reconcile.following()),
-            engine: Arc::clone(&shared.engine),
+            engine: Arc::clone(&shared.replicas.engine),
             clock: Arc::clone(&shared.clock),
             counters: Arc::clone(shared.metrics.replication()),
-            disk: Arc::clone(&shared.disk),
+            disk: Arc::clone(&shared.replicas.disk),
             replication: shared.config.replication.clone(),
             cores: cores(),
         };
-        let peers = shared.bulk_peers();
+        let peers = shared.cluster.bulk_peers();
         // A fetch must not be given up long before its follower would leave the ISR.
         let timeout_min = shared.config.replication.lag_time_max / 2;
         let fetchers = ReplicaFetchers::start(deps, move |handle| {
@@ -139,7 +140,7 @@ pub(crate) async fn follow_metadata(
 /// Gives up leaderships as soon as other brokers have them, even while the new roles of an earlier
 /// image are still being set up, and reports that to the lease.
 async fn give_up_leaderships(shared: Arc<Shared>, reconcile: Arc<Reconcile>) {
-    let mut applied = shared.quorum.watch_applied();
+    let mut applied = shared.cluster.quorum.watch_applied();
     let mut before = Arc::new(ClusterImage::default());
     loop {
         let now = Arc::clone(&applied.borrow_and_update());
@@ -153,14 +154,14 @@ async fn give_up_leaderships(shared: Arc<Shared>, reconcile: Arc<Reconcile>) {
             Ok(after) => after,
             Err(error) => {
                 error!(%error, "leaderships can no longer be given up; this broker stops serving when its lease expires");
-                shared.lease.end();
+                shared.cluster.lease.end();
                 return;
             }
         };
-        let me = (shared.node_id, shared.broker_epoch());
-        let witness = &shared.witness;
-        witness.on_image(me, &shared.lease, now.index, &now.image);
-        shared.metadata.gave_up_leaderships(now.index);
+        let me = (shared.cluster.node_id, shared.membership.broker_epoch());
+        let witness = &shared.membership.witness;
+        witness.on_image(me, &shared.cluster.lease, now.index, &now.image);
+        shared.cluster.metadata.gave_up_leaderships(now.index);
         if applied.changed().await.is_err() {
             return;
         }
@@ -168,7 +169,7 @@ async fn give_up_leaderships(shared: Arc<Shared>, reconcile: Arc<Reconcile>) {
 }
 
 async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<OpenedPartition>) {
-    let mut applied = shared.quorum.watch_applied();
+    let mut applied = shared.cluster.quorum.watch_applied();
     let mut opened = Some(opened);
     let mut before = Arc::new(ClusterImage::default());
     loop {
@@ -178,7 +179,7 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
         let work = spawn::blocking(move || step(&state, &reconciling, &before, &after, opened));
         if let Err(error) = work.await {
             error!(%error, "the metadata can no longer be applied; this broker stops serving when its lease expires");
-            shared.lease.end();
+            shared.cluster.lease.end();
             return;
         }
         before = Arc::clone(&now.image);
@@ -197,7 +198,7 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
 async fn until_retry_is_due(shared: &Shared, reconcile: &Reconcile) {
     loop {
         tokio::time::sleep(RETRY_INTERVAL).await;
-        if shared.partitions.has_offline() || reconcile.has_unfinished() {
+        if shared.replicas.partitions.has_offline() || reconcile.has_unfinished() {
             return;
         }
     }
@@ -212,8 +213,16 @@ fn step(
     opened: Option<Vec<OpenedPartition>>,
 ) {
     let image = &now.image;
-    shared.engine.on_producer_ids(image.producer_id_next());
-    let publish = || shared.metadata.publish(now.index, Arc::clone(image));
+    shared
+        .replicas
+        .engine
+        .on_producer_ids(image.producer_id_next());
+    let publish = || {
+        shared
+            .cluster
+            .metadata
+            .publish(now.index, Arc::clone(image))
+    };
     match opened {
         Some(opened) => {
             reconcile.start(image, opened, &lease::now);
@@ -223,25 +232,25 @@ fn step(
     }
     reconcile.finish(image, &lease::now);
     if !reconcile.has_unsynced() {
-        shared.metadata.report(now.index);
+        shared.cluster.metadata.report(now.index);
     }
-    let events = LeaderEvents::between(before, image, shared.node_id);
+    let events = LeaderEvents::between(before, image, shared.cluster.node_id);
     shared.metrics.replication().leader_events(events);
     // The controller must know about these replicas before any of them is rebuilt. Until then it may rely
     // on them.
     reconcile.note_unused(image);
-    let offline = shared.partitions.offline();
+    let offline = shared.replicas.partitions.offline();
     let has_offline = !offline.is_empty();
-    shared.heartbeats.nudge_about(offline);
+    shared.membership.heartbeats.nudge_about(offline);
     if has_offline {
         let begun = reconcile.rebuild_all(image, &lease::now);
         if begun > 0 {
             info!(replicas = begun, "rebuilding replicas from their leaders");
         }
     }
-    let me = image.broker(shared.node_id);
+    let me = image.broker(shared.cluster.node_id);
     // The controller waits for this position before it unfences the broker, or takes it out of the ISRs.
     if me.is_some_and(|own| own.fenced || own.shutting_down) {
-        shared.heartbeats.nudge();
+        shared.membership.heartbeats.nudge();
     }
 }

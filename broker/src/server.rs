@@ -312,7 +312,7 @@ impl RunningBroker {
     /// # Errors
     /// [`CertificateError`], which is also logged. The earlier files stay in force.
     pub fn reload_certificates(&self) -> Result<bool, CertificateError> {
-        let certificates = self.started.shared.certificates.as_ref();
+        let certificates = self.started.shared.security.certificates.as_ref();
         certificates.ok_or(CertificateError::Off)?.reload()
     }
 
@@ -337,19 +337,19 @@ impl RunningBroker {
     /// The node id of this broker.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.started.shared.node_id
+        self.started.shared.cluster.node_id
     }
 
     /// The id of its cluster.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
-        self.started.shared.cluster_id
+        self.started.shared.cluster.cluster_id
     }
 
     /// The number of voters in the metadata quorum, as far as this broker knows; `None` while the
     /// voters change.
     pub(crate) fn settled_voters(&self) -> Option<usize> {
-        self.started.shared.quorum.settled_voters()
+        self.started.shared.cluster.quorum.settled_voters()
     }
 
     #[cfg(test)]
@@ -491,9 +491,9 @@ impl Control {
         };
         let shared = Arc::clone(&joined.shared);
         // Before the other brokers bring it up to date.
-        let last_known = Arc::clone(&shared.quorum.applied().image);
+        let last_known = Arc::clone(&shared.cluster.quorum.applied().image);
         backend.attach(&shared);
-        let machine = shared.limits.machine;
+        let machine = shared.resources.limits.machine;
         drop(spawn::blocking(move || machine.grow_descriptor_table()));
 
         // Answer the other brokers from here on. Otherwise there would be no quorum to register
@@ -538,8 +538,8 @@ impl Control {
         let compactor = Compactor::start(&shared, launch.compaction_threads);
         control.compactor = Some(compactor.map_err(StartError::Thread)?);
         info!(
-            node = %shared.node_id, cluster = %shared.cluster_id, %address,
-            security = %shared.config.security_mode(), brokers = ?broker_address,
+            node = %shared.cluster.node_id, cluster = %shared.cluster.cluster_id, %address,
+            security = %shared.security.mode, brokers = ?broker_address,
             admin = ?admin_address, kafka = ?kafka_addresses, data_dir = %shared.config.data_dir.display(),
             start_ms = began.elapsed().as_millis() as u64, "broker serves clients"
         );
@@ -569,7 +569,7 @@ impl Control {
         for chore in self.chores {
             chore.abort();
         }
-        shared.tier.stop().await;
+        shared.replicas.tier.stop().await;
         if let Some(compactor) = self.compactor
             && spawn::blocking(|| compactor.stop()).await.is_err()
         {
@@ -588,8 +588,12 @@ impl Control {
         let closing = Arc::clone(&shared);
         let outcome = spawn::blocking(move || match ending {
             Ending::Orderly => {
-                closing.partitions.checkpoint_high_watermarks();
-                closing.engine.close().map_err(ShutdownError::Storage)
+                closing.replicas.partitions.checkpoint_high_watermarks();
+                closing
+                    .replicas
+                    .engine
+                    .close()
+                    .map_err(ShutdownError::Storage)
             }
             // Dropping the last reference ends the engine like a killed process.
             Ending::Abrupt => Ok(()),
@@ -616,8 +620,8 @@ impl Control {
 /// few elections.
 async fn hand_over(shared: &Shared) {
     let nobody_answers = shared.config.cluster.election_timeout * ELECTIONS_AWAITED;
-    shared.heartbeats.wish(Wish::Stop);
-    let mut standing = shared.heartbeats.standing();
+    shared.membership.heartbeats.wish(Wish::Stop);
+    let mut standing = shared.membership.heartbeats.standing();
     let done = async {
         loop {
             let now = *standing.borrow_and_update();
@@ -634,7 +638,7 @@ async fn hand_over(shared: &Shared) {
     let is_done = tokio::select! {
         biased;
         done = done => matches!(done, Ok(true)),
-        () = shared.quorum.majority_ended() => false,
+        () = shared.cluster.quorum.majority_ended() => false,
     };
     if !is_done {
         warn!(
@@ -647,7 +651,7 @@ async fn hand_over(shared: &Shared) {
 /// Waits until connections have completed their requests in flight, up to the configured time.
 async fn drain(shared: &Shared) {
     let deadline = Instant::now() + shared.config.shutdown_timeout;
-    let connections = || shared.connections.load(Ordering::Acquire);
+    let connections = || shared.resources.connections.load(Ordering::Acquire);
     info!(connections = connections(), "broker is stopping");
     while connections() > 0 {
         if Instant::now() >= deadline {
@@ -681,12 +685,12 @@ fn start_chores(
 /// Logs the resources of the machine and the limits that follow from them.
 fn log_limits(shared: &Shared) {
     housekeeping::check_space(shared);
-    let limits = &shared.limits;
+    let limits = &shared.resources.limits;
     info!(
         file_descriptors = limits.machine.descriptors,
         memory_bytes = limits.machine.memory_bytes,
-        disk_free_bytes = shared.disk.free_bytes(),
-        disk_total_bytes = shared.disk.total_bytes(),
+        disk_free_bytes = shared.replicas.disk.free_bytes(),
+        disk_total_bytes = shared.replicas.disk.total_bytes(),
         connections_max = limits.connections_max,
         connections_per_ip_max = limits.connections_per_ip_max,
         in_flight_bytes_max = limits.in_flight_bytes_max,

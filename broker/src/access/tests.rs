@@ -276,7 +276,13 @@ impl World {
     }
 
     fn rule_count(&self) -> usize {
-        self.shared().metadata.image().security().acls().count()
+        self.shared()
+            .cluster
+            .metadata
+            .image()
+            .security()
+            .acls()
+            .count()
     }
 
     fn batch(&self) -> Bytes {
@@ -323,14 +329,14 @@ impl World {
 
     /// All that a request could change: the metadata, and the logs of topics and coordinators.
     pub(crate) fn state(&self) -> impl PartialEq + Debug + use<> {
-        let image = Arc::clone(&self.shared().quorum.applied().image);
+        let image = Arc::clone(&self.shared().cluster.quorum.applied().image);
         let topics = image
             .topics()
             .map(|topic| (topic.id, topic.partitions.len(), topic.configs.clone()));
         let draining = image
             .brokers()
             .map(|(node, broker)| (node, broker.draining));
-        let logs = self.shared().partitions.online().into_iter();
+        let logs = self.shared().replicas.partitions.online().into_iter();
         let mut logs: Vec<_> = logs
             .map(|one| (one.key(), one.log().log_start(), one.log().end()))
             .collect();
@@ -548,7 +554,7 @@ async fn check_every_api<P: Protocol>() {
         };
         assert!(!P::refuses(&response, None), "{case}: {response}");
     }
-    let image = world.shared().metadata.image();
+    let image = world.shared().cluster.metadata.image();
     assert!(image.topic(PRESENT.topic).is_none());
     world.broker.shutdown().await.unwrap();
 }

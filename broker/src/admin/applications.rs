@@ -37,7 +37,7 @@ pub(super) async fn admit(
     routes::check_host(hosts, &head.uri, &head.headers)?;
     routes::check_origin(&head.method, &head.headers)?;
     let shared = backend.shared();
-    let shared = shared.filter(|shared| shared.check_serves_clients().is_ok());
+    let shared = shared.filter(|shared| shared.readiness.check_serves_clients().is_ok());
     let shared = shared.ok_or_else(|| Failure::new(50301, "the broker is starting"))?;
     let origin = identify(backend, &shared, head, visitor).await?;
     let rights = Rights::of(&shared, &origin, api).check_logged_in();
@@ -65,7 +65,7 @@ async fn identify(
     visitor: &Visitor,
 ) -> Result<Origin, Failure> {
     let shown = head.headers.get(header::AUTHORIZATION);
-    let Some(shown) = shown.filter(|_| shared.config.security_mode() != SecurityMode::Off) else {
+    let Some(shown) = shown.filter(|_| shared.security.mode != SecurityMode::Off) else {
         return Ok(backend.identify(visitor, None)?.origin());
     };
     if !visitor.is_encrypted && !visitor.remote.ip().to_canonical().is_loopback() {
@@ -81,7 +81,9 @@ async fn identify(
             (Mechanism::Plain, Masked::new(message))
         }
         // The cluster's own tokens have no dots.
-        ("bearer", Some(token)) if token.contains('.') && shared.logins.provider.is_some() => {
+        ("bearer", Some(token))
+            if token.contains('.') && shared.security.logins.provider.is_some() =>
+        {
             (Mechanism::OAuthBearer, write_bearer(&token.into()))
         }
         ("bearer", token @ Some(_)) => {

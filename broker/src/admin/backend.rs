@@ -124,10 +124,13 @@ impl AdminBackend for Backend {
             Some(token) => callers::bearer(&shared, self.local_token.get(), visitor, token)?,
             None => {
                 let caller = &visitor.caller;
-                let checked = caller.check_not_deleted(&shared.quorum.applied().image);
+                let checked = caller.check_not_deleted(&shared.cluster.quorum.applied().image);
                 checked
                     .map_err(|why| AdminError::of_broker(ErrorCode::AuthenticationFailed, why))?;
-                shared.audit.login_by_certificate(caller, visitor.remote);
+                shared
+                    .security
+                    .audit
+                    .login_by_certificate(caller, visitor.remote);
                 Arc::clone(caller)
             }
         };
@@ -136,13 +139,17 @@ impl AdminBackend for Backend {
 
     fn readiness(&self) -> ReadinessView {
         let shared = self.shared();
-        let offline = shared.as_ref().map(|of| of.partitions.offline_count());
+        let offline = shared
+            .as_ref()
+            .map(|of| of.replicas.partitions.offline_count());
         let mut view = ReadinessView {
             status: Status::Starting,
             waits_for: None,
             recovery: None,
             partitions_offline: offline.unwrap_or(0),
-            disk_is_low: shared.as_ref().is_some_and(|shared| shared.is_disk_low()),
+            disk_is_low: shared
+                .as_ref()
+                .is_some_and(|shared| shared.replicas.is_disk_low()),
         };
         match self.readiness.phase() {
             Phase::Starting => {}
@@ -170,14 +177,18 @@ impl AdminBackend for Backend {
             Phase::Stopping => view.status = Status::Stopping,
         }
         if let Some(waits_for) = &mut view.waits_for
-            && let Some(strangers) = self.shared().and_then(|of| of.addresses.strangers())
+            && let Some(strangers) = self
+                .shared()
+                .and_then(|of| of.cluster.addresses.strangers())
             && !waits_for.contains(&strangers)
         {
             *waits_for = format!("{waits_for}; {strangers}");
         }
         // Whatever else the broker waits for, it cannot get there without an operator.
         if view.waits_for.is_some()
-            && let Some(divergence) = self.shared().and_then(|shared| shared.quorum.divergence())
+            && let Some(divergence) = self
+                .shared()
+                .and_then(|shared| shared.cluster.quorum.divergence())
         {
             view.waits_for = Some(divergence);
         }
@@ -186,9 +197,12 @@ impl AdminBackend for Backend {
 
     fn behind(&self) -> Option<String> {
         let shared = self.shared()?;
-        let (image, (voters, _)) = (shared.metadata.image(), shared.quorum.members());
-        let wanted = shared.agreed().config.cluster.voters;
-        let checked = check_caught_up(&image, shared.node_id, &voters, wanted);
+        let (image, (voters, _)) = (
+            shared.cluster.metadata.image(),
+            shared.cluster.quorum.members(),
+        );
+        let wanted = shared.replicas.agreed().config.cluster.voters;
+        let checked = check_caught_up(&image, shared.cluster.node_id, &voters, wanted);
         checked.err().map(|behind| behind.to_string())
     }
 
@@ -198,16 +212,16 @@ impl AdminBackend for Backend {
 
     fn limits(&self) -> Option<LimitsView> {
         let shared = self.shared()?;
-        let limits = &shared.limits;
+        let limits = &shared.resources.limits;
         Some(LimitsView {
             file_descriptors: limits.machine.descriptors,
             memory_bytes: limits.machine.memory_bytes,
-            disk_free_bytes: shared.disk.free_bytes(),
-            disk_total_bytes: shared.disk.total_bytes(),
-            connections: shared.connections.load(Ordering::Acquire) as u64,
+            disk_free_bytes: shared.replicas.disk.free_bytes(),
+            disk_total_bytes: shared.replicas.disk.total_bytes(),
+            connections: shared.resources.connections.load(Ordering::Acquire) as u64,
             connections_max: limits.connections_max as u64,
             connections_per_ip_max: limits.connections_per_ip_max as u64,
-            in_flight_bytes: shared.budgets.clients.used_bytes(),
+            in_flight_bytes: shared.resources.budgets.clients.used_bytes(),
             in_flight_bytes_max: limits.in_flight_bytes_max,
         })
     }
@@ -246,7 +260,7 @@ impl AdminBackend for Backend {
         let Some(shared) = self.shared() else {
             return Vec::new();
         };
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         let topics = image.topics();
         let topics = topics.filter(|topic| !is_internal(topic.name.as_str()));
         let summaries = topics.map(|topic| TopicSummary {
@@ -266,7 +280,7 @@ impl AdminBackend for Backend {
 
     fn topic(&self, name: &str) -> Option<TopicView> {
         let shared = self.shared()?;
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         let topic = image.topic(name)?;
         let partitions = hosted(&shared, topic).zip(&topic.partitions).zip(0u32..);
         let partitions = partitions.map(|((hosted, image), index)| {
@@ -277,7 +291,7 @@ impl AdminBackend for Backend {
                 Some(Hosted::Offline(reason) | Hosted::Waiting(reason)) => {
                     (Some(reason.to_string()), None)
                 }
-                None if image.replicas.contains(&shared.node_id) => {
+                None if image.replicas.contains(&shared.cluster.node_id) => {
                     (Some("its directory is missing".to_owned()), None)
                 }
                 None => (None, None),
@@ -297,7 +311,7 @@ impl AdminBackend for Backend {
                 log,
             }
         });
-        let configs = shared.topic_settings().describe_topic(topic);
+        let configs = shared.replicas.topic_settings().describe_topic(topic);
         Some(TopicView {
             name: topic.name.as_str().to_owned(),
             id: topic.id,
@@ -446,15 +460,15 @@ fn only<T>(results: Vec<T>) -> Result<T, Refusal> {
 /// The reason why a started broker must not answer clients, if there is one. A short lapse of the lease is none: a load
 /// balancer would remove the broker for longer.
 fn kept_from_serving(shared: &Shared) -> Option<String> {
-    if shared.heartbeats.has_ended() {
+    if shared.membership.heartbeats.has_ended() {
         return Some("the cluster no longer accepts this broker; see the broker's log".to_owned());
     }
-    let Some(loss) = shared.lease.loss() else {
+    let Some(loss) = shared.cluster.lease.loss() else {
         // Its ports for applications are closed then.
         return (!knows_leaders(shared)).then(|| "its metadata is outdated".to_owned());
     };
-    let image = shared.metadata.image();
-    let reason = match image.broker(shared.node_id) {
+    let image = shared.cluster.metadata.image();
+    let reason = match image.broker(shared.cluster.node_id) {
         Some(own) if !own.fenced => match loss {
             Loss::Session => {
                 "its lease has expired, because the controller does not respond to heartbeats"
@@ -465,7 +479,7 @@ fn kept_from_serving(shared: &Shared) -> Option<String> {
         },
         _ => "the controller has fenced it, and will unfence it when it has caught up",
     };
-    Some(match shared.quorum.awaited_voter() {
+    Some(match shared.cluster.quorum.awaited_voter() {
         Some(awaited) => format!("{reason}; {awaited}"),
         None => reason.to_owned(),
     })
@@ -495,9 +509,12 @@ fn hosted<'a>(
     shared: &'a Shared,
     topic: &'a TopicImage,
 ) -> impl Iterator<Item = Option<Hosted>> + 'a {
-    (0u32..)
-        .take(topic.partitions.len())
-        .map(|index| shared.partitions.get((topic.id, PartitionId::new(index))))
+    (0u32..).take(topic.partitions.len()).map(|index| {
+        shared
+            .replicas
+            .partitions
+            .get((topic.id, PartitionId::new(index)))
+    })
 }
 
 fn log_view(partition: &Partition) -> LogView {

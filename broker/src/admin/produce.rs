@@ -112,7 +112,7 @@ impl Gateway {
 
     /// All requests together have the share of one address and an overdraft of their own, so the other protocols keep memory.
     fn memory(&self, shared: &Shared) -> &(Budget, Share) {
-        let clients = &shared.budgets.clients;
+        let clients = &shared.resources.budgets.clients;
         self.memory
             .get_or_init(|| (clients.with_own_overdraft(), clients.share()))
     }
@@ -169,9 +169,9 @@ async fn answer(
     let Route::Produce {
         topic: name,
         version,
-    } = Route::of(head, shared.cluster_id)?
+    } = Route::of(head, shared.cluster.cluster_id)?
     else {
-        return Ok(v3::clusters(shared.cluster_id));
+        return Ok(v3::clusters(shared.cluster.cluster_id));
     };
     // Leaders count their own refusals.
     let count = |failure: &Failure| {
@@ -236,7 +236,7 @@ async fn answer(
     let mut reply = match single {
         Some(record) => {
             let Place { partition, outcome } = &places[0];
-            record.reply(shared.cluster_id, &topic.name, *partition, outcome)
+            record.reply(shared.cluster.cluster_id, &topic.name, *partition, outcome)
         }
         None => v2::reply(is_fluent_bit, &places),
     };
@@ -260,15 +260,19 @@ async fn writable_topic(
 ) -> Result<Arc<TopicImage>, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
     let resource = (ResourceKind::Topic, name);
-    let checked = Rights::of(shared, origin, API).check(AclOperation::Write, resource);
+    let checked = Rights::of(&shared, origin, API).check(AclOperation::Write, resource);
     checked.map_err(|refusal| codes::failure(&refusal))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");
         return Err(Failure::new(codes::INVALID_PAYLOAD, message));
     }
     let exists = |image: &ClusterImage| image.topic(name).is_some();
-    shared.metadata.wait_for(exists, NEW_TOPIC_WAIT).await;
-    let topic = shared.metadata.image().topic(name).cloned();
+    shared
+        .cluster
+        .metadata
+        .wait_for(exists, NEW_TOPIC_WAIT)
+        .await;
+    let topic = shared.cluster.metadata.image().topic(name).cloned();
     topic.ok_or_else(|| {
         let message =
             format!("there is no topic {name}; `highwater topic create {name}` creates it");

@@ -38,7 +38,7 @@ async fn abort(
     request: m::AbortHangingTransactionRequest,
 ) -> Result<m::AbortHangingTransactionResponse, Refusal> {
     let key = (request.topic_id, request.partition);
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     let found = find(&partition, &request.identity)?;
     if let Some(id) = known_as(&shared, request.identity.producer_id, key).await? {
         let message = format!(
@@ -52,7 +52,7 @@ async fn abort(
         let message = "the producer has written more records, so its coordinator may know the transaction by now: look again";
         return Err(refusal(ErrorCode::PreconditionFailed, message));
     }
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return Err(not_leader(&partition));
     }
     let marker = Marker {
@@ -72,7 +72,7 @@ async fn abort(
         when: appended.ack,
         place: (),
     };
-    let deadline = Instant::now() + shared.peers.stretched(ANSWER_MAX);
+    let deadline = Instant::now() + shared.cluster.peers.stretched(ANSWER_MAX);
     let failed = acknowledged(&shared, vec![wait], deadline).await;
     if let Some(((), error)) = failed.into_iter().next() {
         return Err(error.into());
@@ -118,12 +118,18 @@ async fn known_as(
     producer: ProducerId,
     (topic_id, partition): Key,
 ) -> Result<Option<String>, Refusal> {
-    let caught_up = shared.heartbeats.catch_up(&shared.metadata);
-    let within = shared.peers.stretched(ANSWER_MAX);
+    let caught_up = shared
+        .membership
+        .heartbeats
+        .catch_up(&shared.cluster.metadata);
+    let within = shared.cluster.peers.stretched(ANSWER_MAX);
     if timeout(within, caught_up).await.is_err() {
         return Err(unavailable());
     }
-    let leaders = transactions::leaders(&shared.metadata.image(), m::CoordinatorKind::Transaction);
+    let leaders = transactions::leaders(
+        &shared.cluster.metadata.image(),
+        m::CoordinatorKind::Transaction,
+    );
     let brokers = leaders.iter().flatten().map(|(leader, _)| *leader);
     let mut answered = Vec::new();
     for broker in brokers.collect::<BTreeSet<NodeId>>() {
@@ -132,7 +138,7 @@ async fn known_as(
             open_ms_min: None,
             after: None,
         };
-        let listed = if broker == shared.node_id {
+        let listed = if broker == shared.cluster.node_id {
             transactions::list(Arc::clone(shared), list).await?
         } else {
             let answer = shared.coordinators.peers()?;
@@ -145,7 +151,7 @@ async fn known_as(
         let describe = m::DescribeTransactionsRequest {
             transactional_ids: ids.map(|one| one.transactional_id).collect(),
         };
-        let described = if broker == shared.node_id {
+        let described = if broker == shared.cluster.node_id {
             coordinated::carry_out(shared, &Peer::default(), describe)?.await?
         } else {
             let answer = shared.coordinators.peers()?;

@@ -12,7 +12,7 @@ use crate::resources::spawn;
 impl Handle for DescribeAclsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let (image, turn) = (
-            call.shared.metadata.image(),
+            call.shared.cluster.metadata.image(),
             Arc::clone(&call.peer.disk_turn),
         );
         call.later(async move {

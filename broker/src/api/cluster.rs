@@ -33,17 +33,18 @@ pub(crate) async fn describe(
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse, Refusal> {
     if asker == Asker::Broker {
-        return shared.controller_client.here(request).await;
+        return shared.cluster.controller_client.here(request).await;
     }
     let asked = shared
+        .cluster
         .controller_client
         .call(request.clone(), CONTROLLER_TIMEOUT)
         .await;
     let mut response = match asked {
         Ok(response) => response,
         Err(_) => {
-            let applied = shared.quorum.applied();
-            let (voters, learners) = shared.quorum.members();
+            let applied = shared.cluster.quorum.applied();
+            let (voters, learners) = shared.cluster.quorum.members();
             let members = Members { voters, learners };
             let mut described = describe_cluster(&applied.image, &members, None, 0, &request);
             described.controller_id = None;
@@ -51,7 +52,7 @@ pub(crate) async fn describe(
         }
     };
     // The metadata lacks the id on a broker that has just joined, and on one that is still forming the cluster.
-    response.cluster_id = shared.cluster_id;
+    response.cluster_id = shared.cluster.cluster_id;
     for broker in &mut response.brokers {
         broker.host = reachable_host(&shared, local, broker.node_id, &broker.host);
     }

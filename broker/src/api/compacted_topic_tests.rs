@@ -38,7 +38,7 @@ pub(crate) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<
     let led = || {
         let partitions = [0, 1].map(|partition| {
             let key = (topic_id, PartitionId::new(partition));
-            let found = shared.partitions.online_one(key);
+            let found = shared.replicas.partitions.online_one(key);
             found.filter(|partition| partition.leads_in().is_some())
         });
         partitions.into_iter().collect::<Option<Vec<_>>>()
@@ -141,7 +141,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
         panic!("two partitions");
     };
     let sealed = || {
-        let mut segments = shared.engine.sealed_segments();
+        let mut segments = shared.replicas.engine.sealed_segments();
         segments.retain(|segment| segment.key.topic_id == damaged.topic_id());
         segments.len()
     };
@@ -197,7 +197,7 @@ async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
     // A pass reads these 32 MiB twice, which takes over a minute at this rate.
     fill(large, 512);
     until("the large log is sealed", || {
-        let mut segments = shared.engine.sealed_segments();
+        let mut segments = shared.replicas.engine.sealed_segments();
         segments.retain(|segment| segment.key.topic_id == large.topic_id());
         segments.len() >= 16
     })

@@ -51,13 +51,13 @@ fn described(
     name: &str,
     keys: Option<&HashSet<&str>>,
 ) -> Result<Vec<ConfigDescription>, ChangeError> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let topic = image
         .topic(name)
         .ok_or_else(|| ControllerError::UnknownTopic {
             name: name.to_owned(),
         })?;
-    let settings = shared.topic_settings().describe_topic(topic);
+    let settings = shared.replicas.topic_settings().describe_topic(topic);
     let wanted = settings
         .into_iter()
         .filter(|setting| keys.is_none_or(|keys| keys.contains(setting.key)));
@@ -76,7 +76,11 @@ fn described(
         let default = setting.default?;
         let flag = kafka::flag(
             setting.name,
-            shared.topic_settings().in_force(&topic.configs).tiered,
+            shared
+                .replicas
+                .topic_settings()
+                .in_force(&topic.configs)
+                .tiered,
         );
         let (value, source) = match (topic.configs.get(setting.text_key), flag) {
             (Some(text), _) => (text.clone(), ConfigSource::Topic),

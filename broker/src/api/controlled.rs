@@ -14,8 +14,8 @@ where
 {
     let count = || {
         request.new_partitions(
-            &call.shared.metadata.image(),
-            call.shared.topic_settings().partitions_default(),
+            &call.shared.cluster.metadata.image(),
+            call.shared.replicas.topic_settings().partitions_default(),
         )
     };
     if let Err(refusal) = call.peer.payers.charge_partitions(count) {
@@ -45,13 +45,13 @@ mod tests {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         call(shared, &create_topic("orders", 1, &[])).await;
-        let (index, lagging) = shared.metadata.with_index();
+        let (index, lagging) = shared.cluster.metadata.with_index();
         let delete = DeleteTopicsRequest {
             topics: vec!["orders".to_owned()],
             ids: Vec::new(),
         };
         call(shared, &delete).await;
-        shared.metadata.publish(index, lagging);
+        shared.cluster.metadata.publish(index, lagging);
 
         let mut answer = pin!(call(shared, &delete));
         let early = timeout(Duration::from_millis(300), &mut answer).await;
@@ -60,7 +60,7 @@ mod tests {
             call(shared, &create_topic("invoices", 1, &[])).await;
             timeout(APPLY_TIMEOUT / 2, answer).await.unwrap();
         }
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         assert!(image.topic("orders").is_none(), "the topic is still listed");
     }
 }

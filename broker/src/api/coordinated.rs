@@ -101,7 +101,7 @@ where
     let occupied = parts
         .first()
         .filter(|_| !is_on_worker_pool())
-        .and_then(|(id, _)| shards.of_id(id, &call.shared.metadata.image()).ok())
+        .and_then(|(id, _)| shards.of_id(id, &call.shared.cluster.metadata.image()).ok())
         .filter(|shard| shard.is_occupied());
     if let Some(shard) = occupied {
         let shared = Arc::clone(call.shared);
@@ -184,11 +184,11 @@ async fn in_transaction<R: CoordinatorRequest>(
     transaction: CommitInTransaction,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
 ) -> Result<R::Response, Refusal> {
-    let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
+    let deadline = Instant::now() + shared.cluster.peers.stretched(COMMIT_TIMEOUT);
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     for (id, part) in parts {
         let shards = R::shards(&shared.coordinators);
-        let shard = shards.of_id(&id, &shared.metadata.image())?;
+        let shard = shards.of_id(&id, &shared.cluster.metadata.image())?;
         let partitions = vec![shard.partition().key()];
         check_partitions(
             &shared,

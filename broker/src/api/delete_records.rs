@@ -81,6 +81,7 @@ async fn delete(
         topic.partitions.iter().map(of_topic)
     });
     let accepted = shared
+        .replicas
         .disk_turns
         .run_all(&shared, &own, trims.clone(), trim)
         .await?;
@@ -91,6 +92,7 @@ async fn delete(
         if let Ok(accepted) = accepted
             && (accepted.start.is_none()
                 || shared
+                    .replicas
                     .partitions
                     .online_one(key)
                     .is_some_and(|one| one.uses_tier()))
@@ -154,10 +156,10 @@ async fn commit(
     accepted: Accepted,
     deadline: Instant,
 ) -> Result<Offset, Refusal> {
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
     if pointer.start < start {
-        let manifest = shared.tier.manifests.cached(&partition);
+        let manifest = shared.replicas.tier.manifests.cached(&partition);
         let commit = TierCommit {
             topic_id: key.0,
             partition: key.1,
@@ -170,7 +172,7 @@ async fn commit(
                 ..TierPointer::clone(&pointer)
             },
         };
-        let reason = match timeout_at(deadline, shared.tier.commit(commit, true)).await {
+        let reason = match timeout_at(deadline, shared.replicas.tier.commit(commit, true)).await {
             Ok(Ok(())) => return Ok(partition.log_start()),
             _ if partition.leads_in() != Some(accepted.epoch) => {
                 return Err(not_leader(&partition));
@@ -193,7 +195,7 @@ async fn followed(
     start: Offset,
     deadline: Instant,
 ) -> Result<(), Refusal> {
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     loop {
         match partition.trim_state(start) {
             Some(AckState::Done) => return Ok(()),
@@ -213,7 +215,7 @@ async fn followed(
 }
 
 fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted, Refusal> {
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     let epoch = partition.leader_epoch();
     check_not_internal(partition.topic())?;
     // Kafka Streams deletes what its group has read, whose offsets are restored first. The restore could not verify the log.
@@ -237,7 +239,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     }
     // Only committed records may be deleted.
     let high_watermark = partition.high_watermark();
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return Err(not_leader(&partition));
     }
     let wanted = before;
@@ -292,7 +294,7 @@ mod tests {
         let key = (topic_id, PartitionId::ZERO);
         let find_leader = || {
             let mut brokers = brokers.into_iter();
-            brokers.find_map(|shared| Some((shared, shared.leader(key, None).ok()?)))
+            brokers.find_map(|shared| Some((shared, shared.replicas.leader(key, None).ok()?)))
         };
         until("there is a leader", || find_leader().is_some()).await;
         let (shared, leader) = find_leader().unwrap();
@@ -312,7 +314,8 @@ mod tests {
         for before in (1..=10).map(Offset::new) {
             let response = call(shared, &requests::delete_records(topic_id, Some(before))).await;
             assert_eq!(response.topics[0].partitions[0].log_start, Some(before));
-            let replicas = brokers.map(|shared| shared.partitions.online_one(key).unwrap());
+            let replicas =
+                brokers.map(|shared| shared.replicas.partitions.online_one(key).unwrap());
             assert_eq!(replicas.map(|one| one.log().log_start()), [before; 3]);
         }
         cluster.shutdown().await.unwrap();

@@ -13,7 +13,12 @@ use crate::shared::Shared;
 impl Handle for DiscoverRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         // The brokers of the first cluster do not start while a seed belongs to another one.
-        if call.shared.is_second_cluster.load(Ordering::Relaxed) {
+        if call
+            .shared
+            .membership
+            .is_second_cluster
+            .load(Ordering::Relaxed)
+        {
             let message = "it has formed a second cluster, and has stopped";
             return call.refuse(refusal(ErrorCode::Busy, message));
         }
@@ -27,8 +32,8 @@ impl Handle for DiscoverRequest {
 
 /// A node that has shown its certificate gets the controller's address for brokers.
 fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
-    let image = &shared.quorum.applied().image;
-    let controller = shared.quorum.leader().and_then(|node_id| {
+    let image = &shared.cluster.quorum.applied().image;
+    let controller = shared.cluster.quorum.leader().and_then(|node_id| {
         let broker = image.broker(node_id)?;
         let mut endpoint = broker.endpoint(node_id);
         if let Some(listener) = broker.for_brokers().filter(|_| is_node) {
@@ -37,11 +42,11 @@ fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
         Some(endpoint)
     });
     DiscoverResponse {
-        incarnation: shared.incarnation,
-        directory: shared.directory,
-        cluster_id: Some(shared.cluster_id),
-        node_id: Some(shared.node_id),
+        incarnation: shared.membership.incarnation,
+        directory: shared.membership.directory,
+        cluster_id: Some(shared.cluster.cluster_id),
+        node_id: Some(shared.cluster.node_id),
         controller,
-        quorum: shared.identity.quorum,
+        quorum: shared.cluster.identity.quorum,
     }
 }

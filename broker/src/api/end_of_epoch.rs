@@ -42,7 +42,7 @@ impl Handle for EndOfEpochRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let (shared, connection) = (Arc::clone(call.shared), call.peer.connection);
         let has_evicted = lookups(&self, connection)
-            .filter_map(|lookup| shared.partitions.online_one(lookup.key))
+            .filter_map(|lookup| shared.replicas.partitions.online_one(lookup.key))
             .any(|partition| partition.log_start() < partition.log().log_start());
         if has_evicted {
             let own = Arc::clone(&call.peer.disk_turn);
@@ -63,6 +63,7 @@ async fn ask_store(
     let deadline = Instant::now() + STORE_WAIT;
     let all: Vec<_> = lookups(&request, connection).collect();
     let mut results = shared
+        .replicas
         .disk_turns
         .run_all(&shared, &own, all.into_iter(), one)
         .await?;
@@ -77,6 +78,7 @@ async fn ask_store(
         sleep(RETRY_PAUSE).await;
         let again: Vec<_> = open.iter().map(|(lookup, _)| *lookup).collect();
         let again = shared
+            .replicas
             .disk_turns
             .run_all(&shared, &own, again.into_iter(), one)
             .await?;
@@ -126,8 +128,9 @@ fn one(shared: &Shared, asked: &Lookup) -> Found {
 }
 
 fn find(shared: &Shared, asked: &Lookup) -> Result<Found, Refusal> {
-    let led = shared.leader(asked.key, asked.leader_epoch)?;
+    let led = shared.replicas.leader(asked.key, asked.leader_epoch)?;
     let exact = shared
+        .replicas
         .tier
         .end_of_epoch(&led, asked.epoch, asked.connection);
     let is_loading = matches!(exact, Err(Miss::Loading));
@@ -135,7 +138,7 @@ fn find(shared: &Shared, asked: &Lookup) -> Result<Found, Refusal> {
     // consumers detect no false truncation.
     let end = exact.unwrap_or_else(|_| led.log().end_offset_for(asked.epoch));
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return Err(not_leader(&led));
     }
     let (_, partition) = asked.key;

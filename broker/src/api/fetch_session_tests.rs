@@ -131,7 +131,7 @@ impl Scene {
 }
 
 async fn until_sessions_hold(broker: &EmbeddedBroker, partitions: u32) {
-    let sessions = &broker.running().shared().consumer_sessions;
+    let sessions = &broker.running().shared().replicas.consumer_sessions;
     let what = format!("the sessions hold {partitions} partitions");
     eventually(&what, async || {
         sessions.usage().1.partitions == partitions as usize
@@ -172,6 +172,7 @@ async fn a_reader_misses_no_record_when_its_session_expires_or_its_broker_restar
         .broker
         .running()
         .shared()
+        .replicas
         .consumer_sessions
         .expire(in_an_hour);
     scene.read_one_of_each(0).await;

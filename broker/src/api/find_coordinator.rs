@@ -24,19 +24,19 @@ impl Handle for FindCoordinatorRequest {
             if self.ids.len() > PARTS_MAX {
                 return Err(in_parts(&format!("more than {PARTS_MAX} ids")));
             }
-            let exists = internal_topic(&shared.metadata.image(), self.kind).is_some();
+            let exists = internal_topic(&shared.cluster.metadata.image(), self.kind).is_some();
             if !self.ids.is_empty() && !exists {
                 // The first use of a coordinator in this cluster.
                 let create = CreateInternalTopicRequest { kind: self.kind };
                 call_controller(Arc::clone(&shared), create, Asker::Client, None).await?;
             }
-            let image = shared.metadata.image();
+            let image = shared.cluster.metadata.image();
             let host = |endpoint: &BrokerEndpoint| {
                 reachable_host(&shared, local, endpoint.node_id, &endpoint.host)
             };
             // Another broker is still named: it may be the only way on for a client that has no other address, and the epoch
             // keeps a client from going back to an earlier coordinator.
-            let withheld = (!knows_leaders(&shared)).then_some(shared.node_id);
+            let withheld = (!knows_leaders(&shared)).then_some(shared.cluster.node_id);
             let coordinators = self.ids.into_iter().map(|id| {
                 let found = match find(&image, self.kind, &id) {
                     Ok((broker, _)) if Some(broker.node_id) == withheld => Err(unavailable(

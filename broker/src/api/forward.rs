@@ -28,8 +28,8 @@ impl Peer {
     /// memory that replication needs to acknowledge them.
     pub(crate) fn budget_as_broker(&self, shared: &Shared) -> Budget {
         match &self.client {
-            Some(client) if client.name == RECORDS_LINK => shared.budgets.clients.clone(),
-            _ => shared.budgets.brokers.clone(),
+            Some(client) if client.name == RECORDS_LINK => shared.resources.budgets.clients.clone(),
+            _ => shared.resources.budgets.brokers.clone(),
         }
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(
         }
     }
     match api.needs() {
-        Needs::Recovery if node.is_none() => shared.check_serves_clients(),
+        Needs::Recovery if node.is_none() => shared.readiness.check_serves_clients(),
         Needs::Nothing | Needs::Hello | Needs::Recovery => Ok(()),
     }
 }

@@ -288,9 +288,14 @@ pub(super) fn list<T: Send>(
         .map(|one| (one.index(), one.epoch()))
         .collect();
     let leaders = leaders(now.image(), m::CoordinatorKind::Group);
-    let mut loading = not_begun(&leaders, shared.node_id, first_active(now.image()), &begun);
+    let mut loading = not_begun(
+        &leaders,
+        shared.cluster.node_id,
+        first_active(now.image()),
+        &begun,
+    );
     let (mut accepted, mut reply_bytes) = (Vec::new(), 0);
-    let bytes_max = shared.limits.memory.list_bytes_max();
+    let bytes_max = shared.resources.limits.memory.list_bytes_max();
     for shard in shards {
         match ask(shared, &shard, request.clone(), &now) {
             Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,
@@ -311,7 +316,7 @@ pub(super) fn list<T: Send>(
     let outcomes = outcomes(&shared, accepted, Duration::ZERO);
     Ok(async move {
         let outcomes = outcomes.await;
-        if !shared.lease.is_valid() {
+        if !shared.cluster.lease.is_valid() {
             return Err(not_coordinator());
         }
         let mut all = Vec::new();

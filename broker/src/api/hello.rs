@@ -61,7 +61,11 @@ impl Peer {
     pub(crate) fn frame_bytes_max(&self, shared: &Shared) -> u32 {
         match self.node_id() {
             Some(_) => shared.config.network.frame_bytes_max.max(STORE_BYTES_MAX),
-            None => shared.limits.memory.request_bytes_max(&shared.config),
+            None => shared
+                .resources
+                .limits
+                .memory
+                .request_bytes_max(&shared.config),
         }
     }
 }
@@ -89,8 +93,8 @@ fn greet(
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
     // metadata.
     let own = match request.node_id {
-        Some(_) => shared.identity.quorum_id(),
-        None => shared.cluster_id,
+        Some(_) => shared.cluster.identity.quorum_id(),
+        None => shared.cluster.cluster_id,
     };
     if let Some(expected) = request.cluster_id.filter(|id| *id != own) {
         if let Some(node) = request.node_id {
@@ -98,7 +102,7 @@ fn greet(
         }
         let message = format!(
             "this broker belongs to cluster {}, quorum {}, not to {expected}",
-            shared.cluster_id, shared.identity.quorum
+            shared.cluster.cluster_id, shared.cluster.identity.quorum
         );
         return Answer::Last(reply.error(shared, ErrorCode::WrongCluster, &message));
     }
@@ -118,11 +122,11 @@ fn greet(
             return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
         }
     }
-    if request.node_id.is_none() && !peer.is_encrypted && shared.certificates.is_some() {
+    if request.node_id.is_none() && !peer.is_encrypted && shared.security.certificates.is_some() {
         shared.metrics.tls().plain_text_connections.inc();
     }
     if let Some(node) = request.node_id {
-        shared.peers.heard_from(node);
+        shared.cluster.peers.heard_from(node);
     }
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
@@ -134,7 +138,7 @@ fn greet(
     let network = &shared.config.network;
     let response = HelloResponse {
         cluster_id: own,
-        node_id: shared.node_id,
+        node_id: shared.cluster.node_id,
         broker_version: env!("CARGO_PKG_VERSION").to_owned(),
         apis: Api::ALL.iter().map(|api| api_range(*api)).collect(),
         frame_bytes_max: peer.frame_bytes_max(shared),
@@ -170,16 +174,16 @@ fn cut(text: &str) -> &str {
 /// Notes the Hello of a node that expects another quorum than that of this broker, for `second_cluster.rs`.
 fn note_foreign_call(shared: &Shared, node: NodeId, expected: ClusterId, from: Option<SocketAddr>) {
     // A generation changes only the second half of the id. Other quorums of this cluster are left to `succession.rs`.
-    if expected.into_bytes()[..8] == shared.cluster_id.into_bytes()[..8] {
+    if expected.into_bytes()[..8] == shared.cluster.cluster_id.into_bytes()[..8] {
         return;
     }
     let call = (node, from.map(|at| at.ip()));
-    shared.foreign_call.send_replace(Some(call));
+    shared.membership.foreign_call.send_replace(Some(call));
     if let Some(from) = from {
         let reason = format!(
             "node {node} of another cluster looks for one of its brokers at this address. If that is this broker, mount its own \
              volume and restart it"
         );
-        shared.foreign.note(from, &reason);
+        shared.telemetry.foreign.note(from, &reason);
     }
 }

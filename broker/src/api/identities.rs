@@ -12,7 +12,7 @@ use crate::controller::identities::{describe_token, describe_user};
 
 impl Handle for DescribeUsersRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let names: Option<BTreeSet<_>> = self.names.map(BTreeSet::from_iter);
         let users = image.security().identities().users();
         let users = users
@@ -25,7 +25,7 @@ impl Handle for DescribeUsersRequest {
 
 impl Handle for ListDeletedUsersRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let deletions = image.security().identities().deletions();
         let users = deletions.map(|(name, at)| DeletedUser::new(name.to_owned(), at));
         call.now(ListDeletedUsersResponse::new(users.collect()))
@@ -34,7 +34,7 @@ impl Handle for ListDeletedUsersRequest {
 
 impl Handle for DescribeTokensRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let tokens = image.security().identities().tokens();
         let tokens = tokens
             .filter(|(_, token)| self.user.as_deref().is_none_or(|user| *token.user == *user))

@@ -31,14 +31,14 @@ async fn next_id(
     shared: Arc<Shared>,
     caller: Arc<Caller>,
 ) -> Result<InitProducerIdResponse, Refusal> {
-    let serial = timeout(WAIT_MAX, shared.producer_ids.next())
+    let serial = timeout(WAIT_MAX, shared.cluster.producer_ids.next())
         .await
         .map_err(|_| Refusal {
             code: ErrorCode::RequestTimedOut,
             message: "the controller did not assign producer ids in time; try again".to_owned(),
         })??;
     let producer_id = match &caller.principal {
-        Principal::User(name) if shared.config.security_mode() != SecurityMode::Off => {
+        Principal::User(name) if shared.security.mode != SecurityMode::Off => {
             serial.owned_by(ProducerOwner::User(name))
         }
         _ => serial,

@@ -69,7 +69,9 @@ async fn inspect<T: Send + 'static>(
     shared: Arc<Shared>,
     look: impl FnOnce(&Shared) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
-    let turn = Arc::clone(&shared.inspection_turn).lock_owned().await;
+    let turn = Arc::clone(&shared.telemetry.inspection_turn)
+        .lock_owned()
+        .await;
     let seen = spawn::blocking(move || {
         let _turn = turn;
         look(&shared)
@@ -165,7 +167,7 @@ mod tests {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let ((locked, is_locked), (release, is_released)) = (mpsc::channel(), mpsc::channel());
-        let health = Arc::clone(&shared.health);
+        let health = Arc::clone(&shared.cluster.health);
         // A scrape needs this lock, as it needs those that a hung write keeps.
         let holder = std::thread::spawn(move || {
             let _held = health.monitor();

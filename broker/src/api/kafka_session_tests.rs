@@ -163,7 +163,7 @@ async fn a_fetch_session_returns_only_partitions_with_records_changes_or_errors(
     let request = forgetting(scene.next(&[]), vec![1]);
     let last = scene.ask(&request).await;
     assert_eq!((outline(&last), last.session_id), (Vec::new(), 0));
-    let (count, size) = scene.shared().consumer_sessions.usage();
+    let (count, size) = scene.shared().replicas.consumer_sessions.usage();
     assert_eq!((count, size.partitions, size.bytes), (0, 0, 0));
     scene.broker.shutdown().await.unwrap();
 }

@@ -40,6 +40,7 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
     request.wait_ms_max = 300_000;
     let mut polls = Vec::new();
     for _ in 0..=shared
+        .resources
         .worker_pools
         .of(RequestClass::Consumers)
         .free_places()
@@ -70,7 +71,7 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     // Each piece of work blocks until its sender is dropped.
     let (mut blocked, mut releases) = (Vec::new(), Vec::new());
     for class in [RequestClass::Consumers, RequestClass::Lists] {
-        let pool = shared.worker_pools.of(class);
+        let pool = shared.resources.worker_pools.of(class);
         for _ in 0..pool.free_places() {
             let (release, released) = mpsc::channel::<()>();
             let mut work = Box::pin(pool.run(move || released.recv()));

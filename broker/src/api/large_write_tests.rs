@@ -66,7 +66,9 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let shared = world.shared();
     let groups = shared.coordinators.groups();
-    let shard = groups.of_id(GROUP, &shared.metadata.image()).unwrap();
+    let shard = groups
+        .of_id(GROUP, &shared.cluster.metadata.image())
+        .unwrap();
     let ((lock, is_locked), (release, is_released)) = (mpsc::channel(), mpsc::channel::<()>());
     let holder = std::thread::spawn(move || {
         shard.look(|_| {

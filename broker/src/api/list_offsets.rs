@@ -51,7 +51,7 @@ impl Handle for ListOffsetsRequest {
         let asker = Asker {
             connection: call.peer.connection,
             needs_final_offsets: false,
-            deadline: Instant::now() + call.shared.tier.reads.timeout.min(STORE_WAIT),
+            deadline: Instant::now() + call.shared.replicas.tier.reads.timeout.min(STORE_WAIT),
         };
         answer(self, call, asker)
     }
@@ -65,7 +65,7 @@ pub(crate) fn list_final_offsets(
     let asker = Asker {
         connection: call.peer.connection,
         needs_final_offsets: true,
-        deadline: Instant::now() + call.shared.tier.reads.timeout,
+        deadline: Instant::now() + call.shared.replicas.tier.reads.timeout,
     };
     answer(request, call, asker)
 }
@@ -89,7 +89,11 @@ async fn list(
 ) -> Result<ListOffsetsResponse, Refusal> {
     check(&request)?;
     let all = lookups(&request).map(|lookup| (lookup, asker));
-    let mut results = shared.disk_turns.run_all(&shared, &own, all, one).await?;
+    let mut results = shared
+        .replicas
+        .disk_turns
+        .run_all(&shared, &own, all, one)
+        .await?;
     let (loaded, mut watches) = (Arc::new(Notify::new()), HashMap::new());
     let mut is_over = false;
     while !is_over {
@@ -105,6 +109,7 @@ async fn list(
             for ((key, ..), _) in &open {
                 watches.entry(*key).or_insert_with(|| {
                     shared
+                        .replicas
                         .partitions
                         .online_one(*key)
                         .map(|one| one.watch(&loaded))
@@ -117,6 +122,7 @@ async fn list(
         is_over = began >= asker.deadline || shared.draining.is_cancelled();
         let again: Vec<_> = open.iter().map(|(lookup, _)| (*lookup, asker)).collect();
         let again = shared
+            .replicas
             .disk_turns
             .run_all(&shared, &own, again.into_iter(), one)
             .await?;
@@ -197,12 +203,12 @@ fn one(
     shared: &Shared,
     ((key, epoch, spec), asker): &(Lookup, Asker),
 ) -> ListOffsetsPartitionResult {
-    let found = shared.leader(*key, *epoch).and_then(|partition| {
+    let found = shared.replicas.leader(*key, *epoch).and_then(|partition| {
         let epoch = partition.leader_epoch();
         let found = find(shared, &partition, *spec, *asker)?;
         // Checked after the look-up, so that a broker that was paused in between returns nothing
         // stale.
-        if partition.leads_in() != Some(epoch) || !shared.lease.is_valid() {
+        if partition.leads_in() != Some(epoch) || !shared.cluster.lease.is_valid() {
             return Err(not_leader(&partition));
         }
         Ok((epoch, found))
@@ -275,23 +281,24 @@ fn find(
             trimmed.map_err(|error| storage_error::storage_refusal(partition, &error))?;
         }
         let from = from.max(start);
-        let stored =
-            match shared
-                .tier
-                .look_up(partition, wanted, from..local_start, asker.connection)
-            {
-                Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
-                Ok(stored) => stored,
-                // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
-                Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
-                    let manifest = shared.tier.manifests.cached(partition);
-                    return Ok((
-                        Some(from),
-                        manifest.and_then(|manifest| manifest.entry_at(from)?.newest),
-                    ));
-                }
-                Err(miss) => return Err(miss.into()),
-            };
+        let stored = match shared.replicas.tier.look_up(
+            partition,
+            wanted,
+            from..local_start,
+            asker.connection,
+        ) {
+            Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
+            Ok(stored) => stored,
+            // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
+            Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
+                let manifest = shared.replicas.tier.manifests.cached(partition);
+                return Ok((
+                    Some(from),
+                    manifest.and_then(|manifest| manifest.entry_at(from)?.newest),
+                ));
+            }
+            Err(miss) => return Err(miss.into()),
+        };
         let found = wanted
             .finish_in_log(partition, from, stored)
             .map_err(|error| storage_error::read_refusal(partition, &error))?;

@@ -80,8 +80,7 @@ enum Proof {
 
 /// Whether the client gets nothing until it has logged in.
 pub(crate) fn is_required(shared: &Shared, peer: &Peer) -> bool {
-    peer.caller.principal == Principal::Anonymous
-        && shared.config.security_mode() == SecurityMode::On
+    peer.caller.principal == Principal::Anonymous && shared.security.mode == SecurityMode::On
 }
 
 /// The mechanisms that this client may use. Those that send the secret itself need TLS.
@@ -89,7 +88,7 @@ pub(crate) fn mechanisms(shared: &Shared, peer: &Peer) -> Vec<Mechanism> {
     let is_offered = |mechanism: &Mechanism| match mechanism {
         Mechanism::Scram(_) => true,
         Mechanism::Plain => peer.is_encrypted && shared.config.login.plain == Switch::On,
-        Mechanism::OAuthBearer => peer.is_encrypted && shared.logins.provider.is_some(),
+        Mechanism::OAuthBearer => peer.is_encrypted && shared.security.logins.provider.is_some(),
     };
     Mechanism::ALL.into_iter().filter(is_offered).collect()
 }
@@ -190,7 +189,7 @@ impl Login {
         let Some(session) = &self.session else {
             return false;
         };
-        let applied = shared.quorum.applied();
+        let applied = shared.cluster.quorum.applied();
         let user = applied.image.security().identities().user(&session.user);
         match &session.proof {
             Proof::Password(keys) => user.and_then(|user| user.password(keys.hash)) != Some(keys),
@@ -204,7 +203,7 @@ impl Login {
 
 /// Keeps the keys of the identity provider current, if there is one. Runs until it is aborted.
 pub(crate) async fn keep_keys(shared: Arc<Shared>) {
-    if let Some(provider) = &shared.logins.provider {
+    if let Some(provider) = &shared.security.logins.provider {
         provider.keep_keys(&shared.metrics).await;
     }
 }

@@ -25,9 +25,9 @@ impl Handle for MetadataRequest {
 }
 
 fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> MetadataResponse {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     // A look at each replica would be half of the cost of a large response.
-    let may_be_offline = !is_on_worker_pool() || shared.partitions.offline_count() > 0;
+    let may_be_offline = !is_on_worker_pool() || shared.replicas.partitions.offline_count() > 0;
     let describe = |topic: &Arc<TopicImage>| described(shared, topic, may_be_offline);
     let mut seen = HashSet::new();
     let mut topics: Vec<TopicMetadata> = match &request.topics {
@@ -47,16 +47,16 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
             })
             .collect(),
     };
-    let mut controller = shared.quorum.leader();
+    let mut controller = shared.cluster.quorum.leader();
     if !knows_leaders(shared) {
         // The rest stays: clients need the other brokers, and operators the replicas, above all when the quorum is lost.
         for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             (partition.error, partition.leader) = (ErrorCode::NotLeader, None);
         }
-        controller = controller.filter(|node| *node != shared.node_id);
+        controller = controller.filter(|node| *node != shared.cluster.node_id);
     }
     MetadataResponse {
-        cluster_id: shared.cluster_id,
+        cluster_id: shared.cluster.cluster_id,
         controller,
         brokers: endpoints(shared, peer, &image).collect(),
         topics,
@@ -66,7 +66,7 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
 /// Whether this broker may tell clients who leads. One that is behind or cut off would keep them from the new leaders, unless
 /// it is the only broker: then nobody knows better.
 pub(crate) fn knows_leaders(shared: &Shared) -> bool {
-    shared.stance().guides_clients || shared.metadata.image().brokers().len() <= 1
+    shared.cluster.stance().guides_clients || shared.cluster.metadata.image().brokers().len() <= 1
 }
 
 /// The addresses of all active brokers.
@@ -95,7 +95,7 @@ pub(crate) fn reachable_host(
 ) -> String {
     let is_wildcard = || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     match local {
-        Some(local) if node_id == shared.node_id && is_wildcard() => {
+        Some(local) if node_id == shared.cluster.node_id && is_wildcard() => {
             local.ip().to_canonical().to_string()
         }
         _ => host.to_owned(),
@@ -111,12 +111,12 @@ fn described(shared: &Shared, topic: &TopicImage, may_be_offline: bool) -> Topic
         .map(|(partition, index)| {
             let id = PartitionId::new(index);
             // Only the local state of a replica is reported; other brokers report their own.
-            let is_here = partition.replicas.contains(&shared.node_id);
-            let is_leader = partition.leader == Some(shared.node_id);
+            let is_here = partition.replicas.contains(&shared.cluster.node_id);
+            let is_leader = partition.leader == Some(shared.cluster.node_id);
             let offline = may_be_offline
                 && is_here
                 && (is_leader || partition.replicas.len() == 1)
-                && match shared.partitions.get((topic.id, id)) {
+                && match shared.replicas.partitions.get((topic.id, id)) {
                     Some(Hosted::Online(found)) => found.offline_reason().is_some(),
                     Some(Hosted::Offline(_) | Hosted::Waiting(_)) | None => true,
                 };
@@ -171,8 +171,11 @@ mod tests {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         call(shared, &create_topic("a", 2, &[])).await;
-        let topic = shared.metadata.image().topic("a").unwrap().id;
-        let second = shared.partitions.online_one((topic, PartitionId::new(1)));
+        let topic = shared.cluster.metadata.image().topic("a").unwrap().id;
+        let second = shared
+            .replicas
+            .partitions
+            .online_one((topic, PartitionId::new(1)));
         let second = second.unwrap();
         second.quarantine("for the test".into());
         for names in [1, FEW_NAMES_BYTES] {

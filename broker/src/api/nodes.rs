@@ -18,7 +18,7 @@ pub(super) fn check_claim(
     peer: &Peer,
     named: Option<NodeId>,
 ) -> Result<(), Refusal> {
-    match (&peer.caller.principal, shared.config.security_mode()) {
+    match (&peer.caller.principal, shared.security.mode) {
         (Principal::Node(own), _) if named == Some(*own) => Ok(()),
         (Principal::Node(own), _) => Err(Refusal {
             code: ErrorCode::NotAuthorized,
@@ -41,9 +41,7 @@ pub(super) fn check_request(shared: &Shared, peer: &Peer, api: Api) -> Result<()
     match (&peer.caller.principal, api) {
         (Principal::Node(_), Api::Hello | Api::Discover | Api::RegisterBroker) => Ok(()),
         (Principal::Node(_), _) => check_not_removed(shared, &peer.caller.principal),
-        (_, Api::Discover | Api::JoinCluster)
-            if shared.config.security_mode() == SecurityMode::On =>
-        {
+        (_, Api::Discover | Api::JoinCluster) if shared.security.mode == SecurityMode::On => {
             Err(not_a_broker())
         }
         _ => Ok(()),
@@ -65,7 +63,7 @@ pub(super) fn check_not_removed(shared: &Shared, principal: &Principal) -> Resul
 
 /// Whether a certificate is that of a node that was removed from the cluster.
 pub(crate) fn is_removed(shared: &Shared, principal: &Principal) -> bool {
-    matches!(principal, Principal::Node(node) if shared.addresses.was_removed(*node))
+    matches!(principal, Principal::Node(node) if shared.cluster.addresses.was_removed(*node))
 }
 
 fn not_a_broker() -> Refusal {

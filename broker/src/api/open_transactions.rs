@@ -82,10 +82,10 @@ fn full() -> Refusal {
 }
 
 fn open(shared: &Shared, key: Key) -> Result<Vec<OpenTransaction>, Refusal> {
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     let open = partition.log().open_transactions(OF_PARTITION_MAX);
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
-    if partition.leads_in().is_none() || !shared.lease.is_valid() {
+    if partition.leads_in().is_none() || !shared.cluster.lease.is_valid() {
         return Err(not_leader(&partition));
     }
     let described = open.into_iter().map(|one| OpenTransaction {

@@ -64,7 +64,7 @@ pub(crate) struct Peer {
 impl Peer {
     /// Records the refusal of a request that has not got as far as the rule of its API.
     pub(crate) fn audit_refusal(&self, shared: &Shared, api: &'static str, reason: &str) {
-        shared.audit.count(Event {
+        shared.security.audit.count(Event {
             reason: Some(reason.to_owned()),
             ..Event::new(&self.caller, self.remote, api, Outcome::Refused)
         });

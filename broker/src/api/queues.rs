@@ -62,7 +62,7 @@ fn part(request: QueueRequest) -> (String, GroupRequest) {
 
 /// Whether this broker coordinates a queue with this name.
 pub(super) fn is_queue(shared: &Shared, name: &str) -> bool {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let shard = shared.coordinators.groups().of_id(name, &image);
     shard.is_ok_and(|shard| shard.look(|groups| groups.queues().exists(name)) == Some(true))
 }

@@ -13,7 +13,7 @@ use crate::shared::Shared;
 
 impl Handle for DescribeQuotasRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let quotas = image.security().quotas();
         call.now(DescribeQuotasResponse {
             quotas: quotas.iter().collect(),
@@ -33,7 +33,7 @@ impl Handle for MeasureStorageRequest {
 pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> MeasureStorageResponse {
     let places: BTreeMap<String, usize> = request.prefixes.iter().cloned().zip(0..).collect();
     let mut bytes = vec![0; request.prefixes.len()];
-    for partition in shared.partitions.online() {
+    for partition in shared.replicas.partitions.online() {
         let topic = partition.topic().as_str();
         if partition.leads_in().is_some() && !is_internal(topic) {
             for (_, place) in prefixes(&places, topic) {

@@ -10,7 +10,7 @@ use super::{Answer, Call, Handle};
 
 impl Handle for RaftAppendRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let quorum = Arc::clone(&call.shared.quorum);
+        let quorum = Arc::clone(&call.shared.cluster.quorum);
         let connection = Some(call.peer.connection);
         call.later(async move { quorum.on_append_over(connection, self).await })
     }
@@ -18,14 +18,14 @@ impl Handle for RaftAppendRequest {
 
 impl Handle for RaftVoteRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let quorum = Arc::clone(&call.shared.quorum);
+        let quorum = Arc::clone(&call.shared.cluster.quorum);
         call.later(async move { quorum.on_vote(self).await })
     }
 }
 
 impl Handle for RaftSnapshotRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let quorum = Arc::clone(&call.shared.quorum);
+        let quorum = Arc::clone(&call.shared.cluster.quorum);
         let connection = Some(call.peer.connection);
         call.later(async move { quorum.on_snapshot_over(connection, self).await })
     }
@@ -33,14 +33,14 @@ impl Handle for RaftSnapshotRequest {
 
 impl Handle for RaftProbeRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let quorum = Arc::clone(&call.shared.quorum);
+        let quorum = Arc::clone(&call.shared.cluster.quorum);
         call.later(async move { quorum.on_probe(&self) })
     }
 }
 
 impl Handle for RaftResignRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let quorum = Arc::clone(&call.shared.quorum);
+        let quorum = Arc::clone(&call.shared.cluster.quorum);
         call.later(async move { quorum.on_resign(&self) })
     }
 }

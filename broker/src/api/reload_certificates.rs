@@ -11,7 +11,7 @@ use crate::resources::spawn;
 
 impl Handle for ReloadCertificatesRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let certificates = call.shared.certificates.clone();
+        let certificates = call.shared.security.certificates.clone();
         let turn = std::sync::Arc::clone(&call.peer.disk_turn);
         call.later(async move {
             // One connection occupies one thread at most.

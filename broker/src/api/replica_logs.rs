@@ -6,8 +6,12 @@ use super::{Answer, Call, Handle};
 
 impl Handle for ReplicaLogsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let broker_epoch = call.shared.broker_epoch();
-        let logs = call.shared.partitions.replica_logs(&self, broker_epoch);
+        let broker_epoch = call.shared.membership.broker_epoch();
+        let logs = call
+            .shared
+            .replicas
+            .partitions
+            .replica_logs(&self, broker_epoch);
         call.now(logs)
     }
 }

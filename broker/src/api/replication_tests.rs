@@ -63,13 +63,13 @@ impl Broker {
 
     fn find(&self) -> Option<Arc<Partition>> {
         let key = (self.topic_id, PartitionId::new(0));
-        self.shared().partitions.online_one(key)
+        self.shared().replicas.partitions.online_one(key)
     }
 
     /// From now on it leads with a follower that is in sync, in an epoch of its own.
     fn lead_with_follower(&self) -> Arc<Partition> {
         let partition = self.find().unwrap();
-        let me = self.shared().node_id;
+        let me = self.shared().cluster.node_id;
         let replicas = [me, FOLLOWER].map(|node| {
             let view = ReplicaView {
                 epoch: Some(REGISTRATION),
@@ -109,7 +109,7 @@ impl Broker {
             returns: false,
         };
         call(self.shared(), &join).await;
-        self.shared().quorum.pretend_stored(FOLLOWER);
+        self.shared().cluster.quorum.pretend_stored(FOLLOWER);
         let register = RegisterBrokerRequest {
             node_id: FOLLOWER,
             directory,
@@ -126,9 +126,9 @@ impl Broker {
         };
         let registered = call(self.shared(), &register).await;
         let broker_epoch = registered.broker_epoch.unwrap();
-        let mut published = self.shared().metadata.watch();
+        let mut published = self.shared().cluster.metadata.watch();
         let is_known = || {
-            let image = self.shared().metadata.image();
+            let image = self.shared().cluster.metadata.image();
             let broker = image.broker(FOLLOWER);
             broker.is_some_and(|broker| broker.epoch() == Some(broker_epoch))
         };
@@ -194,7 +194,7 @@ async fn a_broker_whose_leader_lease_has_ended_returns_not_leader_to_clients() {
     assert_eq!(produced.error, ErrorCode::None);
     let fetched = broker.fetch(broker.consumer(0)).await;
     assert_eq!(fetched.error, ErrorCode::None);
-    let lease = &broker.shared().lease;
+    let lease = &broker.shared().cluster.lease;
     // Heartbeats give it back now and then.
     let mut refused = [false; 3];
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -222,14 +222,14 @@ async fn a_fetch_begun_with_an_expired_leader_lease_returns_not_leader_even_if_t
     let mut request = broker.consumer(0);
     (request.bytes_min, request.wait_ms_max) = (1, 60_000);
     for _ in 0..100 {
-        shared.lease.lapse();
+        shared.cluster.lease.lapse();
         let mut waiting = std::pin::pin!(broker.fetch(request.clone()));
         assert!(waiting.as_mut().now_or_never().is_none());
-        if shared.lease.is_valid() {
+        if shared.cluster.lease.is_valid() {
             // A heartbeat may have been answered before the read.
             continue;
         }
-        shared.lease.vouched(lease::BootTime::now());
+        shared.cluster.lease.vouched(lease::BootTime::now());
         // Ends the wait without another read.
         shared.draining.cancel();
         assert_eq!(waiting.await.error, ErrorCode::NotLeader);
@@ -249,14 +249,14 @@ async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorC
     };
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     for _ in 0..100 {
-        shared.lease.lapse();
+        shared.cluster.lease.lapse();
         let mut waiting = std::pin::pin!(acknowledged(shared, vec![wait.clone()], deadline));
         if let Some(failed) = waiting.as_mut().now_or_never() {
             assert!(failed.is_empty(), "only a heartbeat ends the wait at once");
             continue;
         }
         meanwhile();
-        shared.lease.vouched(lease::BootTime::now());
+        shared.cluster.lease.vouched(lease::BootTime::now());
         return waiting
             .await
             .iter()
@@ -273,7 +273,10 @@ async fn a_produce_interrupted_by_a_lapse_in_heartbeats_succeeds_only_if_leaders
     let errors = errors_after_lapse(&broker, || drop(broker.lead_with_follower())).await;
     assert_eq!(errors, [ErrorCode::NotLeader]);
     let shared = broker.shared();
-    let errors = errors_after_lapse(&broker, || shared.heartbeats.end(&shared.lease)).await;
+    let errors = errors_after_lapse(&broker, || {
+        shared.membership.heartbeats.end(&shared.cluster.lease)
+    })
+    .await;
     assert_eq!(errors, [ErrorCode::NotLeader]);
 }
 
@@ -650,11 +653,11 @@ fn check_hold(broker: &Broker, partition: &Partition) -> bool {
         appended.unwrap();
     };
     let append_patiently = || {
-        let gathering = shared.engine.gather();
+        let gathering = shared.replicas.engine.gather();
         append();
         gathering.allow_linger();
     };
-    let is_holding = || shared.engine.hold_followers().is_some();
+    let is_holding = || shared.replicas.engine.hold_followers().is_some();
     (0..8).for_each(|_| append_patiently());
     if !is_holding() {
         return false;
@@ -693,7 +696,7 @@ async fn a_crowd_holds_small_responses_to_followers_until_an_urgent_append() {
     let linger = Duration::from_millis(100);
     let broker = EmbeddedBroker::start_with(|config| config.storage.journal_linger_max = linger);
     let broker = Broker::with_topic(broker.await.unwrap(), "synced").await;
-    let engine = &broker.shared().engine;
+    let engine = &broker.shared().replicas.engine;
     if !engine.disk().suits_journal(engine.dir()) {
         eprintln!("skipped: the file system of the temporary directory gets no journal");
         return;

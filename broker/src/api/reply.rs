@@ -84,7 +84,7 @@ impl<R: Request> Reply<R> {
     /// The response.
     pub(super) fn ok(self, shared: &Shared, mut response: R::Response) -> Response {
         if let Some((origin, amend)) = self.amendment {
-            amend(&Rights::of(shared, &origin, R::API.name()), &mut response);
+            amend(&Rights::of(&shared, &origin, R::API.name()), &mut response);
         }
         let sender = match self.to {
             To::Client(sender) => sender,

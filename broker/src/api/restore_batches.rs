@@ -52,11 +52,12 @@ impl Handle for RestoreBatchesRequest {
                 return Err(error.into());
             }
             let mut stored = shared
+                .replicas
                 .disk_turns
                 .run_all(&shared, &own, read.into_iter(), read_back)
                 .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
-            if !shared.lease.is_valid() {
+            if !shared.cluster.lease.is_valid() {
                 return Err(AckError::LeaseExpired.into());
             }
             Ok(RestoreBatchesResponse { end, stored })
@@ -66,7 +67,9 @@ impl Handle for RestoreBatchesRequest {
 
 /// Returns the log end, and the condition under which it is committed.
 fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>, Offset), Refusal> {
-    let partition = shared.leader((request.topic_id, request.partition), None)?;
+    let partition = shared
+        .replicas
+        .leader((request.topic_id, request.partition), None)?;
     check_restoring(&partition, request.restore_id)?;
     check_lease(shared)?;
     // `max.message.bytes` may have been higher when the batches were written.
@@ -124,7 +127,7 @@ fn read_back(
     shared: &Shared,
     (key, from, end, reader): &(Key, Offset, Offset, u64),
 ) -> Result<Vec<StoredBatch>, Refusal> {
-    let partition = shared.leader(*key, None)?;
+    let partition = shared.replicas.leader(*key, None)?;
     let log = partition.log();
     let local = log
         .read(*from, *end, READ_BACK_BYTES)
@@ -133,6 +136,7 @@ fn read_back(
         Err(_) if (partition.log_start()..log.log_start()).contains(from) => {
             // The client asks again after a miss.
             match shared
+                .replicas
                 .tier
                 .read(&partition, *from, READ_BACK_BYTES, *reader)
             {

@@ -33,7 +33,12 @@ async fn create_with(shared: &Arc<Shared>, lock: &'static str) -> (TopicId, Arc<
     let configs = [(lock, "7"), ("cleanup.policy", "delete,compact")];
     let request = requests::create_topic("orders", 1, &configs);
     let topic_id = call(shared, &request).await.topics[0].topic_id.unwrap();
-    let led = || shared.leader((topic_id, PartitionId::ZERO), None).ok();
+    let led = || {
+        shared
+            .replicas
+            .leader((topic_id, PartitionId::ZERO), None)
+            .ok()
+    };
     until("the partition is led", || led().is_some()).await;
     (topic_id, led().unwrap())
 }

@@ -83,7 +83,8 @@ pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
 
 /// A small request can ask for all offsets of a group, which can have one for each partition of the cluster.
 pub(crate) fn may_fetch_many_offsets(shared: &Shared, frame: &Bytes) -> bool {
-    frame.len() > FEW_PARTITIONS_BYTES || have_many_partitions(shared.metadata.image().topics())
+    frame.len() > FEW_PARTITIONS_BYTES
+        || have_many_partitions(shared.cluster.metadata.image().topics())
 }
 
 /// `None` if the request for metadata is malformed.
@@ -91,7 +92,7 @@ fn asks_for_many(shared: &Shared, frame: &Bytes) -> Option<bool> {
     let mut input = Decoder::new(frame.clone()).limit_elements(FEW_NAMES_BYTES);
     let header = decode_request_header(&mut input).ok()?;
     let request: MetadataRequest = decode_body(input, header.version).ok()?;
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let Some(names) = request.topics else {
         return Some(have_many_partitions(image.topics()));
     };
@@ -206,10 +207,16 @@ mod tests {
         let shared = broker.running().shared();
         // Each list blocks until its sender is dropped.
         let (mut lists, mut releases) = (Vec::new(), Vec::new());
-        for _ in 0..shared.worker_pools.of(RequestClass::Lists).free_places() {
+        for _ in 0..shared
+            .resources
+            .worker_pools
+            .of(RequestClass::Lists)
+            .free_places()
+        {
             let (release, released) = mpsc::channel::<()>();
             let mut list = Box::pin(
                 shared
+                    .resources
                     .worker_pools
                     .of(RequestClass::Lists)
                     .run(move || released.recv()),
@@ -222,7 +229,14 @@ mod tests {
             lists.push(list);
             releases.push(release);
         }
-        assert_eq!(shared.worker_pools.of(RequestClass::Lists).free_places(), 0);
+        assert_eq!(
+            shared
+                .resources
+                .worker_pools
+                .of(RequestClass::Lists)
+                .free_places(),
+            0
+        );
         let topics = Some(vec!["orders".to_owned(); 1000]);
         let request = frame(&MetadataRequest { topics });
         assert!(is_survey(shared, &request));

@@ -35,7 +35,7 @@ impl Handle for DescribeTierRequest {
 
 /// Looks at every replica, which is too much for a network thread.
 pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierResponse {
-    let (tier, mut keepers) = (&shared.tier, shared.tier.keepers());
+    let (tier, mut keepers) = (&shared.replicas.tier, shared.replicas.tier.keepers());
     keepers.retain(|keeper| topic.is_none_or(|topic| topic == keeper.partition().topic_id()));
     keepers.sort_unstable_by_key(|keeper| keeper.partition().key());
     let store = &tier.any_host.store;
@@ -58,15 +58,22 @@ pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierR
 }
 
 fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
-    match shared.tier.host() {
-        Some(host) => host.store.problem().or_else(|| shared.tier.owner.problem()),
+    match shared.replicas.tier.host() {
+        Some(host) => host
+            .store
+            .problem()
+            .or_else(|| shared.replicas.tier.owner.problem()),
         None => is_needed.then(|| NO_STORE.to_owned()),
     }
 }
 
 pub(super) fn scrape(shared: &Shared) -> TierScrape {
-    let (tier, keepers, now) = (&shared.tier, shared.tier.keepers(), shared.clock.stamp());
-    let image = shared.metadata.image();
+    let (tier, keepers, now) = (
+        &shared.replicas.tier,
+        shared.replicas.tier.keepers(),
+        shared.clock.stamp(),
+    );
+    let image = shared.cluster.metadata.image();
     let recovering = image.topics().filter(|topic| topic.is_being_recovered());
     let mut scrape = TierScrape {
         counts: tier.any_host.store.counts(),
@@ -103,7 +110,7 @@ impl Handle for CheckTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            let runtime = shared.tier.runtime()?;
+            let runtime = shared.replicas.tier.runtime()?;
             let checked = spawn::returning(&runtime, check(shared, self)).await;
             checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
         })
@@ -111,9 +118,9 @@ impl Handle for CheckTierRequest {
 }
 
 async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, Refusal> {
-    let (tier, key) = (&shared.tier, (request.topic_id, request.partition));
+    let (tier, key) = (&shared.replicas.tier, (request.topic_id, request.partition));
     let unfit = |message: &str| refusal(ErrorCode::PreconditionFailed, message);
-    let partition = shared.leader(key, None)?;
+    let partition = shared.replicas.leader(key, None)?;
     if matches!(request.action, TierAction::GiveUp | TierAction::UseStore) {
         record_protection::check(&partition, "a repair that gives up records")?;
     }

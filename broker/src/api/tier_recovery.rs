@@ -22,7 +22,7 @@ impl Handle for RecoverTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            let runtime = shared.tier.runtime()?;
+            let runtime = shared.replicas.tier.runtime()?;
             let answered = spawn::returning(&runtime, take_step(shared, self)).await;
             answered.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
         })
@@ -48,7 +48,7 @@ async fn take_step(
     shared: Arc<Shared>,
     request: RecoverTierRequest,
 ) -> Result<RecoverTierResponse, Refusal> {
-    let (tier, name) = (&shared.tier, &request.name);
+    let (tier, name) = (&shared.replicas.tier, &request.name);
     let host = tier
         .host()
         .ok_or_else(|| refusal(ErrorCode::PreconditionFailed, NO_STORE))?;

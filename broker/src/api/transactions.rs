@@ -297,7 +297,7 @@ pub(super) async fn list(
     let begun: Vec<_> = begun.collect();
     let mut unavailable = not_begun(
         &leaders(now.image(), m::CoordinatorKind::Transaction),
-        shared.node_id,
+        shared.cluster.node_id,
         first_active(now.image()),
         &begun,
     );
@@ -334,7 +334,7 @@ pub(super) async fn list(
         listed.sort_unstable_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         listed.truncate(LISTED_MAX + 1);
     }
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return Err(not_coordinator());
     }
     let mut bytes = 0;

@@ -13,7 +13,12 @@ use crate::shared::heartbeats::Wish;
 
 impl Handle for ProbeLinkRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let probe = call.shared.health.monitor().on_probe(self.from, self.probe);
+        let probe = call
+            .shared
+            .cluster
+            .health
+            .monitor()
+            .on_probe(self.from, self.probe);
         call.now(ProbeLinkResponse { probe })
     }
 }
@@ -21,18 +26,18 @@ impl Handle for ProbeLinkRequest {
 impl Handle for WitnessRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = call.shared;
-        if shared.heartbeats.has_ended() || !shared.stance().sends_pings {
+        if shared.membership.heartbeats.has_ended() || !shared.cluster.stance().sends_pings {
             // With its epoch, the answer would be a sign of life of a broker that serves nothing.
             return call.now(answer(BrokerEpoch::ZERO, false));
         }
-        let broker_epoch = shared.broker_epoch();
+        let broker_epoch = shared.membership.broker_epoch();
         let subject = (self.subject, self.subject_epoch);
         let timeout_ms = u64::from(self.timeout_ms);
         let (session_ms, index) = (u64::from(self.session_ms), self.metadata_index);
-        let witness = Arc::clone(&shared.witness);
+        let witness = Arc::clone(&shared.membership.witness);
         if self.from == self.subject {
-            let is_stopping = shared.heartbeats.wished() == Wish::Stop;
-            let may_vouch = shared.lease.may_vouch(is_stopping);
+            let is_stopping = shared.membership.heartbeats.wished() == Wish::Stop;
+            let may_vouch = shared.cluster.lease.may_vouch(is_stopping);
             let agrees = witness.on_ping(subject, timeout_ms, session_ms, index, may_vouch);
             return call.now(answer(broker_epoch, agrees));
         }

@@ -58,7 +58,7 @@ pub(crate) fn write(
         arrivals,
         |place, key, epoch, write| {
             if !matches!(write, MarkerWrite::Batch(_, TransactionVersion::Two, _)) {
-                timeout = shared.peers.stretched(FIRST_COMMIT_TIMEOUT);
+                timeout = shared.cluster.peers.stretched(FIRST_COMMIT_TIMEOUT);
             }
             match write {
                 MarkerWrite::Batch(marker, version, decided) => {
@@ -80,7 +80,7 @@ pub(crate) fn write(
         for (place, refusal) in not_committed(&shared, waits, of_groups, deadline).await {
             markers::fail(&mut response, place, refusal);
         }
-        if !shared.lease.is_valid() {
+        if !shared.cluster.lease.is_valid() {
             let over = AckError::LeaseExpired.into();
             markers::fail_all(&mut response, &over);
         }
@@ -133,12 +133,12 @@ fn append(
     (decided, now): (Timestamp, Timestamp),
     place: Place,
 ) -> Result<Wait<Place>, Refusal> {
-    let partition = shared.leader(key, epoch)?;
+    let partition = shared.replicas.leader(key, epoch)?;
     check_not_internal(partition.topic())?;
     // A marker would take an offset that belongs to a record of the backup, or of the mirror's source.
     partition.check_live(ErrorCode::Busy)?;
     partition.check_not_mirror()?;
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         let message = "this broker's lease has expired";
         return Err(refusal(ErrorCode::NotLeader, message));
     }

@@ -122,11 +122,15 @@ mod tests {
         let brokers = [0, 1, 2].map(|index| cluster.broker(index).running().shared());
         let mut create = create_topic("orders", 6, &[]);
         create.topics[0].replicas = Some(3);
-        let created = brokers[0].controller_client.call(create, TIMEOUT).await;
+        let created = brokers[0]
+            .cluster
+            .controller_client
+            .call(create, TIMEOUT)
+            .await;
         assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
-        let controller = brokers[0].quorum.leader();
-        let victim = usize::from(controller == Some(brokers[0].node_id));
-        let dead = brokers[victim].node_id;
+        let controller = brokers[0].cluster.quorum.leader();
+        let victim = usize::from(controller == Some(brokers[0].cluster.node_id));
+        let dead = brokers[victim].cluster.node_id;
         cluster.kill(victim).await.unwrap();
 
         let shared = cluster.broker(2).running().shared();
@@ -135,14 +139,26 @@ mod tests {
             replicas: 2,
             validate_only: false,
         };
-        let set = shared.controller_client.call(lower, TIMEOUT).await.unwrap();
+        let set = shared
+            .cluster
+            .controller_client
+            .call(lower, TIMEOUT)
+            .await
+            .unwrap();
         assert_eq!(set.error, ErrorCode::None);
         let is_lowered = |image: &ClusterImage| {
             let topic = image.topic("orders");
             topic.is_some_and(|topic| topic.replicas == 2)
         };
-        assert!(shared.metadata.wait_for(&is_lowered, TIMEOUT).await);
-        for partition in &shared.metadata.image().topic("orders").unwrap().partitions {
+        assert!(shared.cluster.metadata.wait_for(&is_lowered, TIMEOUT).await);
+        for partition in &shared
+            .cluster
+            .metadata
+            .image()
+            .topic("orders")
+            .unwrap()
+            .partitions
+        {
             assert!(!partition.target().contains(&dead), "{partition:?}");
         }
         cluster.shutdown().await.unwrap();

@@ -198,7 +198,7 @@ fn filter(wanted: DeleteAclsFilter) -> AclFilter {
 /// The message for a broker that checks no rules. Tools must not report rules as in force there.
 fn disabled(call: &Call<'_>) -> Option<String> {
     let message = "security.mode is off, so no rules are checked; `highwater acl` prepares rules for a cluster that is to be secured";
-    (call.shared.config.security_mode() == SecurityMode::Off).then(|| message.to_owned())
+    (call.shared.security.mode == SecurityMode::Off).then(|| message.to_owned())
 }
 
 impl Translate for DescribeAclsRequest {

@@ -117,10 +117,10 @@ pub(super) fn describe(
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
     let shared = &handlers.shared;
     let node_id = node_named(name)?;
-    if node_id.is_some_and(|node_id| node_id != shared.node_id) {
+    if node_id.is_some_and(|node_id| node_id != shared.cluster.node_id) {
         let message = format!(
             "this is broker {}: ask broker {name} for its settings",
-            shared.node_id
+            shared.cluster.node_id
         );
         return Err((INVALID_REQUEST, message));
     }
@@ -177,7 +177,7 @@ fn read_only(config_type: i8, own: DescribeConfigsSynonym) -> DescribeConfigsRes
 
 /// The throttles that are in force for a node, or that are set for every broker.
 fn throttles(shared: &Shared, node_id: Option<NodeId>) -> Vec<DescribeConfigsResourceResult> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let described = THROTTLES.into_iter().filter_map(|(name, kind)| {
         let stored = |of: Option<NodeId>, source: i8| {
             let rate = image.throttles().stored(of, kind)?;
@@ -202,8 +202,11 @@ fn throttles(shared: &Shared, node_id: Option<NodeId>) -> Vec<DescribeConfigsRes
 /// The settings that have a counterpart in the broker's configuration.
 fn configured(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     // What `auto` means for a topic that is created now.
-    let (image, topics) = (shared.metadata.image(), shared.topic_settings());
-    let config = &shared.agreed().config;
+    let (image, topics) = (
+        shared.cluster.metadata.image(),
+        shared.replicas.topic_settings(),
+    );
+    let config = &shared.replicas.agreed().config;
     let replicas = topics.replicas_default(&image);
     let isr_min = topics.isr_min(&config.topic_defaults, replicas);
     let defaults = BrokerConfig::default();
@@ -261,29 +264,38 @@ fn facts(handlers: &Handlers) -> Vec<DescribeConfigsResourceResult> {
     let listeners = shared.config.kafka.listeners.clone().unwrap_or_default();
     let advertised = listeners.iter().filter_map(|listener| {
         let (name, _) = KafkaConfig::split(listener);
-        let told = shared.listeners.iter().find(|told| told.name == name)?;
-        let host = reachable_host(shared, handlers.peer.local, shared.node_id, &told.host);
+        let told = shared
+            .membership
+            .listeners
+            .iter()
+            .find(|told| told.name == name)?;
+        let host = reachable_host(
+            shared,
+            handlers.peer.local,
+            shared.cluster.node_id,
+            &told.host,
+        );
         Some(format!("{name}://{}", address(&host, told.port)))
     });
     let advertised: Vec<_> = advertised.collect();
-    let authorizer = if shared.config.security_mode() == SecurityMode::Off {
+    let authorizer = if shared.security.mode == SecurityMode::Off {
         ""
     } else {
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     };
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let (offsets, _) = replicas_and_minimum(&image, InternalTopic::Offsets);
     let (states, states_min) = replicas_and_minimum(&image, InternalTopic::Transactions);
-    let deletes_topics = shared.agreed().config.deletes_topics;
+    let deletes_topics = shared.replicas.agreed().config.deletes_topics;
     let data_dir = shared.config.data_dir.display().to_string();
     let facts = [
         ("advertised.listeners", STRING, advertised.join(",")),
         ("authorizer.class.name", STRING, authorizer.to_owned()),
-        ("broker.id", INT, shared.node_id.to_string()),
+        ("broker.id", INT, shared.cluster.node_id.to_string()),
         ("delete.topic.enable", BOOLEAN, deletes_topics.to_string()),
         ("listeners", STRING, listeners.join(",")),
         ("log.dirs", STRING, data_dir),
-        ("node.id", INT, shared.node_id.to_string()),
+        ("node.id", INT, shared.cluster.node_id.to_string()),
         (
             "offsets.topic.replication.factor",
             SHORT,

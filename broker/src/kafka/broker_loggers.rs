@@ -105,7 +105,7 @@ fn check(handlers: &Handlers, operation: AclOperation, broker: &str) -> Result<(
         let checked = handlers.rights().check(operation, CLUSTER);
         checked.map_err(|refusal| (CLUSTER_AUTHORIZATION_FAILED, refusal.message))?;
     }
-    let own = handlers.shared.node_id.to_string();
+    let own = handlers.shared.cluster.node_id.to_string();
     if broker != own {
         let message = format!(
             "this is broker {own}: ask broker {:?} for its loggers",

@@ -61,7 +61,7 @@ pub(super) fn endpoints_with_failed(
     entrance: &Entrance,
     within: Duration,
 ) -> Vec<Endpoint> {
-    let has_failed = |node_id| shared.metadata.has_failed_within(node_id, within);
+    let has_failed = |node_id| shared.cluster.metadata.has_failed_within(node_id, within);
     endpoints_with(shared, entrance, has_failed)
 }
 
@@ -71,7 +71,7 @@ fn endpoints_with(
     entrance: &Entrance,
     is_listed: impl Fn(NodeId) -> bool,
 ) -> Vec<Endpoint> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let brokers = image.brokers();
     let brokers = brokers.filter(|(node_id, broker)| broker.is_active() || is_listed(*node_id));
     let endpoints = brokers.filter_map(|(node_id, broker)| {
@@ -130,8 +130,8 @@ impl Translate for DescribeClusterRequest {
             is_fenced: !broker.is_active,
         });
         let mut response = DescribeClusterResponse {
-            cluster_id: kafka_cluster_id(call.shared.cluster_id),
-            controller_id: node_number(call.shared.node_id),
+            cluster_id: kafka_cluster_id(call.shared.cluster.cluster_id),
+            controller_id: node_number(call.shared.cluster.node_id),
             brokers: brokers.collect(),
             ..DescribeClusterResponse::default()
         };
@@ -155,7 +155,7 @@ impl Translate for DescribeLogDirsRequest {
             wanted
         });
         let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
-        for replica in call.shared.replica_sizes() {
+        for replica in call.shared.replicas.replica_sizes() {
             let partition_index = i32::try_from(replica.partition.get()).unwrap_or(i32::MAX);
             let is_wanted = wanted.as_ref().is_none_or(|wanted| {
                 let of_topic = wanted.get(replica.topic.as_str());
@@ -179,7 +179,7 @@ impl Translate for DescribeLogDirsRequest {
                 }),
             }
         }
-        let disk = &call.shared.disk;
+        let disk = &call.shared.replicas.disk;
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let response = DescribeLogDirsResponse {
             error_code: NONE,

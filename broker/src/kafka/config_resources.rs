@@ -39,7 +39,7 @@ impl Deferred for ListConfigResourcesRequest {
             response.config_resources.extend(brokers);
         }
         if wanted.contains(&TOPIC) {
-            let image = handlers.shared.metadata.image();
+            let image = handlers.shared.cluster.metadata.image();
             let names = image.topics().map(|topic| topic.name.as_str());
             let names = names.filter(|name| !is_internal(name));
             let topics = names.map(|name| ConfigResource {
@@ -49,7 +49,7 @@ impl Deferred for ListConfigResourcesRequest {
             response.config_resources.extend(topics);
         }
         if wanted.contains(&GROUP) {
-            let cluster = ClusterClient::for_kafka(&handlers.shared);
+            let cluster = ClusterClient::for_request(&handlers.shared);
             let request = ListQueuesRequest {
                 with_reserved: true,
             };

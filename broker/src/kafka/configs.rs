@@ -159,7 +159,7 @@ fn of_existing(
     name: &str,
     natives: &[m::ConfigDescription],
 ) -> Vec<DescribeConfigsResourceResult> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     match image.topic(name) {
         Some(topic) => described(natives, &topic.configs, topic.isr_min),
         None => described(natives, &BTreeMap::new(), 1),
@@ -172,7 +172,7 @@ pub(super) fn of_planned(
     mut entries: Vec<m::ConfigEntry>,
     replicas: u16,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let settings = shared.topic_settings();
+    let settings = shared.replicas.topic_settings();
     // The controller has accepted them, but its defaults may differ from this broker's.
     let Ok(config) = settings.complete_new(&mut entries) else {
         return Vec::new();
@@ -423,13 +423,17 @@ pub(super) fn changes<'a>(
     replaces: bool,
 ) -> Result<Vec<m::ConfigChange>, Refused> {
     let invalid = |message: String| (INVALID_CONFIG, message);
-    let (image, none) = (shared.metadata.image(), BTreeMap::new());
+    let (image, none) = (shared.cluster.metadata.image(), BTreeMap::new());
     let (own, now) = match image.topic(topic) {
         Some(topic) => (
             &topic.configs,
-            shared.topic_settings().in_force(&topic.configs).tiered,
+            shared
+                .replicas
+                .topic_settings()
+                .in_force(&topic.configs)
+                .tiered,
         ),
-        None => (&none, shared.agreed().config.topic_defaults.tiered),
+        None => (&none, shared.replicas.agreed().config.topic_defaults.tiered),
     };
     // `tier.store = auto` does not count: a tool's habit must not keep a single broker from becoming a cluster.
     let may_tier = shared.config.tier.store.is_some() || now != Tiered::Off;

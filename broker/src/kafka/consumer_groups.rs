@@ -69,7 +69,7 @@ pub(super) fn described_assignment(
     shared: &Shared,
     topics: &[m::PartitionsOfTopic],
 ) -> DescribedAssignment {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let topics = topics.iter().filter_map(|topic| {
         Some(DescribedPartitions {
             topic_id: uuid(topic.topic_id),

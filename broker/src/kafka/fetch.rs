@@ -45,7 +45,10 @@ const TOPIC_IDS_FROM: i16 = 13;
 impl Translate for FetchRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let (shared, to, entrance) = (call.shared, call.to, call.entrance());
-        let (sessions, principal) = (&shared.consumer_sessions, &call.peer.caller.principal);
+        let (sessions, principal) = (
+            &shared.replicas.consumer_sessions,
+            &call.peer.caller.principal,
+        );
         if self.session_epoch == NO_SESSION {
             sessions.close(self.session_id, principal);
             return without_session(shared, call.reader(), to, entrance, self)
@@ -244,7 +247,7 @@ fn encode_topic(
     let partitions = topic.partitions.into_iter().map(|result| {
         // A deletion ends the leadership, and so wakes waiting fetches, before the metadata that requests see has changed.
         // Clients must not look for another leader then.
-        let was_deleted = |id| shared.quorum.applied().image.was_deleted(id);
+        let was_deleted = |id| shared.cluster.quorum.applied().image.was_deleted(id);
         if result.error == ErrorCode::NotLeader && topic.id.is_some_and(was_deleted) {
             return encode_error(to, result.partition, ErrorCode::UnknownTopicId);
         }

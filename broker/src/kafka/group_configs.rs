@@ -72,7 +72,7 @@ fn cluster(
     if group.is_empty() {
         return Err((INVALID_REQUEST, "the group must have a name".to_owned()));
     }
-    ClusterClient::for_kafka(&handlers.shared)
+    ClusterClient::for_request(&handlers.shared)
         .on_behalf_of(&handlers.shared, handlers.origin.clone())
         .map_err(|refusal| refused(handlers, refusal))
 }
@@ -102,7 +102,7 @@ pub(super) async fn describe(
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refused> {
     let cluster = cluster(handlers, AclOperation::DescribeConfigs, group)?;
     if matches!(keys, Some([key]) if key == NATIVE_PORT) {
-        let listeners = handlers.shared.listeners.iter();
+        let listeners = handlers.shared.membership.listeners.iter();
         let native = listeners.filter(|one| one.name == m::Listener::CLIENTS);
         let doc = "The port at which this broker shows all the state of a queue.";
         let entries = native.map(|one| entry(NATIVE_PORT, one.port.to_string(), DEFAULT, 3, doc));

@@ -54,7 +54,7 @@ pub(super) fn remove_invalid(
     handlers: &Handlers,
     plan: &mut Plan<Committed>,
 ) -> Vec<(usize, i32, i16)> {
-    let image = handlers.shared.metadata.image();
+    let image = handlers.shared.cluster.metadata.image();
     let missing = plan.remove_missing(&image).into_iter();
     let missing = missing.map(|(topic, index)| (topic, index, UNKNOWN_TOPIC_OR_PARTITION));
     let too_large = plan.remove(|topic, _, committed| {
@@ -308,7 +308,7 @@ async fn fetch(
     group: OffsetFetchRequestGroup,
     stable_only: bool,
 ) -> OffsetFetchResponseGroup {
-    let image = handlers.shared.metadata.image();
+    let image = handlers.shared.cluster.metadata.image();
     let plan = group.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.into_iter();
@@ -434,7 +434,7 @@ impl Translate for OffsetDeleteRequest {
             (Topic::named(topic.name), partitions)
         });
         let mut plan = call.plan(Use::Translated(m::AclOperation::Read), topics);
-        let missing = plan.remove_missing(&call.shared.metadata.image());
+        let missing = plan.remove_missing(&call.shared.cluster.metadata.image());
         let request = m::OffsetDeleteRequest {
             group_id: self.group_id,
             topics: plan.partitions(),
@@ -504,7 +504,7 @@ mod tests {
         };
         let before = world.state();
         let answer = {
-            let gathering = world.shared().engine.gather();
+            let gathering = world.shared().replicas.engine.gather();
             gathering.allow_linger();
             let sender = peer(administrator(), None);
             let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));

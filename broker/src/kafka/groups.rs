@@ -607,7 +607,7 @@ async fn describe_consumers(
             message: group.message.unwrap_or_default(),
         });
     }
-    let image = handlers.shared.metadata.image();
+    let image = handlers.shared.cluster.metadata.image();
     let members = group
         .members
         .into_iter()

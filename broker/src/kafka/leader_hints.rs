@@ -36,10 +36,10 @@ pub(super) fn name_leaders<'a>(
     if partitions.peek().is_none() || !knows_leaders(shared) {
         return Vec::new();
     }
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let mut leaders = BTreeSet::new();
     for moved in partitions {
-        if let Some(leader) = find(&image, shared.node_id, &moved) {
+        if let Some(leader) = find(&image, shared.cluster.node_id, &moved) {
             leaders.insert(leader.leader_id);
             *moved.leader = leader;
         }

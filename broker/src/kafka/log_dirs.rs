@@ -19,7 +19,7 @@ use crate::shared::Shared;
 
 impl Translate for AlterReplicaLogDirsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let own = call.shared.config.data_dir.display().to_string();
         let response = results(&self, |path, topic, index| {
             if path != own {
@@ -36,12 +36,14 @@ fn replica_code(shared: &Shared, image: &ClusterImage, topic: &str, index: i32) 
     let topic = image.topic(topic)?;
     let partition = PartitionId::new(u32::try_from(index).ok()?);
     topic.partition(partition)?;
-    Some(match shared.partitions.get((topic.id, partition)) {
-        Some(Hosted::Online(replica)) if replica.offline_reason().is_none() => NONE,
-        Some(Hosted::Online(_) | Hosted::Offline(_)) => KAFKA_STORAGE_ERROR,
-        // kafka-reassign-partitions retries this code until the new replica exists.
-        Some(Hosted::Waiting(_)) | None => REPLICA_NOT_AVAILABLE,
-    })
+    Some(
+        match shared.replicas.partitions.get((topic.id, partition)) {
+            Some(Hosted::Online(replica)) if replica.offline_reason().is_none() => NONE,
+            Some(Hosted::Online(_) | Hosted::Offline(_)) => KAFKA_STORAGE_ERROR,
+            // kafka-reassign-partitions retries this code until the new replica exists.
+            Some(Hosted::Waiting(_)) | None => REPLICA_NOT_AVAILABLE,
+        },
+    )
 }
 
 /// The response with the code for each directory, topic and partition. Of repeated partitions, the last one counts.

@@ -80,7 +80,7 @@ enum Asked {
 async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataResponse {
     let shared = &handlers.shared;
     let asked = request.topics.map(|topics| {
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         let asked = topics.into_iter().map(|topic| match topic.name {
             // Java's clients send an empty name with an id.
             Some(name) if topic.topic_id.is_nil() => Asked::Name(name),
@@ -136,9 +136,9 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
     });
     MetadataResponse {
         brokers: brokers.collect(),
-        cluster_id: Some(kafka_cluster_id(shared.cluster_id)),
+        cluster_id: Some(kafka_cluster_id(shared.cluster.cluster_id)),
         // Every broker passes requests on to the controller.
-        controller_id: node_number(shared.node_id),
+        controller_id: node_number(shared.cluster.node_id),
         topics,
         ..MetadataResponse::default()
     }
@@ -150,11 +150,14 @@ const LOGS_MAX: Duration = Duration::from_secs(10);
 /// Waits for topics that are in the metadata log, but not in the published image yet. A client may know them from another
 /// broker. If it leads a classic group and hears that they are unknown, it assigns nothing until its next refresh, minutes later.
 pub(super) async fn wait_for_new_topics(shared: &Shared, names: &[String]) {
-    let (published, applied) = (shared.metadata.image(), shared.quorum.applied());
+    let (published, applied) = (
+        shared.cluster.metadata.image(),
+        shared.cluster.quorum.applied(),
+    );
     let is_new =
         |name: &String| published.topic(name).is_none() && applied.image.topic(name).is_some();
     if names.iter().any(is_new) {
-        let (mut index, wanted) = (shared.metadata.watch(), applied.index);
+        let (mut index, wanted) = (shared.cluster.metadata.watch(), applied.index);
         let _ = timeout(LOGS_MAX, index.wait_for(|index| *index >= wanted)).await;
     }
 }
@@ -172,7 +175,7 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
     if shared.config.kafka.creates_topics == Switch::Off {
         return Vec::new();
     }
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let missing = names.iter().filter(|name| {
         let resource = (m::ResourceKind::Topic, name.as_str());
         image.topic(name).is_none()
@@ -313,12 +316,16 @@ mod tests {
     async fn metadata_responses_keep_listing_a_crashed_broker_for_a_short_time() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
-        let (index, image) = shared.metadata.with_index();
+        let (index, image) = shared.cluster.metadata.with_index();
         let entrance = Entrance::of(&Peer::default(), &KafkaConnection::new("kafka"));
         let change = |fenced, shutting_down| {
-            let broker_epoch = image.broker(shared.node_id).unwrap().epoch().unwrap();
+            let broker_epoch = image
+                .broker(shared.cluster.node_id)
+                .unwrap()
+                .epoch()
+                .unwrap();
             let changed = MetadataRecord::BrokerChanged {
-                node_id: shared.node_id,
+                node_id: shared.cluster.node_id,
                 broker_epoch,
                 fenced,
                 shutting_down,
@@ -327,7 +334,7 @@ mod tests {
             };
             let mut next = (*image).clone();
             next.apply(&changed).unwrap();
-            shared.metadata.publish(index, Arc::new(next));
+            shared.cluster.metadata.publish(index, Arc::new(next));
             [Duration::ZERO, Duration::MAX]
                 .map(|within| endpoints_with_failed(shared, &entrance, within).len())
         };
@@ -335,7 +342,7 @@ mod tests {
         assert_eq!(change(true, false), [0, 0], "after a controlled shutdown");
         assert_eq!(change(false, false), [1, 1]);
         assert_eq!(change(true, false), [0, 1]);
-        shared.metadata.publish(index, image);
+        shared.cluster.metadata.publish(index, image);
         broker.shutdown().await.unwrap();
     }
 
@@ -345,10 +352,10 @@ mod tests {
     async fn metadata_returns_no_error_for_a_topic_that_is_still_being_created() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
-        let (index_before, before) = shared.metadata.with_index();
+        let (index_before, before) = shared.cluster.metadata.with_index();
         create(shared, "delete").await;
-        let (index, image) = shared.metadata.with_index();
-        shared.metadata.publish(index_before, before);
+        let (index, image) = shared.cluster.metadata.with_index();
+        shared.cluster.metadata.publish(index_before, before);
 
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
@@ -364,7 +371,7 @@ mod tests {
         };
         let mut answer = answer.into_future();
         let early = answer.as_mut().now_or_never();
-        shared.metadata.publish(index, image);
+        shared.cluster.metadata.publish(index, image);
         let answer = match early {
             Some(answer) => answer,
             None => answer.await,

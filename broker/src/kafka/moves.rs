@@ -94,7 +94,7 @@ impl Translate for ElectLeadersRequest {
             partitions.collect::<Vec<_>>()
         });
         let is_preferred = self.election_type == 0;
-        let applied = call.shared.quorum.applied();
+        let applied = call.shared.cluster.quorum.applied();
         // In the order of the results. A request for all partitions has results only for those whose leader changes.
         let settled = asked.iter().flatten();
         let settled = settled.map(|at| is_settled(&applied.image, at, is_preferred));
@@ -172,7 +172,7 @@ impl Translate for AlterPartitionReassignmentsRequest {
                 }
             })
         });
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let changes_count = |wanted: &m::ReplicaMove| {
             let now = image.topic(&wanted.topic)?.partition(wanted.partition)?;
             Some(wanted.replicas.as_ref()?.len() != now.target().len())

@@ -61,7 +61,10 @@ impl Lookup {
         partition_index: i32,
         (topic_id, found): &Found,
     ) -> ListOffsetsPartitionResponse {
-        let here = shared.partitions.online_one((*topic_id, found.partition));
+        let here = shared
+            .replicas
+            .partitions
+            .online_one((*topic_id, found.partition));
         let pointer = here.as_ref().and_then(|here| here.tier());
         let pointer = pointer.filter(|pointer| pointer.has_records());
         let offset = match self.timestamp {
@@ -77,11 +80,20 @@ impl Lookup {
             None => pointer?.last_epoch,
             // In a later epoch, the offset may be that of another record.
             _ => {
-                let led = shared.leader((*topic_id, found.partition), Some(found.leader_epoch));
+                let led = shared
+                    .replicas
+                    .leader((*topic_id, found.partition), Some(found.leader_epoch));
                 let led = led.ok()?;
                 // The log start must be known while the store is down, so nothing is loaded for its epoch. Without one, clients
                 // take it from the first batch that they fetch.
-                let stored = || shared.tier.manifests.cached(&led)?.epoch_at(offset);
+                let stored = || {
+                    shared
+                        .replicas
+                        .tier
+                        .manifests
+                        .cached(&led)?
+                        .epoch_at(offset)
+                };
                 led.log().epoch_at(offset).or_else(stored)
             }
         });

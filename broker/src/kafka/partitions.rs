@@ -124,7 +124,7 @@ impl Call<'_> {
         used: Use,
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Plan<P> {
-        let image = self.shared.metadata.published().load();
+        let image = self.shared.cluster.metadata.published().load();
         Plan::new(&image, (&self.rights(), used), topics)
     }
 }
@@ -136,7 +136,7 @@ impl Handlers {
         used: Use,
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Plan<P> {
-        let image = self.shared.metadata.image();
+        let image = self.shared.cluster.metadata.image();
         Plan::new(&image, (&self.rights(), used), topics)
     }
 }

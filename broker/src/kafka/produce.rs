@@ -232,8 +232,10 @@ fn log_start(shared: &Shared, topic: &TopicRef, partition: PartitionId, error: E
         | ErrorCode::InvalidProducerEpoch
         | ErrorCode::InvalidTransactionState
         | ErrorCode::Internal => {
-            let id = topic.find(&shared.metadata.image()).map(|topic| topic.id);
-            let led = id.and_then(|id| shared.leader((id, partition), None).ok());
+            let id = topic
+                .find(&shared.cluster.metadata.image())
+                .map(|topic| topic.id);
+            let led = id.and_then(|id| shared.replicas.leader((id, partition), None).ok());
             led.map_or(-1, |led| offset_number(led.log().log_start()))
         }
         _ => -1,

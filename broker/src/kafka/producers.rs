@@ -23,7 +23,10 @@ type Found = (TopicId, m::OpenTransactionsPartition);
 
 /// Highwater's own response has neither sequence numbers nor coordinators, so those come from the log.
 fn described(shared: &Shared, (topic_id, found): &Found) -> Vec<ProducerState> {
-    let here = shared.partitions.online_one((*topic_id, found.partition));
+    let here = shared
+        .replicas
+        .partitions
+        .online_one((*topic_id, found.partition));
     let here = here.filter(|_| !found.transactions.is_empty());
     let logged = here.map(|here| here.log().open_transactions(found.transactions.len()));
     let logged = logged.unwrap_or_default();

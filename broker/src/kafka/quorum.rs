@@ -54,7 +54,10 @@ fn unknown(topic: QuorumTopic) -> TopicData {
 }
 
 fn described(shared: &Shared, quorum: &m::DescribeQuorumResponse) -> DescribeQuorumResponse {
-    let (image, now) = (shared.metadata.image(), shared.clock.of_machine().millis());
+    let (image, now) = (
+        shared.cluster.metadata.image(),
+        shared.clock.of_machine().millis(),
+    );
     // The leader keeps no times for its followers. It knows only who has the whole log now.
     let now_if = |is_so: bool| if is_so { now } else { -1 };
     let state = |member: &m::QuorumMember| ReplicaState {

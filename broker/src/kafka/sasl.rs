@@ -29,7 +29,7 @@ pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
         _ if login::is_required(shared, peer) => {
             if let Some(remote) = peer.remote {
                 let reason = "it has not logged in; it needs SASL in security.protocol and a user, or a certificate";
-                shared.foreign.note(remote, &reason);
+                shared.telemetry.foreign.note(remote, &reason);
             }
             false
         }
@@ -51,7 +51,7 @@ impl Translate for SaslHandshakeRequest {
             Err(refusal) => {
                 if let Some(remote) = call.peer.remote {
                     let reason = format!("its SASL mechanism is refused: {}", refusal.message);
-                    call.shared.foreign.note(remote, &reason);
+                    call.shared.telemetry.foreign.note(remote, &reason);
                 }
                 UNSUPPORTED_SASL_MECHANISM
             }

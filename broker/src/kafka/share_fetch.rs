@@ -166,7 +166,7 @@ impl Exchange {
             member: member_id.clone(),
         };
         let (sessions, own) = (
-            &call.shared.share_sessions,
+            &call.shared.coordinators.share_sessions,
             &mut call.connection.share_sessions,
         );
         let advanced = sessions.advance(own, key, epoch, |partitions| {

@@ -32,7 +32,7 @@ fn find(
     if handlers.rights().check(operation, resource).is_err() {
         return (Err(TOPIC_AUTHORIZATION_FAILED), Uuid::nil());
     }
-    match handlers.shared.metadata.image().topic(name) {
+    match handlers.shared.cluster.metadata.image().topic(name) {
         Some(topic) => (Ok(Arc::clone(topic)), uuid(topic.id)),
         None => (Err(UNKNOWN_TOPIC_OR_PARTITION), Uuid::nil()),
     }
@@ -71,7 +71,7 @@ async fn starts(handlers: &Handlers, partitions: Vec<m::QueuePartitionDescriptio
             lookups.push(((one.at.topic_id, one.at.partition), m::OffsetSpec::Latest));
         }
     }
-    let cluster = ClusterClient::for_kafka(&handlers.shared);
+    let cluster = ClusterClient::for_request(&handlers.shared);
     let mut ends = cluster.list_offsets(&lookups).await.into_iter();
     let starts = partitions.into_iter().map(|one| {
         let report = one.report;
@@ -91,7 +91,7 @@ fn described(
     starts: &Starts,
 ) -> Vec<describe::TopicResult> {
     let topics = topics.unwrap_or_else(|| {
-        let image = handlers.shared.metadata.image();
+        let image = handlers.shared.cluster.metadata.image();
         let all: Vec<_> = starts.keys().collect();
         let topics = all.chunk_by(|a, b| a.topic_id == b.topic_id);
         let topics = topics.filter_map(|of_topic| {

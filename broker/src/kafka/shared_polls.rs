@@ -173,12 +173,12 @@ impl SharedPoll {
     }
 
     fn checks_rights(&self) -> bool {
-        self.shared.config.security_mode() != SecurityMode::Off
+        self.shared.security.mode != SecurityMode::Off
     }
 
     /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
     fn readable_topics(&self, rights: &Rights<'_>) -> Option<Vec<TopicId>> {
-        let image = self.shared.metadata.published().load();
+        let image = self.shared.cluster.metadata.published().load();
         let find = |asked: &FetchTopic| {
             readable(
                 &image,
@@ -266,7 +266,7 @@ impl Guest {
         let delivery = original.delivery()?;
         let response = original.for_other_fetch(to.correlation_id)?;
         // The broker may have been suspended since the host's check.
-        if !shared.lease.is_valid() || !self.poll.authorizes(&self.reader.origin) {
+        if !shared.cluster.lease.is_valid() || !self.poll.authorizes(&self.reader.origin) {
             return None;
         }
         shared.metrics.delivered(delivery);

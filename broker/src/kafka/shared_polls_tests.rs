@@ -53,7 +53,7 @@ impl Sent {
 
 /// A fetch of the next record, which waits longer than a test does.
 fn at_tail(world: &World) -> FetchRequest {
-    let partitions = world.shared().partitions.online();
+    let partitions = world.shared().replicas.partitions.online();
     let partition = partitions
         .iter()
         .find(|one| one.topic_id() == world.topic_id);
@@ -243,7 +243,7 @@ async fn a_shared_response_is_not_sent_after_the_lease_has_ended() {
     // A heartbeat can renew the lease for a guest, but not for every one.
     let mut outcomes = Vec::new();
     for guest in guests {
-        world.shared().lease.end();
+        world.shared().cluster.lease.end();
         outcomes.push(guest.outcome().await);
     }
     assert!(outcomes.contains(&(NOT_LEADER_OR_FOLLOWER, false)));
@@ -319,7 +319,7 @@ async fn a_reader_with_a_quota_or_of_another_broker_does_not_share() {
     limits[QuotaLimit::FetchBytes as usize] = Some(1 << 20);
     let holder = (QuotaEntity::User, "alice".to_owned());
     let sender = Peer {
-        payers: Payers::of(&[world.shared().accounts.enter(holder, limits)]),
+        payers: Payers::of(&[world.shared().resources.accounts.enter(holder, limits)]),
         ..named("alice")
     };
     let limited = send(&world, sender, &request);

@@ -80,7 +80,7 @@ fn fetches_many(version: i16, rest: &Bytes) -> bool {
 fn asks_for_many(shared: &Shared, version: i16, rest: &Bytes) -> Option<bool> {
     let body = skip_client(ApiKey::Metadata, version, rest.clone(), FEW_NAMES_BYTES).ok()?;
     let request: MetadataRequest = read_body(body).ok()?;
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     // In version 0, no topics means all topics.
     let Some(asked) = request
         .topics

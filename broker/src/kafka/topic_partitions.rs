@@ -54,7 +54,7 @@ fn page(
     start: &Cursor,
     limit: usize,
 ) -> DescribeTopicPartitionsResponse {
-    let (image, rights) = (handlers.shared.metadata.image(), handlers.rights());
+    let (image, rights) = (handlers.shared.cluster.metadata.image(), handlers.rights());
     let start_name = start.topic_name.as_str();
     let (allowed, refused): (Vec<&str>, Vec<&str>) = if names.is_empty() {
         let all = image.topics().map(|topic| topic.name.as_str());

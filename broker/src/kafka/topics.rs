@@ -192,7 +192,15 @@ async fn unless_existing(handlers: &Handlers, name: &str, refused: Refused) -> R
             | INVALID_REPLICA_ASSIGNMENT
             | INVALID_REQUEST
     );
-    if !is_of_description || handlers.shared.metadata.image().topic(name).is_none() {
+    if !is_of_description
+        || handlers
+            .shared
+            .cluster
+            .metadata
+            .image()
+            .topic(name)
+            .is_none()
+    {
         return refused;
     }
     let plain = m::NewTopic {
@@ -306,7 +314,7 @@ fn split<T>(
 impl Translate for DeleteTopicsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
-        let image = call.shared.metadata.image();
+        let image = call.shared.cluster.metadata.image();
         let by_name = self.topic_names.into_iter().map(|name| DeleteTopicState {
             name: Some(name),
             topic_id: Uuid::nil(),
@@ -387,7 +395,7 @@ impl Translate for CreatePartitionsRequest {
         };
         // The controller accepts the present number, because a broker may have to repeat a request. Kafka's clients expect an
         // error, so the topics are looked at before the request is sent.
-        let applied = call.shared.quorum.applied();
+        let applied = call.shared.cluster.quorum.applied();
         let is_reached = |more: &&m::MorePartitions| {
             let topic = applied.image.topic(&more.name);
             topic.is_some_and(|topic| topic.partitions.len() == more.total as usize)

@@ -216,7 +216,7 @@ impl Translate for AddPartitionsToTxnRequest {
                 (Topic::named(topic.name), partitions)
             });
             let mut plan = handlers.plan(Use::Direct(m::AclOperation::Write), topics);
-            let missing = plan.remove_missing(&handlers.shared.metadata.image());
+            let missing = plan.remove_missing(&handlers.shared.cluster.metadata.image());
             let partitions = plan
                 .partitions()
                 .into_iter()
@@ -278,7 +278,7 @@ impl Translate for AddOffsetsToTxnRequest {
 /// Adds the partition in which the coordinator of the group stores its offsets.
 async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> Result<(), Refusal> {
     let kind = m::CoordinatorKind::Group;
-    let metadata = &handlers.shared.metadata;
+    let metadata = &handlers.shared.cluster.metadata;
     if metadata.image().topic(kind.topic()).is_none() {
         // This creates the topic. Clients look for the coordinator of the group only after they have added it.
         let ids = vec![request.group_id.clone()];
@@ -479,7 +479,7 @@ impl Deferred for DescribeTransactionsRequest {
 }
 
 fn described_state(handlers: &Handlers, described: m::TransactionDescription) -> DescribedState {
-    let image = handlers.shared.metadata.image();
+    let image = handlers.shared.cluster.metadata.image();
     let topics = described.topics.iter().filter_map(|topic| {
         Some(TopicData {
             topic: image.topic_by_id(topic.topic_id)?.name.as_str().to_owned(),
@@ -525,7 +525,7 @@ const KAFKAS_STATES: [&str; 8] = [
 
 impl Deferred for ListTransactionsRequest {
     async fn respond(self, handlers: &Handlers) -> ListTransactionsResponse {
-        let bytes_max = handlers.shared.limits.memory.list_bytes_max();
+        let bytes_max = handlers.shared.resources.limits.memory.list_bytes_max();
         let listed = list(&self, bytes_max, |page| handlers.ask(page)).await;
         let (error, transaction_states) = match listed {
             Ok(states) => (ErrorCode::None, states),

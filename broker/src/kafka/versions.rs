@@ -65,7 +65,7 @@ impl Translate for ApiVersionsRequest {
             max_version_level: feature.level,
             min_version_level: feature.level,
         });
-        let epoch = call.shared.metadata.index();
+        let epoch = call.shared.cluster.metadata.index();
         let response = ApiVersionsResponse {
             error_code: NONE,
             api_keys: api_keys.collect(),

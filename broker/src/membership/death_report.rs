@@ -17,21 +17,21 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tells the voters and the controller.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    tokio::join!(shared.quorum.resign(), report(&shared));
+    tokio::join!(shared.cluster.quorum.resign(), report(&shared));
 }
 
 async fn report(shared: &Shared) {
-    let Some(broker_epoch) = shared.engine.ended_incarnation() else {
+    let Some(broker_epoch) = shared.replicas.engine.ended_incarnation() else {
         return;
     };
     let request = ReportDeathRequest {
-        node_id: shared.node_id,
-        directory: shared.directory,
+        node_id: shared.cluster.node_id,
+        directory: shared.membership.directory,
         broker_epoch,
     };
     // The registration of this start ends the last incarnation, too.
-    while shared.broker_epoch() <= broker_epoch {
-        let client = &shared.controller_client;
+    while shared.membership.broker_epoch() <= broker_epoch {
+        let client = &shared.cluster.controller_client;
         match client.call(request.clone(), REPORT_TIMEOUT).await {
             Ok(answer) => {
                 info!(

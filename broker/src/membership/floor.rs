@@ -65,12 +65,12 @@ pub(crate) async fn find_older_broker(
 /// Returns when the applied metadata has at least [`FLOOR`]. Call it when the broker's registration is applied: a broker that
 /// is new or has moved knows the version in force only then.
 pub(crate) async fn reach(shared: Arc<Shared>) {
-    let before = Arc::clone(&shared.quorum.applied().image);
+    let before = Arc::clone(&shared.cluster.quorum.applied().image);
     if before.metadata_version() >= FLOOR {
         return;
     }
     info!(from = %before.metadata_version(), to = %FLOOR, "raising metadata.version");
-    let mut applied = shared.quorum.watch_applied();
+    let mut applied = shared.cluster.quorum.watch_applied();
     let is_reached = async {
         let reached = applied.wait_for(|applied| applied.image.metadata_version() >= FLOOR);
         if reached.await.is_err() {
@@ -82,7 +82,7 @@ pub(crate) async fn reach(shared: Arc<Shared>) {
         () = is_reached => {}
         () = keep_asking(&shared) => {}
     }
-    let after = Arc::clone(&shared.quorum.applied().image);
+    let after = Arc::clone(&shared.cluster.quorum.applied().image);
     info!(version = %after.metadata_version(), "the raised metadata.version is in force");
     for topic in before.topics() {
         if let Some(now) = after
@@ -99,7 +99,7 @@ async fn keep_asking(shared: &Shared) {
     // A controller with security on, also one of release 0.4.0, takes this request only from an administrator.
     let origin = Origin {
         caller: Arc::new(Caller {
-            principal: Principal::Node(shared.node_id),
+            principal: Principal::Node(shared.cluster.node_id),
             is_local_administrator: true,
             ..Caller::default()
         }),
@@ -109,7 +109,7 @@ async fn keep_asking(shared: &Shared) {
     loop {
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
-        let client = &shared.controller_client;
+        let client = &shared.cluster.controller_client;
         if let Err(refusal) = client.call_for(Some(&origin), request, RAISE_TIMEOUT).await {
             let reason = format!("waiting for metadata.version {FLOOR}: {}", refusal.message);
             if reason != reported {

@@ -48,7 +48,7 @@ pub(crate) async fn register(
     shared: &Shared,
     mut request: RegisterBrokerRequest,
 ) -> Result<(BrokerEpoch, u64), Refusal> {
-    let (client, engine) = (&shared.controller_client, &shared.engine);
+    let (client, engine) = (&shared.cluster.controller_client, &shared.replicas.engine);
     let mut reported: Option<Instant> = None;
     loop {
         match client.call(request.clone(), REGISTER_TIMEOUT).await {
@@ -72,7 +72,7 @@ pub(crate) async fn register(
                     refusal.message =
                         format!("{}; by the last known metadata, {open}", refusal.message);
                 }
-                if let Some(awaited) = shared.quorum.awaited_voter() {
+                if let Some(awaited) = shared.cluster.quorum.awaited_voter() {
                     refusal.message = format!("{}; {awaited}", refusal.message);
                 }
                 shared.readiness.waits_for(&refusal.message);
@@ -99,8 +99,11 @@ pub(crate) async fn register(
 
 /// Joins the cluster again under the same id. Returns whether the cluster takes this node.
 pub(crate) async fn join_again(shared: &Shared) -> bool {
-    let request = shared.join_request();
-    let joined = shared.controller_client.call(request, REGISTER_TIMEOUT);
+    let request = shared.membership.join_request();
+    let joined = shared
+        .cluster
+        .controller_client
+        .call(request, REGISTER_TIMEOUT);
     let Err(refusal) = joined.await else {
         return true;
     };
@@ -126,7 +129,10 @@ async fn take_start_after(
 
 /// Sends heartbeats until cancelled.
 pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
-    let (heartbeats, client) = (&shared.heartbeats, &shared.controller_client);
+    let (heartbeats, client) = (
+        &shared.membership.heartbeats,
+        &shared.cluster.controller_client,
+    );
     let standing = heartbeats.standing();
     let interval = shared.config.cluster.heartbeat_interval;
     let mut was_fenced = None;
@@ -136,21 +142,27 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
             stay_silent(&shared).await;
             continue;
         }
-        let (sent, term) = (BootTime::now(), shared.quorum.term());
+        let (sent, term) = (BootTime::now(), shared.cluster.quorum.term());
         let mut request = heartbeat(&shared);
         request.clock = Some(shared.clock.of_machine());
-        request.settings = shared.settings.to_report(&shared.quorum.applied().image);
+        request.settings = shared
+            .replicas
+            .settings
+            .to_report(&shared.cluster.quorum.applied().image);
         // After a failure the heartbeat stays small: a link that loses large packets must not cost the session.
         if reported.is_none() {
-            request.disk = shared.disk.take_report();
+            request.disk = shared.replicas.disk.take_report();
         }
-        let session = shared.agreed().config.cluster.session_timeout;
+        let session = shared.replicas.agreed().config.cluster.session_timeout;
         let mut pause = interval.min(session / HEARTBEATS_PER_SESSION_MIN);
         let timeout = shared.config.cluster.session_timeout / HEARTBEAT_TIMEOUTS_PER_SESSION;
         match client.call(request, timeout).await {
             Ok(answer) => {
                 shared.clock.take_answer(sent.moment(), &answer);
-                shared.health.on_answer(&answer, &shared.metadata);
+                shared
+                    .cluster
+                    .health
+                    .on_answer(&answer, &shared.cluster.metadata);
                 // With a lease, the broker would stamp by a clock that nothing has checked.
                 let may_serve = !shared.clock.awaits_second_clock();
                 if !may_serve {
@@ -183,8 +195,8 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
 
 /// A broker that is behind still asks to shut down.
 fn is_silent(shared: &Shared) -> bool {
-    let heartbeats = &shared.heartbeats;
-    !shared.stance().sends_heartbeats
+    let heartbeats = &shared.membership.heartbeats;
+    !shared.cluster.stance().sends_heartbeats
         && heartbeats.wished() != Wish::Stop
         && !heartbeats.has_ended()
 }
@@ -195,12 +207,12 @@ async fn stay_silent(shared: &Shared) {
         "this broker does not get the changes of the metadata, or cannot store them; it sends no heartbeats until it \
          has caught up, so that other brokers take over"
     );
-    let mut given_up = shared.metadata.watch_leaderships_given_up();
+    let mut given_up = shared.cluster.metadata.watch_leaderships_given_up();
     while is_silent(shared) {
         tokio::select! {
             // Never fails: `shared` has the sender.
             _ = given_up.changed() => {}
-            () = shared.heartbeats.nudged() => {}
+            () = shared.membership.heartbeats.nudged() => {}
         }
     }
     info!("this broker sends heartbeats again");
@@ -208,9 +220,9 @@ async fn stay_silent(shared: &Shared) {
 
 /// Waits until an entry of a later term is applied. A new controller defers fencings and expiry until it has heard every broker.
 async fn until_new_controller(shared: &Shared, term: u64) {
-    let mut applied = shared.quorum.watch_applied();
+    let mut applied = shared.cluster.quorum.watch_applied();
     while applied.changed().await.is_ok() {
-        if shared.quorum.term() != term {
+        if shared.cluster.quorum.term() != term {
             return;
         }
     }
@@ -218,18 +230,18 @@ async fn until_new_controller(shared: &Shared, term: u64) {
 }
 
 fn heartbeat(shared: &Shared) -> BrokerHeartbeatRequest {
-    let wish = shared.heartbeats.wished();
+    let wish = shared.membership.heartbeats.wished();
     BrokerHeartbeatRequest {
-        node_id: shared.node_id,
-        broker_epoch: shared.broker_epoch(),
-        metadata_index: shared.metadata.reported(),
+        node_id: shared.cluster.node_id,
+        broker_epoch: shared.membership.broker_epoch(),
+        metadata_index: shared.cluster.metadata.reported(),
         wants_fence: wish == Wish::Wait,
         wants_shutdown: wish == Wish::Stop,
-        offline: shared.partitions.offline(),
-        to_rebuild: shared.partitions.to_rebuild(lease::now()),
-        log_bytes: shared.log_bytes(),
-        disk_free_bytes: shared.disk.free_bytes(),
-        disk_total_bytes: shared.disk.total_bytes(),
+        offline: shared.replicas.partitions.offline(),
+        to_rebuild: shared.replicas.partitions.to_rebuild(lease::now()),
+        log_bytes: shared.telemetry.load.log_bytes(),
+        disk_free_bytes: shared.replicas.disk.free_bytes(),
+        disk_total_bytes: shared.replicas.disk.total_bytes(),
         clock: None,
         disk: None,
         settings: None,
@@ -244,7 +256,7 @@ async fn renew(
     may_serve: bool,
 ) {
     // The lease need not wait for new roles, which may take longer: it covers all other partitions, too.
-    let mut given_up = shared.metadata.watch_leaderships_given_up();
+    let mut given_up = shared.cluster.metadata.watch_leaderships_given_up();
     let is_known = given_up.wait_for(|index| *index >= answer.metadata_index);
     if tokio::time::timeout(within, is_known).await.is_err() {
         debug!("the metadata is too far behind for a lease");
@@ -256,8 +268,14 @@ async fn renew(
         change => change,
     };
     if matches!(change, LeaseChange::ValidUntil(_)) {
-        shared.lease.vouched(sent);
+        shared.cluster.lease.vouched(sent);
     }
-    shared.heartbeats.note_answer(sent, answer.metadata_index);
-    shared.heartbeats.take_answer(&shared.lease, change, answer);
+    shared
+        .membership
+        .heartbeats
+        .note_answer(sent, answer.metadata_index);
+    shared
+        .membership
+        .heartbeats
+        .take_answer(&shared.cluster.lease, change, answer);
 }

@@ -24,33 +24,33 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
     // A session is an hour at most.
     let on_wire = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
     let mut request = WitnessRequest {
-        from: shared.node_id,
-        subject: shared.node_id,
-        subject_epoch: shared.broker_epoch(),
+        from: shared.cluster.node_id,
+        subject: shared.cluster.node_id,
+        subject_epoch: shared.membership.broker_epoch(),
         timeout_ms: on_wire(timeout_ms),
         session_ms: on_wire(millis(cluster.session_timeout)),
         metadata_index: 0,
         reserved: Reserved,
     };
     loop {
-        let nodes = shared.witness.watched().await;
+        let nodes = shared.membership.witness.watched().await;
         // The others must give up a broker that serves nothing any more.
-        if shared.heartbeats.has_ended() {
+        if shared.membership.heartbeats.has_ended() {
             return;
         }
-        shared.witness.on_round();
-        if shared.lease.on_round() {
+        shared.membership.witness.on_round();
+        if shared.cluster.lease.on_round() {
             warn!(
                 "this broker serves no clients: neither the controller nor enough other brokers vouch for it"
             );
         }
-        if shared.lease.needs_heartbeat() {
-            shared.heartbeats.nudge();
+        if shared.cluster.lease.needs_heartbeat() {
+            shared.membership.heartbeats.nudge();
         }
         // The witness has had this image, so the number of vouches that the lease needs already follows from it.
-        request.metadata_index = shared.metadata.leaderships_given_up();
+        request.metadata_index = shared.cluster.metadata.leaderships_given_up();
         // Pings overlap, so that a long round trip does not thin them out.
-        if shared.stance().sends_pings {
+        if shared.cluster.stance().sends_pings {
             for node in nodes {
                 spawn::here(ping(Arc::clone(&shared), node, request.clone()));
             }
@@ -64,11 +64,17 @@ async fn ping(shared: Arc<Shared>, node: NodeId, request: WitnessRequest) {
     // A later vouch would be worth nothing.
     let within = Duration::from_millis(lease_ms(request.timeout_ms.into()));
     let sent = BootTime::now();
-    let Ok(answer) = shared.peers.call(node, &request, within).await else {
+    let Ok(answer) = shared.cluster.peers.call(node, &request, within).await else {
         return;
     };
-    shared.witness.on_answer((node, answer.broker_epoch));
+    shared
+        .membership
+        .witness
+        .on_answer((node, answer.broker_epoch));
     if answer.agrees {
-        shared.witness.on_vouch(&shared.lease, node, sent);
+        shared
+            .membership
+            .witness
+            .on_vouch(&shared.cluster.lease, node, sent);
     }
 }

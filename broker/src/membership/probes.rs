@@ -24,7 +24,7 @@ use crate::shared::Shared;
 
 /// Starts the thread that probes the disk.
 pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
-    let health = Arc::clone(&shared.health);
+    let health = Arc::clone(&shared.cluster.health);
     DiskProbe::start(shared.config.data_dir.clone(), move |took| {
         health.monitor().on_synced(millis(took));
     })
@@ -38,8 +38,8 @@ pub(crate) async fn run(
     mut has_joined: watch::Receiver<bool>,
 ) {
     // Connections of their own: a large probe that gets stuck must not hold up heartbeats, nor a snapshot the probes.
-    let peers = shared.bulk_peers()(&tokio::runtime::Handle::current());
-    let pause_ms = shared.health.monitor().pause_ms();
+    let peers = shared.cluster.bulk_peers()(&tokio::runtime::Handle::current());
+    let pause_ms = shared.cluster.health.monitor().pause_ms();
     let patience = Duration::from_millis(pause_ms * ROUNDS_PER_PATIENCE);
     if let Ok(Err(_)) = tokio::time::timeout(patience * STUCK_PATIENCES, has_joined.changed()).await
     {
@@ -48,10 +48,10 @@ pub(crate) async fn run(
     }
     let (mut due, mut logged) = (now(), HealthView::default());
     loop {
-        let image = Arc::clone(&shared.quorum.applied().image);
-        let work = completed(&shared.engine.disk_stats());
+        let image = Arc::clone(&shared.cluster.quorum.applied().image);
+        let work = completed(&shared.replicas.engine.disk_stats());
         let (round, view) = {
-            let mut monitor = shared.health.monitor();
+            let mut monitor = shared.cluster.health.monitor();
             monitor.on_disk_work(work, now());
             (monitor.on_round(&image, due, now()), monitor.view())
         };
@@ -63,7 +63,7 @@ pub(crate) async fn run(
             spawn::here(async move { call(&shared, &peers, node, probe, due, patience).await });
         }
         if logged != view {
-            log_changes(shared.node_id, &logged, &view);
+            log_changes(shared.cluster.node_id, &logged, &view);
             logged.clone_from(&view);
         }
         if *has_joined.borrow() {
@@ -102,10 +102,10 @@ async fn call(
     due: Moment,
     within: Duration,
 ) {
-    let from = shared.node_id;
+    let from = shared.cluster.node_id;
     let request = ProbeLinkRequest { from, probe };
     let answer = peers.call(node, &request, within).await;
-    let mut monitor = shared.health.monitor();
+    let mut monitor = shared.cluster.health.monitor();
     match answer.ok().map(|answer| answer.probe) {
         Some(answer) => monitor.on_answer(node, answer, due, now()),
         None => monitor.on_failure(node),
@@ -113,13 +113,18 @@ async fn call(
 }
 
 fn act(shared: &Shared, view: HealthView) {
-    let (me, (voters, _)) = (shared.node_id, shared.quorum.members());
-    let outlook = Arc::new(Outlook::of(view, me, shared.quorum.leader(), &voters));
-    let before = shared.health.publish(Arc::clone(&outlook));
-    shared.quorum.set_fitness(outlook.fitness);
-    shared.controller.on_health(&outlook);
+    let (me, (voters, _)) = (shared.cluster.node_id, shared.cluster.quorum.members());
+    let outlook = Arc::new(Outlook::of(
+        view,
+        me,
+        shared.cluster.quorum.leader(),
+        &voters,
+    ));
+    let before = shared.cluster.health.publish(Arc::clone(&outlook));
+    shared.cluster.quorum.set_fitness(outlook.fitness);
+    shared.cluster.controller.on_health(&outlook);
     if before.view != outlook.view {
-        shared.controller.upkeep_soon();
+        shared.cluster.controller.upkeep_soon();
     }
 }
 

@@ -161,9 +161,9 @@ pub(crate) async fn check(
 pub(crate) async fn until_exposed(shared: &Shared) -> String {
     let config = &shared.config;
     let asker = Asker {
-        own: &shared.identity,
-        incarnation: shared.incarnation,
-        dialing: &shared.dialing,
+        own: &shared.cluster.identity,
+        incarnation: shared.membership.incarnation,
+        dialing: &shared.cluster.dialing,
         config,
     };
     let former = remembered(&config.data_dir);
@@ -183,11 +183,13 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
 /// A copy that has kept `advertised.listen` does not seem to have moved, but that address leads to the original. Asks there
 /// until this process or an original answers. Some brokers can never reach their own address, so the pauses grow.
 async fn watch_own_address(shared: &Shared, asker: &Asker<'_>) -> Option<String> {
-    let (me, mut pause) = (shared.node_id, PAUSE);
+    let (me, mut pause) = (shared.cluster.node_id, PAUSE);
     loop {
-        let advertised = asker.places(&shared.quorum.applied().image).remove(&me)?;
+        let advertised = asker
+            .places(&shared.cluster.quorum.applied().image)
+            .remove(&me)?;
         let answers = asker.ask(&BTreeSet::from([advertised])).await;
-        match twin(&answers, me, shared.incarnation) {
+        match twin(&answers, me, shared.membership.incarnation) {
             Some(at) if answers[at].controller.is_some() => return Some(copy_of(me, at)),
             None if !answers.is_empty() => return None,
             _ => tokio::time::sleep(pause).await,
@@ -198,12 +200,12 @@ async fn watch_own_address(shared: &Shared, asker: &Asker<'_>) -> Option<String>
 
 /// Asks the former addresses until they expose this broker, or its move is complete.
 async fn watch(shared: &Shared, asker: &Asker<'_>, former: &BTreeSet<String>) -> Option<String> {
-    let me = shared.node_id;
+    let me = shared.cluster.node_id;
     loop {
-        let places = asker.places(&shared.quorum.applied().image);
+        let places = asker.places(&shared.cluster.quorum.applied().image);
         let all: BTreeSet<String> = former.iter().chain(places.values()).cloned().collect();
         let answers = asker.ask(&all).await;
-        if let Some((node, at)) = original(&answers, &places, me, shared.incarnation) {
+        if let Some((node, at)) = original(&answers, &places, me, shared.membership.incarnation) {
             return Some(copy_of(node, at));
         }
         if is_complete(&answers, &places, me) {

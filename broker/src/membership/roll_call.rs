@@ -40,10 +40,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let mut asked = Vec::new();
-        if shared.quorum.leader().is_none() {
-            let image = Arc::clone(&shared.quorum.applied().image);
+        if shared.cluster.quorum.leader().is_none() {
+            let image = Arc::clone(&shared.cluster.quorum.applied().image);
             for (node, broker) in image.brokers() {
-                if node != shared.node_id {
+                if node != shared.cluster.node_id {
                     asked.push(who_is_at(&shared, node, broker.directory));
                 }
             }
@@ -65,7 +65,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         } else {
             Some(format!("{}. {REMEDY}", strangers.join("; ")))
         };
-        shared.addresses.set_strangers(text);
+        shared.cluster.addresses.set_strangers(text);
     }
 }
 
@@ -81,8 +81,8 @@ enum Found {
 }
 
 async fn who_is_at(shared: &Shared, node: NodeId, expected: DirectoryId) -> Found {
-    let incarnation = shared.incarnation;
-    let (request, peers) = (DiscoverRequest { incarnation }, &shared.peers);
+    let incarnation = shared.membership.incarnation;
+    let (request, peers) = (DiscoverRequest { incarnation }, &shared.cluster.peers);
     let timeout = peers.stretched(ASK_TIMEOUT);
     match peers.call(node, &request, timeout).await {
         Ok(answer) if answer.directory != expected => Found::Stranger(format!(

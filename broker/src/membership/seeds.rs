@@ -57,10 +57,10 @@ fn sorted(seed: &str, found: io::Result<Vec<SocketAddr>>) -> Vec<SocketAddr> {
 /// Looks up the names of the active brokers, also while no connection needs them: so there is a recent answer when DNS
 /// fails, and the failure shows before a restart depends on DNS. Never returns.
 pub(crate) async fn refresh_names(shared: Arc<Shared>) {
-    let book = shared.addresses.book();
+    let book = shared.cluster.addresses.book();
     loop {
         tokio::time::sleep(REFRESH_PAUSE).await;
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         // The name of a single broker may be meant only for its clients.
         if image.brokers().count() > 1 {
             let active = image.brokers().filter(|(_, broker)| broker.is_active());
@@ -135,19 +135,19 @@ async fn ask(
     place: String,
 ) -> Option<(String, DiscoverResponse)> {
     let request = DiscoverRequest {
-        incarnation: shared.incarnation,
+        incarnation: shared.membership.incarnation,
     };
-    let timeout = shared.dialing.stretch.of(DISCOVER_TIMEOUT);
-    let asking = shared.dialing.call_at(&address, &request, timeout);
+    let timeout = shared.cluster.dialing.stretch.of(DISCOVER_TIMEOUT);
+    let asking = shared.cluster.dialing.call_at(&address, &request, timeout);
     let answer = asking.await.ok()?;
-    (answer.cluster_id == Some(shared.cluster_id)).then_some((place, answer))
+    (answer.cluster_id == Some(shared.cluster.cluster_id)).then_some((place, answer))
 }
 
 /// Asks the seeds for other nodes while this broker has no leader. Never returns.
 pub(crate) async fn search(shared: Arc<Shared>) {
     let seeds = &shared.config.seeds;
     loop {
-        let is_led = shared.quorum.leader().is_some();
+        let is_led = shared.cluster.quorum.leader().is_some();
         if !is_led && !seeds.is_empty() {
             let asked: Vec<_> = seeds.iter().map(|seed| answers_of(&shared, seed)).collect();
             let mut asked = select_all(asked);
@@ -170,7 +170,10 @@ pub(crate) async fn search(shared: Arc<Shared>) {
 fn take_answers(shared: &Shared, answers: &[(String, DiscoverResponse)]) {
     let answers = answers.iter().map(|(at, answer)| (at, answer.clone()));
     let answers: Vec<_> = answers.collect();
-    shared.addresses.take_answers(&answers, shared.node_id);
+    shared
+        .cluster
+        .addresses
+        .take_answers(&answers, shared.cluster.node_id);
 }
 
 #[cfg(test)]

@@ -8,9 +8,11 @@
 //! too slow is closed (`pace.rs`).
 
 mod checks;
+mod commit_pacing;
 mod in_flight;
 mod inbox;
 mod lockstep;
+mod memory;
 pub(crate) mod memory_quotas;
 mod outbox;
 mod protocol;
@@ -35,9 +37,11 @@ use highwater_transport::Activity;
 use tokio::net::TcpStream;
 use tracing::debug;
 
+use self::checks::Traffic;
+use self::commit_pacing::CommitPacing;
 use self::in_flight::InFlight;
 use self::inbox::Inbox;
-use self::lockstep::Lockstep;
+use self::memory::ResponseMemory;
 use self::outbox::Outbox;
 use self::protocol::Protocol;
 use self::throttle::Throttle;
@@ -46,9 +50,8 @@ use crate::api::nodes::is_removed;
 use crate::api::{Answer, Peer, Response, login};
 use crate::auth::certificates::Credential;
 use crate::net::handshake::linger;
-use crate::net::pace::{Direction, Pace};
 use crate::net::slots::Slot;
-use crate::resources::admission::{Budget, Reservation, Waiter};
+use crate::resources::admission::Reservation;
 use crate::service::eventual::Barrier;
 use crate::shared::Shared;
 
@@ -84,9 +87,6 @@ const PIPELINED_BYTES_MIN: usize = 8 << 10;
 
 /// The commit of a request of this size begins at once, so the disk works while the next requests are appended.
 const OWN_COMMIT_BYTES: usize = 64 << 10;
-
-/// A client that pauses this long after its last response has a pace of its own or is far away, so a short wait changes little for it.
-const OWN_PACE: Duration = Duration::from_millis(10);
 
 /// Number of connections so far.
 static OPENED: AtomicU64 = AtomicU64::new(0);
@@ -151,7 +151,9 @@ pub(crate) async fn serve(
     let (reader, writer) = wire::split(&mut wire.stream, wire.encryption.as_deref());
     let protocol = Protocol::of(&dialect);
     let mut connection = Connection {
-        budget: shared.budgets.clients.clone(),
+        memory: ResponseMemory::new(shared.resources.budgets.clients.clone(), share),
+        pacing: CommitPacing::new(number, activity, opened),
+        traffic: Traffic::new(opened),
         inbox: Inbox::new(&shared, share),
         outbox: Outbox::default(),
         in_flight: InFlight::new(protocol.is_ordered()),
@@ -161,16 +163,7 @@ pub(crate) async fn serve(
         throttle: Throttle::default(),
         all_overlap: false,
         quick_ack_at: None,
-        lockstep: Lockstep::new(number),
-        activity,
         is_consumer,
-        is_paced: false,
-        last_answered: opened,
-        in_flight_bytes: 0,
-        reservation: Reservation::empty(share),
-        shortage: None,
-        was_refused: false,
-        quotas_at: 0,
         slot,
         peer: Peer {
             local,
@@ -182,12 +175,6 @@ pub(crate) async fn serve(
             ..Peer::default()
         },
         credential: wire.credential,
-        opened,
-        last_heard: Instant::now(),
-        received: 0,
-        frames_seen: 0,
-        sending: Pace::new(Direction::Sending),
-        receiving: Pace::new(Direction::Receiving),
         half_closed: None,
         is_closing: false,
         is_admitted: false,
@@ -196,7 +183,7 @@ pub(crate) async fn serve(
         shared: &shared,
     };
     let caller = &connection.peer.caller;
-    shared.audit.login_by_certificate(caller, address);
+    shared.security.audit.login_by_certificate(caller, address);
     connection.admit();
     let end = connection.run().await;
     // Other connections may wait for a fetch of this one, which nobody polls while the socket lingers.
@@ -210,16 +197,16 @@ pub(crate) async fn serve(
             if length.to_be_bytes()[..2] == [FIRST_BYTE, 3] =>
         {
             let reason = "it uses TLS, but security.mode is off";
-            shared.foreign.note(address, &reason);
+            shared.telemetry.foreign.note(address, &reason);
         }
-        End::Distrusted(reason) => shared.foreign.note(address, reason),
+        End::Distrusted(reason) => shared.telemetry.foreign.note(address, reason),
         End::OutOfMemory => {
             let reason = "there is no memory for its response; raise its quota `memory`, or network.in.flight.bytes.max";
-            shared.foreign.note(address, &reason);
+            shared.telemetry.foreign.note(address, &reason);
         }
         End::Frame(error) => {
             let reason = format!("it does not use the protocol of this port: {error}");
-            shared.foreign.note(address, &reason);
+            shared.telemetry.foreign.note(address, &reason);
         }
         End::Io(error) => debug!(%address, client, version, %error, "connection failed"),
         other => debug!(%address, client, version, end = ?other, "connection ended"),
@@ -236,14 +223,15 @@ pub(crate) async fn serve(
 struct Connection<'a> {
     shared: &'a Arc<Shared>,
     slot: &'a Slot,
-    /// The budget from which this connection reserves memory.
-    budget: Budget,
     reader: Reader<'a>,
     writer: Writer<'a>,
     /// The certificate of the other end.
     credential: Option<Credential>,
     inbox: Inbox,
     outbox: Outbox,
+    memory: ResponseMemory,
+    pacing: CommitPacing<'a>,
+    traffic: Traffic,
     in_flight: InFlight,
     protocol: Protocol,
     /// Set while a request has not had its effects. No other begins meanwhile.
@@ -255,34 +243,8 @@ struct Connection<'a> {
     all_overlap: bool,
     /// The bytes that had been sent when a produce request began to wait, until [`Self::send_quick_ack`].
     quick_ack_at: Option<u64>,
-    lockstep: Lockstep<'a>,
-    /// Of this connection's thread.
-    activity: &'a Activity,
     is_consumer: &'a AtomicBool,
-    /// The last read was small and followed a pause of [`OWN_PACE`], so the journal may wait for the records of others.
-    is_paced: bool,
-    /// When the last request in flight was answered.
-    last_answered: Instant,
-    /// Memory held by the requests in flight.
-    in_flight_bytes: usize,
-    /// Memory for the requests in flight and for responses that the client has not read.
-    reservation: Reservation,
-    /// Set while memory for them is missing, or was missing for a response. Nothing is read
-    /// meanwhile.
-    shortage: Option<Waiter>,
-    /// A response was replaced by `Busy` since the last tick. Until the next tick nothing more is
-    /// read.
-    was_refused: bool,
-    /// The index in the metadata log at which the quotas for memory were looked up.
-    quotas_at: u64,
     peer: Peer,
-    opened: Instant,
-    last_heard: Instant,
-    /// Bytes that the client has sent, and the number of its complete frames at the last tick.
-    received: u64,
-    frames_seen: u64,
-    sending: Pace,
-    receiving: Pace,
     /// Since when the client's side is closed. It sends no more requests.
     half_closed: Option<Instant>,
     /// The last response is being sent; nothing more is read.
@@ -357,7 +319,7 @@ impl Connection<'_> {
                     }
                 }
                 Some(()) = OptionFuture::from(self.barrier.as_mut()) => self.barrier = None,
-                read = self.inbox.fill(&self.budget, &mut self.reader), if may_read => match read {
+                read = self.inbox.fill(&self.memory.budget, &mut self.reader), if may_read => match read {
                     Ok(0) => self.on_half_close(),
                     Ok(bytes) => self.on_received(bytes),
                     Err(error) => return End::Io(error),
@@ -372,7 +334,7 @@ impl Connection<'_> {
                     tick.as_mut().reset(tokio::time::Instant::now() + DRAIN_GRACE);
                 }
                 () = &mut tick => {
-                    let next = if self.budget.is_contended(&self.reservation) { SHORT_TICK } else { TICK };
+                    let next = if self.memory.budget.is_contended(&self.memory.reservation) { SHORT_TICK } else { TICK };
                     tick.as_mut().reset(tokio::time::Instant::now() + next);
                     if let Some(end) = self.on_tick() {
                         return end;
@@ -384,11 +346,14 @@ impl Connection<'_> {
 
     fn on_received(&mut self, bytes: usize) {
         let now = Instant::now();
-        self.is_paced = bytes < PIPELINED_BYTES_MIN
-            && self.in_flight.is_empty()
-            && now >= self.last_heard.max(self.last_answered) + OWN_PACE;
-        self.last_heard = now;
-        self.received += bytes as u64;
+        self.pacing.on_received(
+            bytes,
+            self.in_flight.is_empty(),
+            self.traffic.last_heard,
+            now,
+        );
+        self.traffic.last_heard = now;
+        self.traffic.received += bytes as u64;
         self.shared.metrics.bytes_in(bytes);
     }
 
@@ -420,7 +385,7 @@ impl Connection<'_> {
     fn answer_finished(&mut self, first: (Response, usize)) -> Result<(), End> {
         let mut finished = Some(first);
         while let Some((response, bytes)) = finished.take() {
-            self.in_flight_bytes -= bytes;
+            self.memory.in_flight_bytes -= bytes;
             self.peer.time_slice_bytes += response.held();
             if let Some(caller) = self.peer.login.settle() {
                 self.peer.caller = caller;
@@ -432,9 +397,7 @@ impl Connection<'_> {
             }
         }
         if self.in_flight.is_empty() {
-            self.last_answered = Instant::now();
-            self.lockstep
-                .on_all_answered(self.last_answered, self.received);
+            self.pacing.on_all_answered(self.traffic.received);
         }
         Ok(())
     }
@@ -444,7 +407,7 @@ impl Connection<'_> {
     fn handle_frames(&mut self) -> Result<bool, End> {
         // The appends of small requests share one commit of the journal. No response is sent earlier anyway.
         let shared = self.shared;
-        let mut gathering = shared.engine.gather();
+        let mut gathering = shared.replicas.engine.gather();
         let mut is_exhausted = false;
         while !is_exhausted && self.may_read() && self.peer.time_slice_bytes < TIME_SLICE_BYTES {
             let frame = match self.next_allowed() {
@@ -479,7 +442,7 @@ impl Connection<'_> {
                     match self.in_flight.after_others(response) {
                         Some(response) => self.answer(response, frame_bytes)?,
                         None => {
-                            self.in_flight_bytes += held;
+                            self.memory.in_flight_bytes += held;
                             self.adjust_reservation();
                         }
                     }
@@ -488,11 +451,11 @@ impl Connection<'_> {
                     let bytes = pending.held_bytes;
                     self.barrier = pending.barrier.take();
                     self.in_flight.push(pending.into_future(), bytes);
-                    self.in_flight_bytes += bytes;
+                    self.memory.in_flight_bytes += bytes;
                     self.adjust_reservation();
                     // Beside a quick commit, the ACK of a small request would cost more time than it saves.
                     let may_have_more = frame_bytes >= PIPELINED_BYTES_MIN
-                        || (!self.is_paced && shared.engine.has_distant_disk());
+                        || (!self.pacing.is_paced() && shared.replicas.engine.has_distant_disk());
                     if self.all_overlap && may_have_more {
                         self.quick_ack_at = Some(self.outbox.taken);
                     }
@@ -505,23 +468,20 @@ impl Connection<'_> {
             }
             if frame_bytes >= OWN_COMMIT_BYTES {
                 drop(gathering);
-                gathering = shared.engine.gather();
+                gathering = shared.replicas.engine.gather();
             }
             if is_before_hello {
                 self.follow_introduction();
             }
         }
-        if self.is_paced {
-            gathering.allow_linger();
-        }
-        if gathering.has_requests()
-            && let Some(deadline) = self.lockstep.on_commit(self.last_heard, self.received)
-        {
-            self.activity.expect_until(deadline);
-        }
+        self.pacing.on_handled(
+            &mut gathering,
+            self.traffic.last_heard,
+            self.traffic.received,
+        );
         // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
         if self.throttle.bytes() == 0 {
-            self.inbox.after_frames(&self.budget);
+            self.inbox.after_frames(&self.memory.budget);
         }
         Ok(is_exhausted)
     }
@@ -540,9 +500,9 @@ impl Connection<'_> {
             if let Some(pending) = self.slot.pending() {
                 pending.keep();
             }
-            self.budget = self.peer.budget_as_broker(self.shared);
-            let share = self.budget.share();
-            self.reservation = Reservation::empty(&share);
+            self.memory.budget = self.peer.budget_as_broker(self.shared);
+            let share = self.memory.budget.share();
+            self.memory.reservation = Reservation::empty(&share);
             self.inbox.use_share(&share);
         }
     }
@@ -563,14 +523,14 @@ impl Connection<'_> {
 
     /// Applies the present quotas for memory to the receive buffer and to the responses.
     fn limit_memory(&mut self) {
-        self.quotas_at = self.shared.metadata.index();
+        self.memory.quotas_at = self.shared.cluster.metadata.index();
         let shares = memory_quotas::shares(self.shared, &self.peer);
-        self.reservation.limit_by(&shares);
+        self.memory.reservation.limit_by(&shares);
         self.inbox.reservation.limit_by(&shares);
     }
 
     fn follow_quotas(&mut self) {
-        if self.is_admitted && self.quotas_at != self.shared.metadata.index() {
+        if self.is_admitted && self.memory.quotas_at != self.shared.cluster.metadata.index() {
             self.limit_memory();
         }
     }
@@ -614,7 +574,9 @@ impl Connection<'_> {
             return Ok(frame);
         }
         // Requests that run one after the other would each wait for a linger of their own.
-        self.is_paced &= frame.is_none();
+        if frame.is_some() {
+            self.pacing.forbid_delay();
+        }
         self.postponed = frame;
         Ok(None)
     }
@@ -624,13 +586,13 @@ impl Connection<'_> {
     /// holds more than the request did.
     fn answer(&mut self, response: Response, request_bytes: usize) -> Result<(), End> {
         self.is_closing |= response.closes;
-        let held = self.in_flight_bytes + self.outbox.held + response.held();
-        let is_reserved = self.try_reserve(held) || {
+        let held = self.memory.in_flight_bytes + self.outbox.held + response.held();
+        let is_reserved = self.memory.try_reserve(held) || {
             // The buffer of an earlier large request may hold all of a small quota.
             if self.throttle.bytes() == 0 {
                 self.inbox.release();
             }
-            self.try_reserve(held)
+            self.memory.try_reserve(held)
         };
         if is_reserved || response.held() <= SMALL_RESPONSE_BYTES {
             self.outbox.push(response);
@@ -638,7 +600,7 @@ impl Connection<'_> {
         }
         match response.busy_instead() {
             Some(busy) => {
-                self.was_refused = true;
+                self.memory.was_refused = true;
                 self.outbox.push(busy);
             }
             None if response.held() <= request_bytes => self.outbox.push(response),
@@ -650,19 +612,9 @@ impl Connection<'_> {
     /// Adjusts the reservation to the memory in use, without waiting.
     fn adjust_reservation(&mut self) {
         let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
-        self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
-    }
-
-    fn try_reserve(&mut self, bytes: usize) -> bool {
-        match self.budget.resize(&mut self.reservation, bytes) {
-            Ok(()) if !self.was_refused => self.shortage = None,
-            Ok(()) => {}
-            Err(shortage) => {
-                self.shortage.get_or_insert_with(|| shortage.wait());
-                return false;
-            }
-        }
-        true
+        self.memory.try_reserve(
+            self.memory.in_flight_bytes + self.outbox.held + self.writer.held() + postponed,
+        );
     }
 
     /// Whether another request may be read.
@@ -673,8 +625,8 @@ impl Connection<'_> {
             && self.barrier.is_none()
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
-            && self.shortage.is_none()
-            && (!self.reservation.exceeds_quota()
+            && self.memory.shortage.is_none()
+            && (!self.memory.reservation.exceeds_quota()
                 || self.in_flight.is_empty() && self.outbox.is_empty())
             && self.throttle.until().is_none()
             && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)

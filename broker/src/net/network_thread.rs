@@ -72,7 +72,10 @@ impl NetworkThread {
             .max_blocking_threads(NETWORK_BLOCKING_THREADS + for_surveys)
             .thread_name(format!("hw-net-{index}-block"));
         let runtime = build_runtime(&mut builder, 0)?;
-        shared.witness.add_network_thread(runtime.handle().clone());
+        shared
+            .membership
+            .witness
+            .add_network_thread(runtime.handle().clone());
         let (connections, mut accepted) = mpsc::channel(HANDOVERS_MAX);
         let builder = std::thread::Builder::new().name(format!("hw-net-{index}"));
         let thread = builder.spawn(move || {

@@ -70,9 +70,9 @@ impl Slots {
         Arc::new(Self {
             shared: Arc::clone(shared),
             taken: Mutex::default(),
-            pending: PendingConnections::new(shared.limits.connections_beyond_max),
+            pending: PendingConnections::new(shared.resources.limits.connections_beyond_max),
             pending_clients: PendingConnections::new(
-                shared.limits.connections_beyond_max.div_ceil(4),
+                shared.resources.limits.connections_beyond_max.div_ceil(4),
             ),
             search_for_busiest: Seldom::default(),
             warning: Seldom::default(),
@@ -82,7 +82,7 @@ impl Slots {
     /// Takes a slot for a connection from this address. Returns `None` if the connection must be closed.
     pub(crate) fn take(self: &Arc<Self>, address: IpAddr, dialect: &Dialect) -> Option<Slot> {
         let (shared, origin) = (&self.shared, origin(address));
-        let is_closed = shared.config.security_mode() == SecurityMode::On;
+        let is_closed = shared.security.mode == SecurityMode::On;
         let (taken, beyond) = match dialect {
             Dialect::Brokers => (None, Some(&self.pending)),
             Dialect::Native if is_closed => {
@@ -102,7 +102,7 @@ impl Slots {
                 )
             }
         };
-        shared.connections.fetch_add(1, Ordering::AcqRel);
+        shared.resources.connections.fetch_add(1, Ordering::AcqRel);
         shared.metrics.connection_opened();
         Some(Slot {
             slots: Arc::clone(self),
@@ -117,7 +117,7 @@ impl Slots {
     fn share_beyond_limits(&self, origin: IpAddr, dialect: &Dialect) -> Share {
         match (dialect, self.taken.lock().by_origin.get(&origin)) {
             (Dialect::Native, Some(known)) => known.share.clone(),
-            _ => self.shared.budgets.clients.share(),
+            _ => self.shared.resources.budgets.clients.share(),
         }
     }
 
@@ -134,7 +134,7 @@ impl Slots {
         let resources = self.shared.metrics.resources();
         resources.set_busiest_address(address, connections);
         if self.warning.is_due() {
-            let limits = &self.shared.limits;
+            let limits = &self.shared.resources.limits;
             warn!(
                 limit_per_address = limits.connections_per_ip_max,
                 limit = limits.connections_max,
@@ -148,15 +148,15 @@ impl Slots {
 impl Taken {
     /// Returns the address's share and its turns for handshakes, or `None` if the limits allow no further connection.
     fn take(&mut self, shared: &Shared, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
-        if self.total >= shared.limits.connections_max {
+        if self.total >= shared.resources.limits.connections_max {
             return None;
         }
         let of_origin = self.by_origin.entry(origin).or_insert_with(|| Origin {
             connections: 0,
-            share: shared.budgets.clients.share(),
+            share: shared.resources.budgets.clients.share(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
         });
-        if of_origin.connections >= shared.limits.connections_per_ip_max {
+        if of_origin.connections >= shared.resources.limits.connections_per_ip_max {
             return None;
         }
         of_origin.connections += 1;
@@ -198,7 +198,7 @@ impl Drop for Slot {
             self.slots.taken.lock().release(self.origin);
         }
         let shared = &self.slots.shared;
-        shared.connections.fetch_sub(1, Ordering::AcqRel);
+        shared.resources.connections.fetch_sub(1, Ordering::AcqRel);
         shared.metrics.connection_closed();
     }
 }

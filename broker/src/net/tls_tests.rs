@@ -121,7 +121,7 @@ impl Closed {
     }
 
     fn nodes(&self) -> usize {
-        let applied = self.broker.running().shared().quorum.applied();
+        let applied = self.broker.running().shared().cluster.quorum.applied();
         applied.image.brokers().count()
     }
 }
@@ -226,8 +226,11 @@ async fn an_inter_broker_call_fails_if_the_peer_presents_the_wrong_certificate()
         (other.for_brokers(), "not signed by"),
     ] {
         let book = Arc::new(move |_| Some(address.to_string()));
-        let (dialing, runtime) = (shared.dialing.clone(), tokio::runtime::Handle::current());
-        let peers = Peers::new(ONE, shared.cluster_id, book, dialing, runtime);
+        let (dialing, runtime) = (
+            shared.cluster.dialing.clone(),
+            tokio::runtime::Handle::current(),
+        );
+        let peers = Peers::new(ONE, shared.cluster.cluster_id, book, dialing, runtime);
         let probe = probe(ONE, TWO);
         assert_says(&peers.call(TWO, &probe, DEADLINE).await.unwrap_err(), words);
     }
@@ -242,7 +245,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
     let node = closed.open(address, &two, Some(TWO)).await.unwrap();
     let probe = probe(TWO, ONE);
     node.call(&probe, DEADLINE).await.unwrap();
-    let controller = &closed.broker.running().shared().controller_client;
+    let controller = &closed.broker.running().shared().cluster.controller_client;
     let removal = RemoveNodeRequest {
         node_id: TWO,
         force: true,
@@ -257,7 +260,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
     }
 
     // As a seed, it is not believed either; neither is one that answers in the name of another.
-    let dialing = &closed.broker.running().shared().dialing;
+    let dialing = &closed.broker.running().shared().cluster.dialing;
     for (holder, words) in [(TWO, "was removed"), (ONE, "answers as node 7")] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let seed = listener.local_addr().unwrap().to_string();

@@ -81,8 +81,8 @@ impl ClusterTasks {
     /// Makes this broker an active member of the cluster. Returns when it may serve clients, or when the metadata log
     /// of this node fails or the cluster no longer accepts the node, after which the start could not complete.
     pub(crate) async fn join_cluster(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
-        let mut failure = shared.quorum.watch_failure();
-        let mut standing = shared.heartbeats.standing();
+        let mut failure = shared.cluster.quorum.watch_failure();
+        let mut standing = shared.membership.heartbeats.standing();
         tokio::select! {
             // A failed log also ends the incarnation, and is the better reason.
             biased;
@@ -110,23 +110,26 @@ impl ClusterTasks {
         self.spawn(roll_call::run(Arc::clone(shared)));
         self.spawn(seeds::search(Arc::clone(shared)));
         self.spawn(seeds::refresh_names(Arc::clone(shared)));
-        self.spawn(Arc::clone(&shared.controller).keep_up());
+        self.spawn(Arc::clone(&shared.cluster.controller).keep_up());
         let counters = Arc::clone(shared.metrics.replication());
-        self.spawn(Arc::clone(&shared.controller).compare_logs(counters));
+        self.spawn(Arc::clone(&shared.cluster.controller).compare_logs(counters));
         self.spawn(death_report::run(Arc::clone(shared)));
-        if shared.identity.stage == Stage::Founding {
+        if shared.cluster.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
             self.run(found(Arc::clone(shared))).await??;
         }
         let opening = Arc::clone(shared);
         let opened = blocking_step(move || {
-            let image = Arc::clone(&opening.quorum.applied().image);
-            let (engine, settings) = (&opening.engine, &opening.settings.topics_at(&image));
+            let image = Arc::clone(&opening.cluster.quorum.applied().image);
+            let (engine, settings) = (
+                &opening.replicas.engine,
+                &opening.replicas.settings.topics_at(&image),
+            );
             open_partitions(engine, settings, &image, &opening.readiness)
         });
         let opened = opened.await?;
         let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
-        let damaged = doubts::to_report(&shared.engine, &opened);
+        let damaged = doubts::to_report(&shared.replicas.engine, &opened);
         let (joined, has_joined) = watch::channel(false);
         self.register(shared, damaged, has_joined).await?;
         self.run(floor::reach(Arc::clone(shared))).await?;
@@ -139,16 +142,19 @@ impl ClusterTasks {
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         self.spawn(pings::send_pings(Arc::clone(shared)));
         joined.send_replace(true);
-        let (controller, witness) = (Arc::clone(&shared.controller), Arc::clone(&shared.witness));
-        self.spawn(controller.fence_silent(witness, shared.broker_epoch()));
-        shared.heartbeats.wish(Wish::Serve);
+        let (controller, witness) = (
+            Arc::clone(&shared.cluster.controller),
+            Arc::clone(&shared.membership.witness),
+        );
+        self.spawn(controller.fence_silent(witness, shared.membership.broker_epoch()));
+        shared.membership.heartbeats.wish(Wish::Serve);
         let readiness = &shared.readiness;
         readiness.waits_for("waiting until the controller unfences it");
-        let me = shared.node_id;
+        let me = shared.cluster.node_id;
         let is_active = |image: &ClusterImage| image.broker(me).is_some_and(BrokerImage::is_active);
-        shared.metadata.until(is_active).await;
+        shared.cluster.metadata.until(is_active).await;
         // The image can say so before the answer to the heartbeat, which brings the lease.
-        while !shared.lease.is_valid() {
+        while !shared.cluster.lease.is_valid() {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
         Ok(())
@@ -160,7 +166,7 @@ impl ClusterTasks {
         damaged: Vec<PartitionsOfTopic>,
         has_joined: watch::Receiver<bool>,
     ) -> Result<(), StartError> {
-        let (engine, readiness) = (Arc::clone(&shared.engine), &shared.readiness);
+        let (engine, readiness) = (Arc::clone(&shared.replicas.engine), &shared.readiness);
         readiness.waits_for("registering with the controller");
         // This may sync every recovered log.
         let evidence = blocking_step(move || engine.session_evidence()).await?;
@@ -173,14 +179,14 @@ impl ClusterTasks {
         let disk_probe = probes::start_disk_probe(shared).map_err(StartError::Thread)?;
         self.spawn(probes::run(Arc::clone(shared), disk_probe, has_joined));
         let request = RegisterBrokerRequest {
-            node_id: shared.node_id,
-            directory: shared.directory,
-            incarnation: shared.incarnation,
-            start: shared.engine.start_number(),
-            listeners: shared.listeners.clone(),
+            node_id: shared.cluster.node_id,
+            directory: shared.membership.directory,
+            incarnation: shared.membership.incarnation,
+            start: shared.replicas.engine.start_number(),
+            listeners: shared.membership.listeners.clone(),
             rack: shared.config.rack.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            metadata_versions: shared.metadata_versions.clone(),
+            metadata_versions: shared.membership.metadata_versions.clone(),
             session_end: evidence.end,
             last_broker_epoch: evidence.last_broker_epoch,
             abandoned_starts: evidence.abandoned_starts,
@@ -188,17 +194,17 @@ impl ClusterTasks {
         };
         let epoch = self.run(register_and_apply(Arc::clone(shared), request));
         let epoch = epoch.await??;
-        let engine = Arc::clone(&shared.engine);
+        let engine = Arc::clone(&shared.replicas.engine);
         // Before anything is appended, so that a later start attributes the state on disk to this
         // incarnation.
         let begun = blocking_step(move || engine.begin_life(epoch)).await?;
         begun.map_err(|error| StartError::Register(error.to_string()))?;
-        if shared.identity.stage != Stage::Member {
+        if shared.cluster.identity.stage != Stage::Member {
             Identity::amend(&shared.config.data_dir, |identity| {
                 identity.stage = Stage::Member;
             })?;
         }
-        shared.broker_epoch.set(epoch);
+        shared.membership.broker_epoch.set(epoch);
         Ok(())
     }
 
@@ -218,7 +224,7 @@ impl ClusterTasks {
         if let Some(replication) = self.replication.take() {
             replication.stop().await;
         }
-        let quorum = Arc::clone(&shared.quorum);
+        let quorum = Arc::clone(&shared.cluster.quorum);
         let ended = self.run(async move { quorum.shutdown().await });
         if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
             error!("the metadata quorum did not stop in time");
@@ -243,21 +249,23 @@ async fn register_and_apply(
     let mut registered = life::register(&shared, request.clone()).await;
     // It was removed as a node that never registered, unless there is another reason.
     if matches!(&registered, Err(refusal) if refusal.code == ErrorCode::NodeRefused)
-        && shared.identity.stage == Stage::Joined
+        && shared.cluster.identity.stage == Stage::Joined
         && life::join_again(&shared).await
     {
         registered = life::register(&shared, request).await;
     }
     let (epoch, index) = registered.map_err(|refusal| {
         // Only the refusal of a wrong directory names it.
-        if refusal.message.contains(&shared.directory.to_string())
+        if refusal
+            .message
+            .contains(&shared.membership.directory.to_string())
             && refusal.code == ErrorCode::NodeRefused
         {
             return StartError::Register(format!("{}. {}", refusal.message, mending::REPLACED));
         }
         StartError::Register(refusal.message)
     })?;
-    let mut applied = shared.quorum.watch_applied();
+    let mut applied = shared.cluster.quorum.watch_applied();
     // Fails only if the quorum has ended, which also ends the start.
     let _ = applied.wait_for(|applied| applied.index >= index).await;
     Ok(epoch)
@@ -265,14 +273,19 @@ async fn register_and_apply(
 
 /// Creates the first records of a new cluster, unless an interrupted start has done so.
 async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
-    let mut leadership = shared.quorum.watch_leadership();
+    let mut leadership = shared.cluster.quorum.watch_leadership();
     loop {
-        if shared.quorum.applied().image.cluster_id().is_some() {
+        if shared.cluster.quorum.applied().image.cluster_id().is_some() {
             return Ok(());
         }
         if leadership.borrow_and_update().is_some() {
-            let request = shared.join_request();
-            match shared.controller.found(shared.cluster_id, request).await {
+            let request = shared.membership.join_request();
+            match shared
+                .cluster
+                .controller
+                .found(shared.cluster.cluster_id, request)
+                .await
+            {
                 Ok(()) => return Ok(()),
                 Err(crate::controller::ChangeError::NotController) => {}
                 Err(error) => return Err(StartError::Quorum(error.to_string())),
@@ -288,7 +301,7 @@ async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
 /// cannot know what it may still serve. In a replaced quorum it must not vote either: the other brokers could continue
 /// there, and acknowledge records that will be lost.
 async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
-    let mut failure = shared.quorum.watch_failure();
+    let mut failure = shared.cluster.quorum.watch_failure();
     let seeds = &shared.config.seeds;
     let given_up = tokio::select! {
         failed = failure.wait_for(Option::is_some) => {
@@ -301,12 +314,12 @@ async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
             log_failed.cancel();
             return;
         }
-        given_up = until_given_up(&shared.dialing, seeds, &shared.identity, shared.incarnation) => given_up,
+        given_up = until_given_up(&shared.cluster.dialing, seeds, &shared.cluster.identity, shared.membership.incarnation) => given_up,
     };
     match given_up {
         GivenUp::For(newer) => {
             error!(
-                seed = newer.through, own = %shared.identity.quorum, newer = %newer.quorum,
+                seed = newer.through, own = %shared.cluster.identity.quorum, newer = %newer.quorum,
                 "the quorum of this broker was replaced by a newer one, and the broker has stopped serving; restart \
                  it to join the new quorum"
             );
@@ -326,32 +339,32 @@ async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
             end(&shared, reason);
         }
     }
-    shared.quorum.shutdown().await;
+    shared.cluster.quorum.shutdown().await;
 }
 
 /// Cuts a broker that turns out to be a copy off from the original's brokers and store.
 async fn end_if_copy(shared: Arc<Shared>) {
     let reason = relocation::until_exposed(&shared).await;
-    shared.addresses.close();
+    shared.cluster.addresses.close();
     // Before `end`, which may end the start and this task with it.
-    let reason = stale_copy::mark_as_restored(&shared.engine, &reason);
+    let reason = stale_copy::mark_as_restored(&shared.replicas.engine, &reason);
     withdraw(&shared, &reason).await;
 }
 
 async fn end_if_second_cluster(shared: Arc<Shared>) {
     let reason = second_cluster::until_exposed(&shared).await;
-    let reason = stale_copy::mark(&shared.engine, &reason);
+    let reason = stale_copy::mark(&shared.replicas.engine, &reason);
     withdraw(&shared, &reason).await;
 }
 
 async fn withdraw(shared: &Shared, reason: &str) {
     error!("this broker has stopped serving, because {reason}");
     end(shared, reason);
-    shared.tier.stop().await;
-    shared.quorum.shutdown().await;
+    shared.replicas.tier.stop().await;
+    shared.cluster.quorum.shutdown().await;
 }
 
 fn end(shared: &Shared, reason: &str) {
-    shared.heartbeats.end(&shared.lease);
+    shared.membership.heartbeats.end(&shared.cluster.lease);
     shared.readiness.waits_for(reason);
 }

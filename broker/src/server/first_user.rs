@@ -17,11 +17,9 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Waits for the first user, and warns if a closed cluster has no administrator.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
     wait_for_user(shared).await?;
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let mut users = image.security().identities().users();
-    if shared.config.security_mode() == SecurityMode::On
-        && !users.any(|(_, user)| user.administrator)
-    {
+    if shared.security.mode == SecurityMode::On && !users.any(|(_, user)| user.administrator) {
         warn!(
             "security.mode is on and the cluster has no administrator. Set security.first.user.password.file, or use admin.token \
              (docs/operating/SECURITY.md)"
@@ -33,13 +31,13 @@ pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
 /// Waits until the cluster has had a user, if this broker is set to give it one. From then on the file is not needed.
 async fn wait_for_user(shared: &Shared) -> Result<(), StartError> {
     let file = shared.config.login.first_user_password_file.as_ref();
-    let Some(file) = file.filter(|_| lacks_first_user(&shared.metadata.image())) else {
+    let Some(file) = file.filter(|_| lacks_first_user(&shared.cluster.metadata.image())) else {
         return Ok(());
     };
     let password = read_password(file.clone()).await;
     password.map_err(StartError::FirstUser)?;
     let has_user = |image: &_| !lacks_first_user(image);
-    if !shared.metadata.wait_for(has_user, WAIT_MAX).await {
+    if !shared.cluster.metadata.wait_for(has_user, WAIT_MAX).await {
         warn!(
             "the cluster has no user yet: the broker that is the controller needs security.first.user.password.file, too"
         );

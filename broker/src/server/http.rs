@@ -75,7 +75,7 @@ impl RunningBroker {
     }
 
     pub(super) fn url_of(&self, address: SocketAddr) -> String {
-        let is_closed = self.started.shared.config.security_mode() == SecurityMode::On;
+        let is_closed = self.started.shared.security.mode == SecurityMode::On;
         let scheme = if is_closed { "https" } else { "http" };
         format!("{scheme}://{address}")
     }

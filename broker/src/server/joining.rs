@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::{BrokerConfig, Origins};
-use highwater_coordinator::queues::host::LedQueues;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -50,14 +49,17 @@ use crate::resources::spawn::{self, WorkerPools};
 use crate::server::cluster_tasks::ClusterTasks;
 use crate::server::opening::{Directory, advertised, pin};
 use crate::server::{StartError, blocking_step, open_store};
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::consumer_sessions::ConsumerSessions;
 use crate::shared::coordinators::Coordinators;
 use crate::shared::draining::Draining;
 use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
+use crate::shared::membership::Membership;
 use crate::shared::readiness::Readiness;
-use crate::shared::share_sessions::ShareSessions;
+use crate::shared::replicas::Replicas;
+use crate::shared::security::Security;
 use crate::shared::tier::Tier;
+use crate::shared::{Resources, Shared, Telemetry};
 use crate::telemetry::foreign::ForeignPeers;
 use crate::telemetry::load::Load;
 use crate::telemetry::metrics::Metrics;
@@ -339,13 +341,26 @@ impl Joining {
         partitions.notify_on_progress(&engine);
         let disk = Arc::new(DiskSpace::default());
         let mode = config.security_mode();
-        let coordinators = Coordinators::new(&config.coordinators, mode, &limits.memory, &disk);
+        let coordinators = Coordinators::new(&config.coordinators, mode, &limits, &disk);
         let failover_ms = config.cluster.failover().map(millis);
         let lease = Lease::new(failover_ms, Arc::clone(self.metrics.replication()));
         let metadata = Arc::new(Metadata::default());
         let session_ms = millis(config.cluster.session_timeout);
         let health = Arc::new(Health::new(me, incarnation, session_ms));
-        Ok(Arc::new(Shared {
+        let frame_bytes_max = config.network.frame_bytes_max;
+        let membership = Membership {
+            node_id: me,
+            directory: engine.dir_id(),
+            incarnation,
+            broker_epoch,
+            listeners,
+            metadata_versions: self.metadata_versions,
+            witness: Arc::new(OwnWitness::new(failover_ms)),
+            heartbeats: Heartbeats::default(),
+            foreign_call: Default::default(),
+            is_second_cluster: false.into(),
+        };
+        let replicas = Replicas {
             tier: Tier::new(
                 &config,
                 store,
@@ -355,56 +370,65 @@ impl Joining {
                 &partitions,
                 &settings,
             ),
-            cluster_id: identity.cluster_id,
-            node_id: me,
-            directory: engine.dir_id(),
-            logins: Logins::new(&config),
-            incarnation,
-            broker_epoch,
-            listeners,
-            metadata_versions: self.metadata_versions,
-            identity,
-            clock,
+            partitions,
             engine,
+            settings,
+            disk,
+            disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
+            fetch_sessions: FetchSessions::default(),
+            consumer_sessions: ConsumerSessions::new(limits.in_flight_bytes_max),
+            node_id: me,
+            metadata: Arc::clone(&metadata),
+            frame_bytes_max,
+            lag_time_max: config.replication.lag_time_max,
+        };
+        let security = Security {
+            mode,
+            certificates: self.certificates,
+            logins: Logins::new(&config),
+            audit,
+        };
+        let cluster = Cluster {
+            node_id: me,
+            cluster_id: identity.cluster_id,
+            identity,
+            metadata,
+            lease: Arc::new(lease),
+            health,
             quorum,
+            controller,
+            controller_client,
+            producer_ids,
             peers,
             addresses,
-            certificates: self.certificates,
             dialing,
-            controller,
-            producer_ids,
-            fetch_sessions: FetchSessions::default(),
-            queues: LedQueues::default(),
-            consumer_sessions: ConsumerSessions::new(limits.in_flight_bytes_max),
-            share_sessions: ShareSessions::new(limits.in_flight_bytes_max),
-            kafka_peers: Default::default(),
-            disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
-            worker_pools: WorkerPools::new(),
-            controller_client,
-            metadata,
-            partitions,
-            settings,
-            lease: Arc::new(lease),
-            witness: Arc::new(OwnWitness::new(failover_ms)),
-            heartbeats: Heartbeats::default(),
-            health,
-            inspection_turn: Arc::default(),
-            metrics: self.metrics,
-            load,
-            limits,
-            budgets: Budgets::new(limits.in_flight_bytes_max),
-            connections: AtomicUsize::new(0),
-            audit,
-            accounts: Accounts::default(),
-            foreign: ForeignPeers::default(),
-            foreign_call: Default::default(),
-            is_second_cluster: false.into(),
-            disk,
-            coordinators,
-            readiness: self.readiness,
-            draining: Draining::default(),
+            client_peers: Default::default(),
+            frame_bytes_max,
+        };
+        Ok(Arc::new(Shared {
             config,
             origins: self.origins,
+            clock,
+            metrics: self.metrics,
+            readiness: self.readiness,
+            draining: Draining::default(),
+            cluster,
+            membership,
+            replicas,
+            coordinators,
+            security,
+            resources: Resources {
+                limits,
+                budgets: Budgets::new(limits.in_flight_bytes_max),
+                accounts: Accounts::default(),
+                connections: AtomicUsize::new(0),
+                worker_pools: WorkerPools::new(),
+            },
+            telemetry: Telemetry {
+                load,
+                foreign: ForeignPeers::default(),
+                inspection_turn: Arc::default(),
+            },
         }))
     }
 }

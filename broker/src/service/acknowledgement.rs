@@ -95,7 +95,7 @@ pub(crate) async fn acknowledged<P: Copy>(
     mut waits: Vec<Wait<P>>,
     deadline: Instant,
 ) -> Vec<(P, AckError)> {
-    let lease = &shared.lease;
+    let lease = &shared.cluster.lease;
     if let Some(last) = watched_first(&waits) {
         let marks = Arc::<DirtyKeys>::default();
         let _watch = last.partition.mark_acknowledgement(&marks, last.when);

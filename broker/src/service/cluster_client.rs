@@ -64,33 +64,33 @@ pub(crate) struct ClusterClient {
 impl ClusterClient {
     /// Its connections run on `runtime`.
     pub(crate) fn new(shared: &Shared, runtime: &Handle) -> Self {
-        let (me, cluster) = (shared.node_id, shared.cluster_id);
-        let addresses = shared.addresses.book();
+        let (me, cluster) = (shared.cluster.node_id, shared.cluster.cluster_id);
+        let addresses = shared.cluster.addresses.book();
         Self {
             me,
             peers: Peers::as_client(
                 me,
                 cluster,
                 addresses,
-                shared.dialing.clone(),
+                shared.cluster.dialing.clone(),
                 runtime.clone(),
             ),
-            metadata: Arc::clone(&shared.metadata),
+            metadata: Arc::clone(&shared.cluster.metadata),
             clock: Arc::clone(&shared.clock),
             on_behalf: None,
         }
     }
 
-    /// For a request of a Kafka client. All of these share their connections.
-    pub(crate) fn for_kafka(shared: &Shared) -> Self {
+    /// For a request of a client. All of these share their connections.
+    pub(crate) fn for_request(shared: &Shared) -> Self {
         let new = Self::new(shared, &Handle::current());
-        let peers = Arc::clone(shared.kafka_peers.get_or_init(|| new.peers));
+        let peers = Arc::clone(shared.cluster.client_peers.get_or_init(|| new.peers));
         Self { peers, ..new }
     }
 
     /// The same client, which makes changes with the rights of this caller.
     pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, Refusal> {
-        if shared.config.security_mode() == SecurityMode::Off {
+        if shared.security.mode == SecurityMode::Off {
             return Ok(self);
         }
         let on_behalf = Some((origin, Arc::clone(shared.coordinators.peers()?)));

@@ -53,7 +53,7 @@ pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
 where
     R::Response: Send + Sync,
 {
-    let is_restricted = shared.config.security_mode() == SecurityMode::On
+    let is_restricted = shared.security.mode == SecurityMode::On
         && matches!(origin.caller.principal, Principal::User(_));
     let is_allowed = is_restricted.then(|| {
         // Weak: a turn outlives its request, and must not keep the broker open.
@@ -64,7 +64,7 @@ where
         }) as IsAllowed
     });
     let caller = Arc::clone(&origin.caller);
-    let mandate = Mandate::new(caller, &shared.quorum.applied().image, is_allowed);
+    let mandate = Mandate::new(caller, &shared.cluster.quorum.applied().image, is_allowed);
     mandate.govern(call_controller(shared, request, asker, Some(origin)))
 }
 
@@ -78,13 +78,13 @@ pub(crate) async fn call_controller<R: ControllerRequest>(
 where
     R::Response: Send + Sync,
 {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     check_in_force(request.since(), &image)?;
     let is_visible = request.is_visible(&image);
     let response = match asker {
-        Asker::Broker => shared.controller_client.here(request).await?,
+        Asker::Broker => shared.cluster.controller_client.here(request).await?,
         Asker::Client => {
-            let client = &shared.controller_client;
+            let client = &shared.cluster.controller_client;
             client
                 .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
                 .await?
@@ -118,11 +118,11 @@ async fn until_applied(
     is_visible: &(dyn Fn(&ClusterImage) -> bool + Sync),
 ) {
     // A broker that does not serve clients yet does not wait for the change.
-    if shared.check_serves_clients().is_err() {
+    if shared.readiness.check_serves_clients().is_err() {
         return;
     }
-    let metadata = &shared.metadata;
-    let within = shared.peers.stretched(APPLY_TIMEOUT);
+    let metadata = &shared.cluster.metadata;
+    let within = shared.cluster.peers.stretched(APPLY_TIMEOUT);
     let mut is_applied = metadata.wait_for(is_visible, within).await;
     if is_applied
         && catches_up
@@ -142,7 +142,12 @@ async fn until_applied(
 /// names one too, but its answer may wait for the quorum's next round.
 async fn commit_index(shared: &Shared) -> Option<u64> {
     let request = DescribeQuorumRequest { reserved: false };
-    match shared.controller_client.call(request, INDEX_TIMEOUT).await {
+    match shared
+        .cluster
+        .controller_client
+        .call(request, INDEX_TIMEOUT)
+        .await
+    {
         Ok(quorum) => Some(quorum.commit_index),
         Err(refused) => {
             tracing::warn!(

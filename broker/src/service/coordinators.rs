@@ -47,8 +47,8 @@ pub(crate) async fn ask_one<M>(
 where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
-    shared.check_serves_clients()?;
-    let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image());
+    shared.readiness.check_serves_clients()?;
+    let shard = shards(&shared.coordinators).of_id(id, &shared.cluster.metadata.image());
     if let Ok(shard) = &shard {
         until_free(shard).await;
     }
@@ -63,7 +63,7 @@ pub(crate) fn outcomes<M: Machine<Reply: Send> + 'static>(
     accepted: Vec<Result<Accepted<M>, Refusal>>,
     held_max: Duration,
 ) -> impl Future<Output = Vec<Outcome<M>>> + Send + use<M> {
-    let deadline = Instant::now() + held_max + shared.peers.stretched(COMMIT_TIMEOUT);
+    let deadline = Instant::now() + held_max + shared.cluster.peers.stretched(COMMIT_TIMEOUT);
     let is_held = !held_max.is_zero();
     let shared = Arc::clone(shared);
     async move {
@@ -83,7 +83,7 @@ pub(crate) fn outcomes<M: Machine<Reply: Send> + 'static>(
             }
         });
         let outcomes = join_all(waiting).await;
-        let has_lease = shared.lease.is_valid();
+        let has_lease = shared.cluster.lease.is_valid();
         let checked = outcomes
             .into_iter()
             .map(|outcome| check_lease(outcome, has_lease));

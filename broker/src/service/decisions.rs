@@ -23,7 +23,7 @@ pub(crate) struct Now {
 
 impl Now {
     pub(crate) fn of(shared: &Shared) -> Self {
-        let (index, image) = shared.metadata.with_index();
+        let (index, image) = shared.cluster.metadata.with_index();
         Self {
             index,
             image,
@@ -60,7 +60,7 @@ pub(crate) fn ask<M: Machine>(
 ) -> Result<Accepted<M>, Refusal> {
     // The lease is checked again before the response. This first check avoids changes that the next coordinator would not
     // have.
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return Err(not_coordinator());
     }
     shared.coordinators.note_request();
@@ -79,11 +79,14 @@ pub(crate) fn lend_id<M: Machine, T>(
     decide: impl FnOnce(Option<ProducerId>) -> (T, bool),
 ) -> T {
     if M::NEEDS_IDS {
-        let owned = |serial: ProducerId| match shared.config.security_mode() {
+        let owned = |serial: ProducerId| match shared.security.mode {
             SecurityMode::Off => serial,
             _ => serial.owned_by(ProducerOwner::TransactionalId),
         };
-        shared.producer_ids.lend(|serial| decide(serial.map(owned)))
+        shared
+            .cluster
+            .producer_ids
+            .lend(|serial| decide(serial.map(owned)))
     } else {
         decide(None).0
     }

@@ -255,13 +255,18 @@ impl Offload {
                 return Some(result);
             }
         }
-        self.shared.worker_pools.of(self.class).drive(work).await
+        self.shared
+            .resources
+            .worker_pools
+            .of(self.class)
+            .drive(work)
+            .await
     }
 }
 
 /// Without the lease, each partition of a consumer gets an error.
 fn is_busy(shared: &Shared, outlook: &mut Outlook) -> bool {
-    outlook.is_busy() || !shared.lease.is_valid()
+    outlook.is_busy() || !shared.cluster.lease.is_valid()
 }
 
 #[cfg(test)]

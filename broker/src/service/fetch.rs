@@ -171,7 +171,7 @@ pub(crate) fn replicate(
     request: FetchRequest,
 ) -> Eventual<Result<Fetched, FetchError>> {
     let completion = Completion::Follower(reader.payers.clone());
-    let outlook = shared.fetches().outlook(&request, lease::now());
+    let outlook = shared.replicas.fetches().outlook(&request, lease::now());
     Eventual::in_session(shared, RequestClass::Followers, outlook, move |shared| {
         long_poll::read(shared, reader, request, Locality::Unknown, completion).fetched
     })
@@ -184,7 +184,7 @@ fn read(
     params: FetchParams,
     session: Option<Box<Session>>,
 ) -> Begun {
-    let rights = Rights::of(shared, &reader.origin, Api::Fetch.name());
+    let rights = Rights::of(&shared, &reader.origin, Api::Fetch.name());
     let has_rack = !params.rack.is_empty();
     let mut consumer = completion::Consumer::new(&reader, &rights, session);
     let mut topics = Vec::with_capacity(params.topics.len());
@@ -230,8 +230,8 @@ impl Reader {
         if rack.is_empty() {
             return Locality::Unknown;
         }
-        let image = shared.metadata.published().load();
-        Locality::of(&image, shared.node_id, rack, |broker| {
+        let image = shared.cluster.metadata.published().load();
+        Locality::of(&image, shared.cluster.node_id, rack, |broker| {
             let has_listener = |name: &str| broker.listeners().iter().any(|one| one.name == name);
             shared.config.replication.follower_reads
                 && self.listener.as_deref().is_none_or(has_listener)

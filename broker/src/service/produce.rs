@@ -157,7 +157,7 @@ pub(crate) fn produce(shared: &Arc<Shared>, producer: Producer, params: ProduceP
         return begin(shared, producer, params, size);
     }
     let call = move |shared: &Arc<Shared>| {
-        let _gathering = shared.engine.gather();
+        let _gathering = shared.replicas.engine.gather();
         begin(shared, producer, params, size).produced
     };
     Begun {
@@ -220,10 +220,11 @@ struct Checked {
 
 fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: Size) -> Begun {
     let now = shared.clock.stamp();
-    let mut decompression = Decompression::of_bytes(size.record_bytes, &shared.limits.memory);
+    let mut decompression =
+        Decompression::of_bytes(size.record_bytes, &shared.resources.limits.memory);
     let origin = producer.origin.clone();
     let rights =
-        (!producer.is_this_broker).then(|| Rights::of(shared, &origin, Api::Produce.name()));
+        (!producer.is_this_broker).then(|| Rights::of(&shared, &origin, Api::Produce.name()));
     let transaction_right = match (&rights, &params.transaction) {
         (Some(rights), Some(transaction)) => {
             let resource = (
@@ -325,7 +326,7 @@ impl Producing {
         if self.transaction.is_some() && self.acks != Acks::All {
             return Err(ProduceError::TransactionWithoutAcksAll);
         }
-        let partition = shared.leader(key, batches.leader_epoch)?;
+        let partition = shared.replicas.leader(key, batches.leader_epoch)?;
         let config = partition.config();
         check_writable(&partition, &config)?;
         check_lease(shared)?;
@@ -362,7 +363,7 @@ impl Producing {
         records: &[u8],
     ) -> bool {
         let log_notices = || {
-            let partition = key.and_then(|key| shared.leader(*key, None).ok());
+            let partition = key.and_then(|key| shared.replicas.leader(*key, None).ok());
             partition.is_some_and(|partition| partition.log().notices_gap_before(records))
         };
         self.results.is_held_back(position) && !log_notices()

@@ -67,7 +67,7 @@ pub(crate) async fn call(
     request: CallRegistryRequest,
 ) -> CallRegistryResponse {
     let origin = origin.cloned().unwrap_or_else(|| {
-        let principal = Principal::Node(shared.node_id);
+        let principal = Principal::Node(shared.cluster.node_id);
         Origin {
             caller: Arc::new(Caller {
                 principal,
@@ -78,7 +78,7 @@ pub(crate) async fn call(
     });
     let registry = &shared.coordinators.registry;
     let may_read = |subject: &str| {
-        Rights::of(shared, &origin, API).may(AclOperation::Describe, resource(subject))
+        Rights::of(&shared, &origin, API).may(AclOperation::Describe, resource(subject))
     };
     let cached = registry.cached(&request.target).filter(|(_, cached)| {
         request.method == "GET"
@@ -128,7 +128,7 @@ pub(crate) async fn call(
 }
 
 async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRequest) -> Reply {
-    shared.check_serves_clients().map_err(failure)?;
+    shared.readiness.check_serves_clients().map_err(failure)?;
     // At the coordinator too, so that every broker gives the same answer.
     if request.body.len() + request.target.len() > shared.config.network.batch_bytes_max() as usize
     {
@@ -137,7 +137,7 @@ async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRe
             "the request is too large for network.frame.bytes.max",
         ));
     }
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let Some(topic) = internal_topic(&image, InternalTopic::Schemas) else {
         return before_first_use(shared, origin, request).await;
     };
@@ -145,13 +145,13 @@ async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRe
         .partition(PartitionId::new(0))
         .and_then(|one| one.leader)
     {
-        Some(node) if node == shared.node_id => coordinate(shared, origin, request).await,
+        Some(node) if node == shared.cluster.node_id => coordinate(shared, origin, request).await,
         Some(node) if !request.is_relayed => {
             let request = CallRegistryRequest {
                 is_relayed: true,
                 ..request.clone()
             };
-            let client = ClusterClient::for_kafka(shared).on_behalf_of(shared, origin.clone());
+            let client = ClusterClient::for_request(shared).on_behalf_of(shared, origin.clone());
             client
                 .map_err(failure)?
                 .ask(node, &request)
@@ -201,7 +201,7 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
             }
             _ => 0,
         };
-        if lowest > shared.metadata.image().schema_id_next() {
+        if lowest > shared.cluster.metadata.image().schema_id_next() {
             if lowest > SCHEMA_ID_MAX - SCHEMA_IDS_SKIPPED {
                 return Err(Failure::new(
                     42205,

@@ -32,6 +32,7 @@ pub(super) fn authorize(
         TopicRef::Name(name) => {
             rights.check(operation, (ResourceKind::Topic, name))?;
             let found = shared
+                .cluster
                 .metadata
                 .published()
                 .load()

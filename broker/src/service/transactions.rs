@@ -85,9 +85,9 @@ pub(crate) async fn ask_one_in_transaction<M>(
 where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
-    shared.check_serves_clients()?;
-    let deadline = Instant::now() + shared.peers.stretched(COMMIT_TIMEOUT);
-    let shard = shards(&shared.coordinators).of_id(id, &shared.metadata.image())?;
+    shared.readiness.check_serves_clients()?;
+    let deadline = Instant::now() + shared.cluster.peers.stretched(COMMIT_TIMEOUT);
+    let shard = shards(&shared.coordinators).of_id(id, &shared.cluster.metadata.image())?;
     let partitions = vec![shard.partition().key()];
     check_partitions(shared, transaction, rules, partitions, deadline).await?;
     until_free(&shard).await;
@@ -150,10 +150,10 @@ async fn ask_coordinator(
     request: &VerifyTransactionRequest,
     deadline: Instant,
 ) -> Result<(), Refusal> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let kind = CoordinatorKind::Transaction;
     let (coordinator, _) = find(&image, kind, &request.transactional_id)?;
-    if coordinator.node_id == shared.node_id {
+    if coordinator.node_id == shared.cluster.node_id {
         let (id, part) = (&request.transactional_id, verification(request.clone()));
         return match done(ask_one(shared, Coordinators::transactions, id, part, HELD_MAX).await)? {
             Reply::Done => Ok(()),

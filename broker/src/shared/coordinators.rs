@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use highwater_config::{CoordinatorConfig, SecurityMode};
 use highwater_coordinator::groups::{GroupSettings, Groups};
+use highwater_coordinator::queues::host::LedQueues;
 use highwater_coordinator::schemas::Schemas;
 use highwater_coordinator::shard::host::MayAppend;
 use highwater_coordinator::shard::host::shards::Shards;
@@ -21,10 +22,11 @@ use tokio::sync::futures::Notified;
 
 use super::demanded_schemas::DemandedSchemas;
 use super::registry::Registry;
+use super::share_sessions::ShareSessions;
 use crate::cluster::peers::Peers;
 use crate::controller::millis;
 use crate::resources::disk_space::{DiskSpace, Writers};
-use crate::resources::memory::Memory;
+use crate::resources::machine::Limits;
 use crate::telemetry::lag::LatestLags;
 
 /// All coordinators of this broker.
@@ -33,6 +35,10 @@ pub(crate) struct Coordinators {
     groups: Arc<Shards<Groups>>,
     transactions: Arc<Shards<Transactions>>,
     schemas: Arc<Shards<Schemas>>,
+    /// The queues of the partitions that this broker leads.
+    pub(crate) queues: LedQueues,
+    /// Share sessions of Kafka's clients.
+    pub(crate) share_sessions: ShareSessions,
     pub(crate) registry: Registry,
     pub(crate) demanded_schemas: DemandedSchemas,
     pub(crate) lags: LatestLags,
@@ -49,10 +55,10 @@ impl Coordinators {
     pub(crate) fn new(
         config: &CoordinatorConfig,
         mode: SecurityMode,
-        memory: &Memory,
+        limits: &Limits,
         disk: &Arc<DiskSpace>,
     ) -> Self {
-        let disk = Arc::clone(disk);
+        let (memory, disk) = (&limits.memory, Arc::clone(disk));
         // Their logs are compacted, so they may use the space that followers may use.
         let may_append: MayAppend = Arc::new(move || disk.writers() >= Writers::Followers);
         let groups = GroupSettings {
@@ -80,6 +86,8 @@ impl Coordinators {
         Self {
             groups: Arc::new(groups),
             transactions: Arc::new(transactions),
+            queues: LedQueues::default(),
+            share_sessions: ShareSessions::new(limits.in_flight_bytes_max),
             schemas: Arc::new(schemas),
             registry: Registry::new(),
             demanded_schemas: DemandedSchemas::new(memory),

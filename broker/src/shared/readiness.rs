@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use highwater_protocol::error_code::ErrorCode;
+use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 
 /// The phase of a broker.
@@ -34,6 +36,21 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
+    /// Checks that clients are served already. They try again after this error.
+    pub(crate) fn check_serves_clients(&self) -> Result<(), Refusal> {
+        if self.serves_clients() {
+            return Ok(());
+        }
+        let message = match self.phase() {
+            Phase::Serving | Phase::Stopping => return Ok(()),
+            Phase::Starting => "the broker is starting".to_owned(),
+            Phase::Recovering { .. } => "the broker is recovering its partitions".to_owned(),
+            Phase::Joining { waits_for } => format!("the broker is starting: {waits_for}"),
+        };
+        let code = ErrorCode::Busy;
+        Err(Refusal { code, message })
+    }
+
     pub(crate) fn set(&self, phase: Phase) {
         let serves_clients = matches!(phase, Phase::Serving | Phase::Stopping);
         let mut current = self.phase.lock();

@@ -62,8 +62,8 @@ pub(crate) struct Compactor {
 impl Compactor {
     /// Starts so many threads; with `None`, as many as suit the machine.
     pub(crate) fn start(shared: &Arc<Shared>, threads: Option<usize>) -> io::Result<Self> {
-        let (config, machine) = (&shared.config.compaction, shared.limits.machine);
-        let memory_bytes = shared.limits.memory.compaction_bytes;
+        let (config, machine) = (&shared.config.compaction, shared.resources.limits.machine);
+        let memory_bytes = shared.resources.limits.memory.compaction_bytes;
         let mut compactor = Self {
             passes: Arc::new(Passes::new(memory_bytes, config.rate)),
             threads: Vec::new(),
@@ -172,7 +172,7 @@ impl Worker {
         let _ = rustix::process::nice(NICE);
         while let Some(mut job) = self.next_job() {
             // The lease may have ended during the wait for the permit.
-            if self.shared.lease.is_valid() && self.compact(&job) {
+            if self.shared.cluster.lease.is_valid() && self.compact(&job) {
                 job.permit.on_completed();
             }
         }
@@ -212,7 +212,7 @@ impl Worker {
             },
             disk_bytes,
         };
-        let has_room = |bytes| self.shared.disk.has_room_to_compact(bytes);
+        let has_room = |bytes| self.shared.replicas.disk.has_room_to_compact(bytes);
         let permit = self.passes.admit(partition.key(), needs, has_room)?;
         Some(Job {
             partition,
@@ -228,10 +228,13 @@ impl Worker {
         let now = shared.clock.expiry();
         // Without a lease, this broker may not know that a topic is no longer compacted.
         let at = Instant::now();
-        if !shared.lease.is_valid() {
+        if !shared.cluster.lease.is_valid() {
             return Vec::new();
         }
-        let changes = (shared.engine.changes().count(), shared.metadata.index());
+        let changes = (
+            shared.replicas.engine.changes().count(),
+            shared.cluster.metadata.index(),
+        );
         let lasts = |rest: Rest| rest.lasts(changes, now.stamp(), at);
         if schedule.rest.is_some_and(lasts) {
             return Vec::new();
@@ -242,7 +245,7 @@ impl Worker {
         let mut may_rest = self.list_compacted(schedule);
         let mut until = Timestamp::from_millis(i64::MAX);
         for &key in &schedule.compacted {
-            let found = shared.partitions.online_one(key);
+            let found = shared.replicas.partitions.online_one(key);
             let Some(partition) = found.filter(|_| self.passes.is_available(key)) else {
                 may_rest = false;
                 continue;
@@ -273,13 +276,13 @@ impl Worker {
     /// Returns whether the list is new.
     fn list_compacted(&self, schedule: &mut Schedule) -> bool {
         // Read first: partitions have the settings of an image before it is published.
-        let index = self.shared.metadata.index();
-        let changes = (index, self.shared.engine.stats().trims_to_reclaim);
+        let index = self.shared.cluster.metadata.index();
+        let changes = (index, self.shared.replicas.engine.stats().trims_to_reclaim);
         let is_current =
             |(at, of): (Instant, (u64, u64))| of == changes && at.elapsed() < LIST_INTERVAL;
         let is_old = !schedule.listed.is_some_and(is_current);
         if is_old {
-            let online = self.shared.partitions.online().into_iter();
+            let online = self.shared.replicas.partitions.online().into_iter();
             let compacted = online.filter(|one| {
                 one.config().cleanup_policy.compacts() || one.log().reclaimable().is_some()
             });
@@ -294,12 +297,12 @@ impl Worker {
         let (shared, partition, reclaims) = (&self.shared, &job.partition, job.reclaims);
         let copy_bytes = job.permit.needs.disk_bytes;
         // A copy that reclaims is sure to free more than it takes, so it may use half of whatever space is left.
-        let has_room = shared.disk.has_room_to_compact(copy_bytes)
-            || (reclaims && copy_bytes <= shared.disk.free_bytes() / 2);
+        let has_room = shared.replicas.disk.has_room_to_compact(copy_bytes)
+            || (reclaims && copy_bytes <= shared.replicas.disk.free_bytes() / 2);
         if !has_room {
             warn!(
                 topic = %partition.topic(), partition = %partition.partition(),
-                free = shared.disk.free_bytes(), needed = copy_bytes,
+                free = shared.replicas.disk.free_bytes(), needed = copy_bytes,
                 "compaction waits for disk space: it needs this much besides half of storage.min.free.bytes"
             );
             self.passes.skip(partition.key(), SPACE_PAUSE);
@@ -413,7 +416,7 @@ fn pass(
         let next_step = passes.charge(read + written, began);
         let is_pointless = !reclaims
             && (!partition.config().cleanup_policy.compacts()
-                || shared.disk.writers() == Writers::Nobody);
+                || shared.replicas.disk.writers() == Writers::Nobody);
         if passes.is_stopped_before(next_step) || is_pointless {
             return Ok(None);
         }

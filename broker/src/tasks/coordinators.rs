@@ -52,10 +52,14 @@ pub(crate) struct CoordinatorTasks {
 impl CoordinatorTasks {
     /// `last_known` is the metadata with which the broker has started.
     pub(crate) fn start(shared: &Arc<Shared>, last_known: Arc<ClusterImage>) -> io::Result<Self> {
-        let scale = shared.limits.machine.scale_within_memory(machine_scale());
+        let scale = shared
+            .resources
+            .limits
+            .machine
+            .scale_within_memory(machine_scale());
         let threads = Threads::start("hw-coordinate", 1, BLOCKING_THREADS * scale)?;
         let runtime = threads.handle();
-        let peers = shared.bulk_peers()(runtime);
+        let peers = shared.cluster.bulk_peers()(runtime);
         shared.coordinators.set_peers(peers);
         start(runtime, shared, shared.coordinators.groups(), |_, _| {});
         start(runtime, shared, shared.coordinators.schemas(), |_, _| {});
@@ -64,7 +68,9 @@ impl CoordinatorTasks {
             spawn::here(markers::write_all(Arc::clone(shared), Arc::clone(shard)));
         });
         let ids = Arc::clone(shared);
-        spawn::on(runtime, async move { ids.producer_ids.keep_some().await });
+        spawn::on(runtime, async move {
+            ids.cluster.producer_ids.keep_some().await
+        });
         spawn::on(runtime, group_watch::run(Arc::clone(shared)));
         spawn::on(
             runtime,
@@ -107,12 +113,15 @@ async fn keep<M>(shared: Arc<Shared>, shards: Arc<Shards<M>>, on_loaded: OnLoade
 where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
 {
-    let mut published = shared.metadata.watch();
+    let mut published = shared.cluster.metadata.watch();
     let (mut ticked_at, mut busy_at) = (Instant::now(), Instant::now());
     let mut requests = 0;
     let mut is_due = false;
     loop {
-        for shard in shards.follow_roles(&shared.metadata.image(), &shared.partitions) {
+        for shard in shards.follow_roles(
+            &shared.cluster.metadata.image(),
+            &shared.replicas.partitions,
+        ) {
             spawn::here(load(Arc::clone(&shared), shard, on_loaded));
         }
         let all = shards.all();
@@ -151,17 +160,17 @@ where
 /// from those who seem silent here. A short lapse only skips the tick: a pause restarts all timeouts, so repeated ones would
 /// let a dead member keep its partitions.
 fn tick<M: Machine>(shared: &Shared, shards: &[Arc<Shard<M>>]) {
-    let config = &shared.agreed().config.coordinators;
+    let config = &shared.replicas.agreed().config.coordinators;
     let retentions = Retentions {
         offsets_ms: millis(config.offsets_retention),
         transactional_ids_ms: millis(config.transactional_id_expiration),
     };
     for shard in shards {
-        if shared.lease.is_valid() && shard.set_retentions(retentions) {
+        if shared.cluster.lease.is_valid() && shard.set_retentions(retentions) {
             // For each shard anew: one that has decided with newer metadata in the meantime would ignore deletions of topics.
             let now = Now::of(shared);
             lend_id::<M, _>(shared, |id| ((), shard.tick(&now.at(id))));
-        } else if shared.lease.loss().is_some() {
+        } else if shared.cluster.lease.loss().is_some() {
             shard.pause();
         }
     }

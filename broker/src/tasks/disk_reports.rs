@@ -45,7 +45,7 @@ impl DiskReports {
     pub(super) fn new(shared: &Shared) -> Self {
         let name = file_system_of(&shared.config.data_dir);
         Self {
-            file_system: name.unwrap_or_else(|| format!("node {}", shared.node_id)),
+            file_system: name.unwrap_or_else(|| format!("node {}", shared.cluster.node_id)),
             skips: 0,
             sizes: Sizes::default(),
         }
@@ -53,7 +53,7 @@ impl DiskReports {
 
     /// The free space has just been measured, so it fits the sizes that the replicas have now.
     pub(super) async fn on_measured(&mut self, shared: &Arc<Shared>) {
-        if self.skips > 0 || shared.disk.total_bytes() == 0 {
+        if self.skips > 0 || shared.replicas.disk.total_bytes() == 0 {
             self.skips = self.skips.saturating_sub(1);
             return;
         }
@@ -80,12 +80,12 @@ fn file_system_of(dir: &Path) -> Option<String> {
 fn report(shared: &Shared, file_system: String, last: Sizes) -> Sizes {
     let free_bytes_min = shared.config.storage.min_free_bytes;
     // Eviction begins at twice the minimum. If the disk has become full all the same, it cannot be counted on.
-    let evicts = free_bytes_min > 0 && !shared.is_disk_low();
-    let sizes = measure(&shared.partitions, evicts, last);
-    shared.disk.put_report(DiskReport {
+    let evicts = free_bytes_min > 0 && !shared.replicas.is_disk_low();
+    let sizes = measure(&shared.replicas.partitions, evicts, last);
+    shared.replicas.disk.put_report(DiskReport {
         file_system,
-        total_bytes: shared.disk.total_bytes(),
-        free_bytes: shared.disk.free_bytes(),
+        total_bytes: shared.replicas.disk.total_bytes(),
+        free_bytes: shared.replicas.disk.free_bytes(),
         free_bytes_min,
         evictable_bytes: sizes.evictable_bytes,
         replicas: sizes.listed.clone(),

@@ -21,8 +21,11 @@ pub(crate) async fn run(shared: Arc<Shared>, failed: CancellationToken) {
     let mut was_stranded = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_stranded = shared.partitions.failed_count() > 0 && {
-            let (image, logs) = (shared.metadata.image(), shared.engine.logs());
+        let is_stranded = shared.replicas.partitions.failed_count() > 0 && {
+            let (image, logs) = (
+                shared.cluster.metadata.image(),
+                shared.replicas.engine.logs(),
+            );
             logs.iter().any(|log| needs_start(log, &image))
         };
         if was_stranded && is_stranded {

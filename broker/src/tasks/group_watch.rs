@@ -102,7 +102,7 @@ fn choose(shared: &Shared) -> Chosen {
     uses.sort_by_key(|(_, group)| rank(group));
     let (mut chosen, mut room) = (Chosen::default(), LAGS_MAX);
     let now = shared.clock.stamp().millis();
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let mut measured = Vec::new();
     for (shard, group) in uses {
         let id = group.group_id;
@@ -145,9 +145,9 @@ fn choose(shared: &Shared) -> Chosen {
 /// Whether a look-up in a topic can find something else although its partition has the same start and leader: compaction removes
 /// records, and while the store is down, the age of a record in the tier is an estimate.
 fn may_change(shared: &Shared, topic: TopicId) -> bool {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     image.topic_by_id(topic).is_none_or(|topic| {
-        let config = shared.topic_settings().in_force(&topic.configs);
+        let config = shared.replicas.topic_settings().in_force(&topic.configs);
         config.cleanup_policy.compacts() || topic.was_tiered()
     })
 }
@@ -169,7 +169,7 @@ async fn measure(
 
 async fn look(shared: &Shared, client: &ClusterClient, known: &mut KnownRecords) -> GroupLags {
     // Without a lease another broker may coordinate the groups, and knows better.
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return GroupLags::default();
     }
     let chosen = choose(shared);

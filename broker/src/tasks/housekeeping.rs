@@ -53,20 +53,20 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared);
                 differences.log_changes(&shared);
-                if !has_judged_clock && shared.lease.is_valid() {
+                if !has_judged_clock && shared.cluster.lease.is_valid() {
                     has_judged_clock = true;
                     warn_if_logs_have_expired(&shared);
                 }
                 // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
                 // appends get the freed pages, before a virtual machine gives them back to its host.
-                let now_sealed = shared.engine.stats().segments_sealed;
+                let now_sealed = shared.replicas.engine.stats().segments_sealed;
                 if std::mem::replace(&mut sealed, now_sealed) != now_sealed {
                     retain(&shared, Partition::apply_size_retention).await;
                 }
             }
             _ = checkpoint.tick() => {
                 let shared = Arc::clone(&shared);
-                let work = spawn::blocking(move || shared.partitions.checkpoint_high_watermarks());
+                let work = spawn::blocking(move || shared.replicas.partitions.checkpoint_high_watermarks());
                 if let Err(error) = work.await {
                     error!(%error, "checkpointing failed");
                 }
@@ -99,6 +99,7 @@ fn warn_if_logs_have_expired(shared: &Shared) {
         times.is_some_and(|(newest, kept)| now.millis().saturating_sub(newest) > kept)
     };
     let partitions = shared
+        .replicas
         .partitions
         .online()
         .iter()
@@ -125,8 +126,8 @@ async fn retain_all(shared: &Arc<Shared>) {
 
 /// Ends the idle fetch sessions of consumers, and updates their gauges.
 fn expire_fetch_sessions(shared: &Shared) {
-    shared.consumer_sessions.expire(lease::now());
-    let (count, size) = shared.consumer_sessions.usage();
+    shared.replicas.consumer_sessions.expire(lease::now());
+    let (count, size) = shared.replicas.consumer_sessions.usage();
     shared
         .metrics
         .kafka()
@@ -155,7 +156,11 @@ fn retention_waits(shared: &Shared, partition: &Partition) -> bool {
     config.tiered != Tiered::Off
         && config.cleanup_policy.compacts()
         && config.cleanup_policy.deletes()
-        && !shared.tier.any_host.may_expire(partition.topic_id())
+        && !shared
+            .replicas
+            .tier
+            .any_host
+            .may_expire(partition.topic_id())
 }
 
 /// Deletes records that are past their retention. Not without a lease: a broker without contact to
@@ -164,10 +169,10 @@ fn apply_retention(
     shared: &Shared,
     apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError>,
 ) {
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         return;
     }
-    for partition in shared.partitions.online() {
+    for partition in shared.replicas.partitions.online() {
         if retention_waits(shared, &partition) {
             continue;
         }
@@ -202,7 +207,10 @@ pub(crate) fn check_space(shared: &Shared) {
     let limit = shared.config.storage.min_free_bytes;
     let mut space = measure_space(shared);
     if let Ok([free, _]) = space
-        && shared.engine.fit_to_room(free.saturating_sub(limit))
+        && shared
+            .replicas
+            .engine
+            .fit_to_room(free.saturating_sub(limit))
     {
         space = measure_space(shared);
     }
@@ -212,7 +220,7 @@ pub(crate) fn check_space(shared: &Shared) {
     };
     shared.metrics.disk_free_bytes(free);
     ballast::keep(&shared.config.data_dir);
-    let (before, now) = shared.disk.note(free, total, limit);
+    let (before, now) = shared.replicas.disk.note(free, total, limit);
     if before == now {
         return;
     }

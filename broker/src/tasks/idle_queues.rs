@@ -116,7 +116,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut rounds = Rounds::default();
     loop {
         sleep(EVERY).await;
-        if shared.lease.is_valid() {
+        if shared.cluster.lease.is_valid() {
             rounds.go_on(&shared, &client).await;
         }
     }
@@ -130,7 +130,7 @@ fn settled(shared: &Shared) -> Option<Settled> {
             numbers.push((shard.partition().key(), shard.epoch(), number?));
         }
     }
-    Some((shared.metadata.index(), numbers))
+    Some((shared.cluster.metadata.index(), numbers))
 }
 
 /// The partitions of the next round, each with the name of its queue.

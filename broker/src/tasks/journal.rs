@@ -24,13 +24,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let demand = Arc::new(Notify::new());
     let notify = Arc::clone(&demand);
     let on_demand = Box::new(move || notify.notify_one());
-    shared.engine.on_journal_demand(on_demand);
-    shared.engine.allow_overlapping_commits();
+    shared.replicas.engine.on_journal_demand(on_demand);
+    shared.replicas.engine.allow_overlapping_commits();
     loop {
         let is_paused = failed_at.is_some_and(|at| at.elapsed() < PAUSE_AFTER_FAILURE);
         let limit = shared.config.storage.min_free_bytes;
-        let bytes_max = bytes_max(shared.disk.free_bytes(), limit, is_paused);
-        let engine = Arc::clone(&shared.engine);
+        let bytes_max = bytes_max(shared.replicas.disk.free_bytes(), limit, is_paused);
+        let engine = Arc::clone(&shared.replicas.engine);
         match spawn::blocking(move || engine.keep_journal(bytes_max)).await {
             Ok(Err(error)) if !is_paused => {
                 warn!(%error, "cannot begin, tidy or end the journal; without one, each partition is synced by itself");

@@ -56,7 +56,7 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
             outcome = answer => {
                 poll = None;
                 let markers = match outcome {
-                    Ok(Ok(Reply::Markers(markers))) if shared.lease.is_valid() => Some(markers),
+                    Ok(Ok(Reply::Markers(markers))) if shared.cluster.lease.is_valid() => Some(markers),
                     _ => None,
                 };
                 sender.on_markers(markers, lease::now());
@@ -70,7 +70,7 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
 }
 
 async fn deliver(shared: Arc<Shared>, delivery: Delivery) -> (Delivery, Delivered) {
-    if delivery.to == shared.node_id {
+    if delivery.to == shared.cluster.node_id {
         let response = write_markers(&shared, &delivery.request).await;
         return (delivery, Delivered::Answered(response));
     }
@@ -87,7 +87,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let connection = tokio::select! {
         biased;
         connection = peers.connection(delivery.to, Api::WriteMarkers, timeout) => connection,
-        () = shared.metadata.until(leads_none) => return Delivered::Refused,
+        () = shared.cluster.metadata.until(leads_none) => return Delivered::Refused,
     };
     let Ok(connection) = connection else {
         return Delivered::Refused;
@@ -96,7 +96,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
         biased;
         answer = connection.call(&delivery.request, timeout) => answer,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
-        () = shared.metadata.until(leads_none) => return Delivered::Unknown,
+        () = shared.cluster.metadata.until(leads_none) => return Delivered::Unknown,
     };
     match answer {
         Ok(response) => Delivered::Answered(response),

@@ -15,14 +15,14 @@ use crate::shared::Shared;
 pub(super) async fn refresh(shared: Arc<Shared>) {
     let looking = Arc::clone(&shared);
     let is_needed = spawn::blocking(move || {
-        let (now, partitions) = (looking.clock.expiry(), looking.partitions.online());
-        looking.lease.is_valid() && partitions.iter().any(|one| one.needs_holds(now))
+        let (now, partitions) = (looking.clock.expiry(), looking.replicas.partitions.online());
+        looking.cluster.lease.is_valid() && partitions.iter().any(|one| one.needs_holds(now))
     });
     let mut holds = None;
     if is_needed.await.unwrap_or(false)
         && let Ok(peers) = shared.coordinators.peers()
     {
-        match gather(peers, &shared.metadata.image()).await {
+        match gather(peers, &shared.cluster.metadata.image()).await {
             Ok(found) => holds = Some(found),
             Err(refusal) => warn!(
                 reason = refusal.message,
@@ -37,8 +37,8 @@ pub(super) async fn refresh(shared: Arc<Shared>) {
 
 /// Without `holds`, queues may need everything.
 fn apply(shared: &Shared, holds: Option<&Holds>) {
-    let is_disk_full = shared.disk.writers() < Writers::All;
-    for partition in shared.partitions.online() {
+    let is_disk_full = shared.replicas.disk.writers() < Writers::All;
+    for partition in shared.replicas.partitions.online() {
         let first = match holds {
             // A tiered log makes room by eviction.
             _ if is_disk_full && !partition.uses_tier() => Offset::MAX,

@@ -37,7 +37,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         return;
     };
     let scrubber = Scrubber {
-        engine: Arc::clone(&shared.engine),
+        engine: Arc::clone(&shared.replicas.engine),
         metrics: Arc::clone(&shared.metrics),
         clock: Arc::clone(&shared.clock),
         interval_ms: i64::try_from(interval.as_millis()).unwrap_or(i64::MAX),

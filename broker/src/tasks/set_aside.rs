@@ -29,7 +29,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Looks at all of that once.
 pub(super) async fn expire(shared: &Arc<Shared>) {
     // With a lease, the broker has fetched the metadata anew.
-    if shared.lease.is_valid() {
+    if shared.cluster.lease.is_valid() {
         let data_dir = shared.config.data_dir.clone();
         let now_s = shared.clock.of_machine().millis() / 1000;
         let removed = spawn::blocking(move || remove_rejoin_files(&data_dir, now_s));
@@ -41,7 +41,7 @@ pub(super) async fn expire(shared: &Arc<Shared>) {
     if moved.is_empty() {
         return;
     }
-    let cluster = ClusterClient::for_kafka(shared);
+    let cluster = ClusterClient::for_request(shared);
     let wanted: Vec<_> = moved
         .iter()
         .map(|key| (*key, OffsetSpec::Earliest))
@@ -66,7 +66,7 @@ async fn expire_logs(shared: &Arc<Shared>, starts: HashMap<Key, Offset>) -> Vec<
                 starts.get(&key).copied().unwrap_or(Offset::ZERO)
             })
         };
-        if let Err(error) = shared.engine.expire_set_aside(&start_of) {
+        if let Err(error) = shared.replicas.engine.expire_set_aside(&start_of) {
             warn!(%error, "a log that was set aside keeps deleted records; the next check of retention tries again");
         }
         let mut moved = moved.into_inner();
@@ -83,18 +83,18 @@ async fn expire_logs(shared: &Arc<Shared>, starts: HashMap<Key, Offset>) -> Vec<
 /// The offset before which a partition is known to have deleted its records. Those in the tier are not deleted.
 /// `None` if only other brokers have the partition.
 fn deleted_before(shared: &Shared, topic: TopicId, partition: PartitionId) -> Option<Offset> {
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     if image.was_deleted(topic) {
         return Some(Offset::MAX);
     }
     let placed = image
         .topic_by_id(topic)
         .and_then(|one| one.partition(partition));
-    if placed.is_some_and(|placed| !placed.replicas.contains(&shared.node_id)) {
+    if placed.is_some_and(|placed| !placed.replicas.contains(&shared.cluster.node_id)) {
         return None;
     }
     // A suspect log may start late only because the disk has lost its first segments.
-    let held = shared.partitions.online_one((topic, partition));
+    let held = shared.replicas.partitions.online_one((topic, partition));
     let held = held.filter(|held| !held.is_offline() && !held.log().is_suspect());
     Some(held.map_or(Offset::ZERO, |held| held.log_start()))
 }

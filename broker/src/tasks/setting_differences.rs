@@ -14,12 +14,12 @@ pub(super) struct Differences {
 
 impl Differences {
     pub(super) fn log_changes(&mut self, shared: &Shared) {
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         if self.reported == *image.broker_settings() {
             return;
         }
         self.reported = image.broker_settings().clone();
-        let agreed = shared.settings.at(&image);
+        let agreed = shared.replicas.settings.at(&image);
         for &setting in &agreed.differing {
             let values = self.reported.all().filter_map(|(node, values)| {
                 Some(format!("{} on broker {node}", values.get(setting)?))

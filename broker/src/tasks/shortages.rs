@@ -59,8 +59,12 @@ impl Watch {
             .into_iter()
             .chain(threads.zip(limit(Resource::Nproc)))
             .min_by_key(|(used, most)| most.saturating_sub(*used));
-        let memory = Some(shared.limits.machine.memory_bytes);
-        let inodes = shared.engine.disk().inodes(shared.engine.dir());
+        let memory = Some(shared.resources.limits.machine.memory_bytes);
+        let inodes = shared
+            .replicas
+            .engine
+            .disk()
+            .inodes(shared.replicas.engine.dir());
         let inodes = inodes.map(|all| (all.total.saturating_sub(all.free), all.total));
         let descriptors = process::open_fds().zip(limit(Resource::Nofile));
         for (resource, usage) in [
@@ -75,7 +79,7 @@ impl Watch {
         if self.count_of_mappings.is_due() {
             self.report(shared, "mappings", mappings());
         }
-        let waiting = shared.partitions.waiting_count();
+        let waiting = shared.replicas.partitions.waiting_count();
         shared.metrics.resources().set_replicas_waiting(waiting);
     }
 

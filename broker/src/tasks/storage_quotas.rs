@@ -22,17 +22,24 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs until its runtime ends, and works while this broker is the active controller.
 pub(crate) async fn watch_storage(shared: Arc<Shared>) {
     loop {
-        let known = Arc::clone(shared.metadata.image().security().quotas());
+        let known = Arc::clone(shared.cluster.metadata.image().security().quotas());
         measure_storage(&shared).await;
         // A new quota is looked at without delay.
         let has_changed = |image: &ClusterImage| !Arc::ptr_eq(image.security().quotas(), &known);
-        shared.metadata.wait_for(has_changed, MEASURE_EVERY).await;
+        shared
+            .cluster
+            .metadata
+            .wait_for(has_changed, MEASURE_EVERY)
+            .await;
     }
 }
 
 /// Asks all brokers for their bytes, and stops or resumes the writes to topics with a storage quota.
 pub(crate) async fn measure_storage(shared: &Shared) {
-    let (controller, image) = (&shared.controller, shared.controller.image());
+    let (controller, image) = (
+        &shared.cluster.controller,
+        shared.cluster.controller.image(),
+    );
     let limited = image.security().quotas().storage();
     let prefixes = limited.map(|(prefix, _)| prefix.clone()).collect();
     let request = &MeasureStorageRequest { prefixes };
@@ -42,9 +49,14 @@ pub(crate) async fn measure_storage(shared: &Shared) {
     let brokers = image.brokers();
     let brokers = brokers.filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
     let asked = brokers.map(|(node, _)| async move {
-        match node == shared.node_id {
+        match node == shared.cluster.node_id {
             true => Some(measure(shared, request)),
-            false => shared.peers.call(node, request, MEASURE_TIMEOUT).await.ok(),
+            false => shared
+                .cluster
+                .peers
+                .call(node, request, MEASURE_TIMEOUT)
+                .await
+                .ok(),
         }
     });
     let answers = join_all(asked).await;

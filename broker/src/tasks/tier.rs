@@ -36,9 +36,9 @@ const LAST_SAVE_MAX: Duration = Duration::from_secs(3);
 /// Lets a controller that is about to stop store the last changes of topics and schemas. A broker that starts cannot tell a store
 /// that lacks a deletion from a data directory that was restored.
 pub(crate) async fn save_before_stop(shared: &Shared) {
-    let (tier, config) = (&shared.tier, &shared.config);
+    let (tier, config) = (&shared.replicas.tier, &shared.config);
     let has_started = tier.owner.doubts.lock().is_some();
-    let is_writer = shared.controller.term().is_ok() && tier.owner.is_owner();
+    let is_writer = shared.cluster.controller.term().is_ok() && tier.owner.is_owner();
     // A private store is never compared with the metadata.
     if !has_started || !is_writer || config.has_private_store() {
         return;
@@ -80,11 +80,11 @@ fn is_needed(image: &ClusterImage, seen: &mut ClusterImage) -> bool {
 async fn start_when_needed(shared: &Arc<Shared>) {
     let mut seen = ClusterImage::default();
     tokio::select! {
-        () = shared.metadata.until(move |image| is_needed(image, &mut seen)) => {}
+        () = shared.cluster.metadata.until(move |image| is_needed(image, &mut seen)) => {}
         () = comparison::until_claimed(shared) => {}
     }
     let runtime = loop {
-        match shared.tier.runtime() {
+        match shared.replicas.tier.runtime() {
             Ok(runtime) => break runtime,
             Err(refusal) => error!(
                 reason = refusal.message,
@@ -95,7 +95,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
     };
     spawn::on(&runtime, keepers::visit(Arc::clone(shared)));
     spawn::on(&runtime, keepers::tidy(Arc::clone(shared)));
-    let Some(store) = &shared.tier.any_host.store.url else {
+    let Some(store) = &shared.replicas.tier.any_host.store.url else {
         return error!("the cluster has tiered topics, but {NO_STORE}");
     };
     spawn::on(&runtime, claims::run(Arc::clone(shared)));
@@ -109,7 +109,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
 
 async fn send_commits(shared: &Shared) {
     loop {
-        let batch = shared.tier.any_host.commits.next_batch().await;
+        let batch = shared.replicas.tier.any_host.commits.next_batch().await;
         let commits = batch.iter().map(|one| one.commit.clone()).collect();
         let response = tell_controller(shared, commits, Vec::new()).await;
         for (index, waiting) in batch.into_iter().enumerate() {
@@ -140,12 +140,16 @@ async fn tell_controller(
     purged: Vec<TopicId>,
 ) -> Result<CommitTierResponse, Refusal> {
     let request = CommitTierRequest {
-        node_id: shared.node_id,
-        broker_epoch: shared.broker_epoch(),
+        node_id: shared.cluster.node_id,
+        broker_epoch: shared.membership.broker_epoch(),
         commits,
         purged,
     };
-    shared.controller_client.call(request, ANSWER_MAX).await
+    shared
+        .cluster
+        .controller_client
+        .call(request, ANSWER_MAX)
+        .await
 }
 
 #[cfg(test)]

@@ -49,16 +49,16 @@ async fn watch(
     seen: &Mutex<Elections>,
     changed: &Notify,
 ) {
-    let mut published = shared.metadata.watch();
-    let mut before = shared.metadata.image();
+    let mut published = shared.cluster.metadata.watch();
+    let mut before = shared.cluster.metadata.image();
     // The recoveries that go on, and the elections while this broker was away. Its groups may have had no coordinator since.
     for earlier in [Arc::default(), last_known] {
         let found = UncleanElection::between(&earlier, &before, shared.clock.stamp(), false);
         seen.lock().extend(found);
     }
     loop {
-        let image = shared.metadata.image();
-        let (now, is_recent) = (shared.clock.stamp(), shared.lease.is_valid());
+        let image = shared.cluster.metadata.image();
+        let (now, is_recent) = (shared.clock.stamp(), shared.cluster.lease.is_valid());
         let found = UncleanElection::between(&before, &image, now, is_recent);
         seen.lock().extend(found);
         changed.notify_one();
@@ -156,7 +156,11 @@ async fn lower(shared: &Shared, shard: &Shard<Groups>, cuts: &Cuts) -> bool {
         let Ok(accepted) = ask(shared, shard, request, &Now::of(shared)) else {
             return false;
         };
-        let outcome = timeout(shared.peers.stretched(COMMIT_TIMEOUT), accepted.outcome).await;
+        let outcome = timeout(
+            shared.cluster.peers.stretched(COMMIT_TIMEOUT),
+            accepted.outcome,
+        )
+        .await;
         match outcome {
             Ok(Ok(Ok(GroupReply::Lower(0)))) => return true,
             Ok(Ok(Ok(GroupReply::Lower(offsets)))) => warn!(

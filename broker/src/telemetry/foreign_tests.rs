@@ -24,7 +24,7 @@ fn the_wrong_protocol_warning_is_logged_once_per_client_address() {
 #[tokio::test]
 async fn a_kafka_client_on_the_native_port_or_vice_versa_triggers_a_warning() {
     let broker = EmbeddedBroker::start().await.unwrap();
-    let foreign = &broker.running().shared().foreign;
+    let foreign = &broker.running().shared().telemetry.foreign;
     // ApiVersions of Kafka, and a request that begins like Hello.
     let of_kafka = [0, 0, 0, 10, 0, 18, 0, 3, 0, 0, 0, 1, 0xff, 0xff];
     let hello = [0, 0, 0, 10, 0, 0, 0, 1, 0, 0, 0, 1, 0xff, 0xff];

@@ -264,7 +264,7 @@ mod tests {
         let damaged = load.metric("scrub_damaged_segments").next().unwrap();
         assert_eq!((&*damaged.value, damaged.growth), ("2", Some(1)));
         {
-            let past = shared.load.past.lock();
+            let past = shared.telemetry.load.past.lock();
             assert_eq!(past.minutes.len(), 11);
             let newest = past.minutes.back().unwrap();
             let later = newest.reading.at + Duration::from_mins(1);

@@ -18,7 +18,7 @@ const DEAD_LETTERS: &str = "dead.letters";
 
 /// Looks at the coordinator of a queue, which must be this broker.
 fn look<T>(rights: &Rights<'_>, name: &str, see: impl FnOnce(&Queues) -> T) -> Result<T, Refusal> {
-    let image = rights.shared.metadata.image();
+    let image = rights.shared.cluster.metadata.image();
     let shard = rights.shared.coordinators.groups().of_id(name, &image)?;
     let seen = shard.look(|groups| see(groups.queues()));
     seen.ok_or_else(not_coordinator)
@@ -61,7 +61,10 @@ fn check_new_dead_letters(
     rights: &Rights<'_>,
     request: &m::QueueHeartbeatRequest,
 ) -> Result<(), Refusal> {
-    let (name, image) = (request.queue.as_str(), rights.shared.metadata.image());
+    let (name, image) = (
+        request.queue.as_str(),
+        rights.shared.cluster.metadata.image(),
+    );
     let target = look(rights, name, |queues| {
         let named = request.topics.as_deref();
         let topics = named.or_else(|| queues.subscription(name, &request.member_id));
@@ -75,7 +78,7 @@ fn check_new_dead_letters(
 
 /// Checks that the caller may read all topics of a queue.
 fn check_topics(rights: &Rights<'_>, name: &str) -> Result<(), Refusal> {
-    let image = rights.shared.metadata.image();
+    let image = rights.shared.cluster.metadata.image();
     let queue = look(rights, name, |queues| queues.value(name).cloned())?;
     let mut names = queue
         .iter()
@@ -257,7 +260,12 @@ impl Guarded for m::SettleRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::SettleResponse> {
         rights.check(Read, (Group, &self.queue))?;
         if self.leaving.is_some() {
-            for id in rights.shared.queues.topics_of(&self.queue, &self.member_id) {
+            for id in rights
+                .shared
+                .coordinators
+                .queues
+                .topics_of(&self.queue, &self.member_id)
+            {
                 match rights.check_topic(Read, id) {
                     Err(deleted) if deleted.code == ErrorCode::UnknownTopicId => {}
                     checked => checked?,

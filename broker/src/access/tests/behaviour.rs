@@ -119,7 +119,7 @@ async fn a_deny_acl_in_create_topics_blocks_only_matching_topics_and_never_an_ad
         message.starts_with("User:alice may not Create Topic:b1: a rule denies it"),
         "{message}"
     );
-    assert!(shared.metadata.image().topic("b1").is_none());
+    assert!(shared.cluster.metadata.image().topic("b1").is_none());
     let created = ask(shared, administrator(), &new_topics(&["b1"])).await;
     assert_eq!(created.unwrap().topics[0].error, yes);
 
@@ -171,7 +171,7 @@ async fn a_queued_request_is_denied_if_its_acl_is_deleted_before_it_runs() {
     let refused = decoded::<m::CreateTopicsRequest>(awaited(leaves).await);
     let refused = format!("{refused:?}");
     assert!(refused.contains("NotAuthorized"), "{refused}");
-    let image = world.shared().metadata.image();
+    let image = world.shared().cluster.metadata.image();
     assert!(image.topic("stays").is_some() && image.topic("leaves").is_none());
     world.broker.shutdown().await.unwrap();
 }

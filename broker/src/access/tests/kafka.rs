@@ -264,7 +264,7 @@ impl Protocol for Kafka {
                         (resource.resource_type, resource.resource_name) = (resource_type, name);
                     })
                 };
-                let broker = world.shared().node_id.to_string();
+                let broker = world.shared().cluster.node_id.to_string();
                 return vec![
                     of(Topic, 2, name),
                     of(Cluster, 4, broker),
@@ -533,7 +533,15 @@ async fn an_unauthorized_user_can_neither_auto_create_a_topic_nor_look_up_a_topi
     .await;
     let refused = ask_kafka(&world, user("writer"), &metadata("new-1", true)).await;
     assert_eq!(refused.topics[0].error_code, 29);
-    assert!(world.shared().metadata.image().topic("new-1").is_none());
+    assert!(
+        world
+            .shared()
+            .cluster
+            .metadata
+            .image()
+            .topic("new-1")
+            .is_none()
+    );
     eventually("the topic is created", async || {
         let found = ask_kafka(&world, user("owner"), &metadata("new-1", true)).await;
         found.topics[0].error_code == 0
@@ -593,7 +601,7 @@ async fn acls_can_be_created_described_and_deleted_with_the_kafka_admin_apis() {
     let codes = each(&created.results, |result| result.error_code);
     assert_eq!(codes, [0, 0, 42, 42]);
     let stored = || {
-        let image = world.shared().metadata.image();
+        let image = world.shared().cluster.metadata.image();
         image.security().acls().iter().collect::<Vec<_>>()
     };
     let cluster = Acl::allow("User:alice", Describe, Cluster, "*");

@@ -63,7 +63,7 @@ async fn version_0_of_the_acl_apis_ignores_prefixed_acls() {
     let request = k::delete_acls::DeleteAclsRequest { filters };
     let deleted = ask_in(&world, administrator(), 0, &request).await;
     assert_eq!(deleted.filter_results[0].matching_acls.len(), 1);
-    let image = world.shared().metadata.image();
+    let image = world.shared().cluster.metadata.image();
     let stored: Vec<_> = image.security().acls().iter().collect();
     assert_eq!(stored, [prefix]);
     world.broker.shutdown().await.unwrap();

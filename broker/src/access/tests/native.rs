@@ -347,7 +347,7 @@ impl Protocol for Native {
                 return [looks, [Run, Cancel].map(|action| of(Alter, action))].concat();
             }
             Api::DrainNode => {
-                let (node_id, drain) = (world.shared().node_id, true);
+                let (node_id, drain) = (world.shared().cluster.node_id, true);
                 needs(&[(Alter, Cluster)], &m::DrainNodeRequest { node_id, drain })
             }
             Api::AlterVoters => {

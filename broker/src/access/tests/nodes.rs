@@ -39,7 +39,7 @@ pub(crate) async fn closed_pair(pki: &Pki) -> (EmbeddedCluster, usize) {
     });
     let cluster = cluster.await.unwrap();
     let first = cluster.broker(0).running().shared();
-    let controller = usize::from(first.quorum.leader() != Some(first.node_id));
+    let controller = usize::from(first.cluster.quorum.leader() != Some(first.cluster.node_id));
     (cluster, controller)
 }
 
@@ -59,7 +59,10 @@ async fn a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_
     cluster.broker_mut(relay).configure(open);
     cluster.restart(relay).await.unwrap();
     let [relay, controller] = [relay, controller].map(|at| cluster.broker(at).running().shared());
-    assert_eq!(controller.quorum.leader(), Some(controller.node_id));
+    assert_eq!(
+        controller.cluster.quorum.leader(),
+        Some(controller.cluster.node_id)
+    );
 
     let new = NodeId::new(3);
     let joining = |node_id| m::JoinClusterRequest {
@@ -70,7 +73,7 @@ async fn a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_
         may_replace: false,
         returns: false,
     };
-    for node_id in [Some(new), Some(relay.node_id), None] {
+    for node_id in [Some(new), Some(relay.cluster.node_id), None] {
         for caller in [Caller::default(), user("mallory")] {
             let refused = ask(relay, caller, &joining(node_id)).await.unwrap_err();
             let refused = format!("{refused:?}");
@@ -78,12 +81,15 @@ async fn a_relayed_request_to_join_the_cluster_still_requires_the_joining_nodes_
         }
     }
     // As a build that does not name the caller would relay it.
-    let mut link = peer(node(relay.node_id), Some(relay.node_id));
+    let mut link = peer(node(relay.cluster.node_id), Some(relay.cluster.node_id));
     let request = frame(&joining(Some(new)));
     let bare = dispatch(controller, &mut link, request, Instant::now());
     let refused = decoded::<m::JoinClusterRequest>(awaited(bare).await);
     assert_eq!(refused.unwrap_err().0, ErrorCode::NotAuthorized);
-    assert_eq!(controller.quorum.applied().image.brokers().count(), 2);
+    assert_eq!(
+        controller.cluster.quorum.applied().image.brokers().count(),
+        2
+    );
 
     let joined = ask(relay, node(new), &joining(Some(new))).await;
     assert_eq!(joined.unwrap().node_id, new);
@@ -95,7 +101,7 @@ async fn turning_security_on_requires_a_full_cluster_restart() {
     let (_certificates, pki) = authority();
     let mut cluster = EmbeddedCluster::start(2).await.unwrap();
     let shared = Arc::clone(cluster.broker(0).running().shared());
-    let controller = shared.quorum.leader().unwrap();
+    let controller = shared.cluster.quorum.leader().unwrap();
     let other = NodeId::new(3 - controller.get());
     let closed = m::RegisterBrokerRequest {
         node_id: other,
@@ -105,8 +111,13 @@ async fn turning_security_on_requires_a_full_cluster_restart() {
         }],
         ..super::native::vector()
     };
-    let at = usize::from(controller != shared.node_id);
-    let client = &cluster.broker(at).running().shared().controller_client;
+    let at = usize::from(controller != shared.cluster.node_id);
+    let client = &cluster
+        .broker(at)
+        .running()
+        .shared()
+        .cluster
+        .controller_client;
     let refused = client.here(closed).await.unwrap_err();
     let names_it = format!("cannot talk to node {controller}, where it is off");
     assert!(

@@ -275,7 +275,7 @@ async fn describe_queue_on_an_inter_broker_connection_requires_the_broker_princi
         pages_of: Vec::new(),
         with_handled: false,
     };
-    let me = world.shared().node_id;
+    let me = world.shared().cluster.node_id;
     let mut link = peer(user("ann"), Some(me));
     let answer = dispatch(world.shared(), &mut link, frame(&describe), Instant::now());
     let refused = decoded::<m::DescribeQueueRequest>(awaited(answer).await);

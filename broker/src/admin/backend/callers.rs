@@ -36,7 +36,7 @@ pub(super) fn bearer(
 ) -> Result<Arc<Caller>, AdminError> {
     let is_near = visitor.remote.ip().to_canonical().is_loopback();
     let digest = token::digest(token);
-    let applied = shared.quorum.applied();
+    let applied = shared.cluster.quorum.applied();
     let identities = applied.image.security().identities();
     let stored = identities.token_by_digest(&digest);
     let has_expired = |end| shared.clock.of_machine() >= end;
@@ -60,7 +60,7 @@ pub(super) fn bearer(
         Some((_, token)) => return caller(Arc::clone(&token.user), false),
     };
     let address = Some(visitor.remote);
-    shared.audit.count(Event {
+    shared.security.audit.count(Event {
         reason: Some(reason.to_owned()),
         detail: stored.map(|(name, _)| format!("token {name}")),
         ..Event::new(&Caller::default(), address, "Bearer", Outcome::Refused)

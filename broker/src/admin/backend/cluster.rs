@@ -23,12 +23,12 @@ pub(super) async fn cluster(shared: Arc<Shared>) -> Result<ClusterView, AdminErr
     };
     let described =
         api::cluster::describe(Arc::clone(&shared), None, Asker::Client, request).await?;
-    let image = shared.metadata.image();
+    let image = shared.cluster.metadata.image();
     let health = PartitionHealth::of_cluster(&image);
     Ok(ClusterView {
-        cluster_id: shared.cluster_id,
+        cluster_id: shared.cluster.cluster_id,
         metadata_version: described.metadata_version,
-        node_id: shared.node_id,
+        node_id: shared.cluster.node_id,
         controller_id: described.controller_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         brokers: described.brokers,
@@ -38,13 +38,13 @@ pub(super) async fn cluster(shared: Arc<Shared>) -> Result<ClusterView, AdminErr
         partitions_under_replicated: health.under_replicated,
         partitions_below_min_isr: health.below_min_isr,
         partitions_moving: health.moving,
-        partitions_offline: shared.partitions.offline_count(),
+        partitions_offline: shared.replicas.partitions.offline_count(),
     })
 }
 
 pub(super) async fn quorum(shared: Arc<Shared>) -> Result<DescribeQuorumResponse, AdminError> {
     let request = DescribeQuorumRequest { reserved: false };
-    let client = &shared.controller_client;
+    let client = &shared.cluster.controller_client;
     Ok(client.call(request, CONTROLLER_TIMEOUT).await?)
 }
 
@@ -52,6 +52,6 @@ pub(super) async fn moves(shared: Arc<Shared>) -> Result<BalanceResponse, AdminE
     let request = BalanceRequest {
         action: BalanceAction::Status,
     };
-    let client = &shared.controller_client;
+    let client = &shared.cluster.controller_client;
     Ok(client.call(request, CONTROLLER_TIMEOUT).await?)
 }

@@ -127,7 +127,7 @@ pub(super) struct Batcher {
 impl Batcher {
     /// `turn` differs from request to request.
     pub(super) fn new(shared: &Shared, topic: &TopicImage, turn: u32, body_bytes: usize) -> Self {
-        let config = shared.topic_settings().in_force(&topic.configs);
+        let config = shared.replicas.topic_settings().in_force(&topic.configs);
         let of_frame = shared.config.network.batch_bytes_max();
         // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
         let partition_count = topic.partitions.len() as u32;

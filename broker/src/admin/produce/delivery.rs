@@ -53,9 +53,12 @@ type Answers = BTreeMap<PartitionId, Answer>;
 
 /// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
 pub(super) fn links(shared: &Shared) -> Arc<Peers> {
-    let mut dialer = peers::dialer(shared.node_id, shared.identity.quorum_id());
+    let mut dialer = peers::dialer(shared.cluster.node_id, shared.cluster.identity.quorum_id());
     dialer.name = RECORDS_LINK.into();
-    let (addresses, dialing) = (shared.addresses.book(), shared.dialing.clone());
+    let (addresses, dialing) = (
+        shared.cluster.addresses.book(),
+        shared.cluster.dialing.clone(),
+    );
     Peers::with_dialer(dialer, addresses, dialing, Handle::current())
 }
 
@@ -108,6 +111,7 @@ impl Delivery<'_> {
 
     fn is_topic_deleted(&self) -> bool {
         self.shared
+            .cluster
             .metadata
             .image()
             .topic_by_id(self.topic_id)
@@ -118,7 +122,7 @@ impl Delivery<'_> {
         &self,
         pending: &BTreeMap<PartitionId, Load>,
     ) -> BTreeMap<Option<NodeId>, Vec<PartitionBatches>> {
-        let image = self.shared.metadata.image();
+        let image = self.shared.cluster.metadata.image();
         let topic = image.topic_by_id(self.topic_id);
         let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (&partition, load) in pending {
@@ -135,7 +139,9 @@ impl Delivery<'_> {
     async fn send(&self, leader: Option<NodeId>, partitions: Vec<PartitionBatches>) -> Answers {
         let asked: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
         let answer = match leader {
-            Some(leader) if leader == self.shared.node_id => self.produce_here(partitions).await,
+            Some(leader) if leader == self.shared.cluster.node_id => {
+                self.produce_here(partitions).await
+            }
             Some(leader) => self.forward(leader, partitions).await,
             None if self.is_topic_deleted() => {
                 Err(refusal(ErrorCode::UnknownTopicId, "the topic was deleted"))
@@ -162,7 +168,7 @@ impl Delivery<'_> {
     }
 
     async fn produce_here(&self, partitions: Vec<PartitionBatches>) -> Result<Answers, Refusal> {
-        self.shared.check_serves_clients()?;
+        self.shared.readiness.check_serves_clients()?;
         let producer = Producer {
             origin: self.origin.clone(),
             ..Producer::default()

@@ -459,7 +459,7 @@ async fn a_queue_is_created_changed_and_deleted_with_the_rights_of_its_caller() 
     let enlarge = alter_config(name_of(Topic), "max.message.bytes", Some("5MiB"));
     world.insist(&enlarge).await;
     ask(&local, "post", all, &new, 201).await;
-    let image = world.shared().metadata.image();
+    let image = world.shared().cluster.metadata.image();
     let limit = &image.topic("mail.dead").unwrap().configs["max.message.bytes"];
     assert_eq!(parse_size(limit).unwrap(), (5 << 20) + (64 << 10));
     ask(&local, "post", all, &new, 409).await;

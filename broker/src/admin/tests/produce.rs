@@ -108,10 +108,10 @@ impl Stage {
         let all = Vec::from_iter((0..self.cluster.len()).map(|index| self.shared(index)));
         let newest = all
             .iter()
-            .map(|one| one.quorum.applied().index)
+            .map(|one| one.cluster.quorum.applied().index)
             .max()
             .unwrap();
-        let is_known = async || all.iter().all(|one| one.metadata.index() >= newest);
+        let is_known = async || all.iter().all(|one| one.cluster.metadata.index() >= newest);
         eventually("all brokers know the change", is_known).await;
     }
 
@@ -120,7 +120,10 @@ impl Stage {
         let mut creation = create_topic(name, 1, configs);
         creation.topics[0].partitions = None;
         for replicas in partitions {
-            let nodes: Vec<NodeId> = replicas.iter().map(|at| self.shared(*at).node_id).collect();
+            let nodes: Vec<NodeId> = replicas
+                .iter()
+                .map(|at| self.shared(*at).cluster.node_id)
+                .collect();
             creation.topics[0].assigned.push(nodes);
         }
         self.change(&creation).await;
@@ -163,7 +166,7 @@ impl Stage {
         eventually("a leader serves the partition", async || {
             let running = (0..self.cluster.len()).filter(|at| self.cluster.broker(*at).is_up());
             for shared in running.map(|at| self.shared(at)) {
-                let topic_id = shared.metadata.image().topic("logs").unwrap().id;
+                let topic_id = shared.cluster.metadata.image().topic("logs").unwrap().id;
                 let mut asked = fetch(topic_id, 0, 1 << 20);
                 asked.topics[0].partitions[0].partition = PartitionId::new(partition);
                 let response = ask(shared, administrator(), &asked).await.unwrap();

@@ -11,6 +11,7 @@ use highwater_protocol::messages::{
 
 use super::{inspect, scrape};
 use crate::shared::Shared;
+use crate::telemetry::load::Sources;
 use crate::telemetry::metrics::{Scrape, process};
 
 /// The timer and the wall clock drift apart, so a step may end this much before its multiple of 10 s, in ms.
@@ -30,37 +31,48 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+/// The counters from which the load is computed.
+fn sources(shared: &Shared) -> Sources<'_> {
+    Sources {
+        metrics: &shared.metrics,
+        engine: &shared.replicas.engine,
+        disk: &shared.replicas.disk,
+    }
+}
+
 pub(crate) fn step(shared: &Shared, end: Timestamp) {
     shared
+        .telemetry
         .load
-        .step(shared.load_sources(), end, || scrape::counters(shared));
+        .step(sources(shared), end, || scrape::counters(shared));
 }
 
 /// Answers a request, with all topics that it asks for: the caller removes those that the client may not see.
 pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> DescribeLoadResponse {
-    let (load, sources) = (&shared.load, shared.load_sources());
+    let (load, sources) = (&shared.telemetry.load, sources(shared));
     let figures = load.figures(sources, request, &shared.clock, || Scrape {
         is_brief: true,
         ..scrape::scrape(shared)
     });
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let descriptors = shared.limits.machine.descriptors;
+    let descriptors = shared.resources.limits.machine.descriptors;
     DescribeLoadResponse {
-        node_id: shared.node_id,
+        node_id: shared.cluster.node_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: figures.uptime_ms,
-        security_mode: shared.config.security_mode().as_str().to_owned(),
-        listeners: shared.listeners.clone(),
+        security_mode: shared.security.mode.as_str().to_owned(),
+        listeners: shared.membership.listeners.clone(),
         is_loopback: load.is_loopback,
         certificates: certificates(shared),
-        disk_total_bytes: shared.disk.total_bytes(),
+        disk_total_bytes: shared.replicas.disk.total_bytes(),
         disk_free_bytes_min: shared.config.storage.min_free_bytes,
         open_files: process::open_fds(),
         open_files_max: (descriptors != u64::MAX).then_some(descriptors),
-        connections_max: count(shared.limits.connections_max),
+        connections_max: count(shared.resources.limits.connections_max),
         replicas: count(figures.replicas),
-        replicas_offline: count(shared.partitions.failed_count()),
-        replicas_max: count(shared.limits.memory.replicas_max).min(REPLICAS_PER_BROKER_MAX),
+        replicas_offline: count(shared.replicas.partitions.failed_count()),
+        replicas_max: count(shared.resources.limits.memory.replicas_max)
+            .min(REPLICAS_PER_BROKER_MAX),
         leaders: figures.leaders,
         current: figures.current,
         recent: figures.recent,
@@ -73,7 +85,7 @@ pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> Descri
 }
 
 fn certificates(shared: &Shared) -> Vec<CertificateExpiry> {
-    let Some(certificates) = &shared.certificates else {
+    let Some(certificates) = &shared.security.certificates else {
         return Vec::new();
     };
     let set = certificates.in_force();

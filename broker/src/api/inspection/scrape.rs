@@ -25,7 +25,7 @@ pub(crate) fn counters(shared: &Shared) -> Scrape {
     Scrape {
         storage: Some(storage(shared)),
         tier: TierScrape {
-            counts: shared.tier.any_host.store.counts(),
+            counts: shared.replicas.tier.any_host.store.counts(),
             ..TierScrape::default()
         },
         ..Scrape::default()
@@ -33,13 +33,16 @@ pub(crate) fn counters(shared: &Shared) -> Scrape {
 }
 
 pub(crate) fn scrape(shared: &Shared) -> Scrape {
-    let online = shared.partitions.online();
-    let agreed = shared.agreed();
+    let online = shared.replicas.partitions.online();
+    let agreed = shared.replicas.agreed();
     let compared = agreed.config.compared_values().into_keys().map(|key| {
         let differs = agreed.differing.contains(&key.as_str());
         (key, differs)
     });
-    let protected = protection::count(&shared.metadata.image(), agreed.config.deletes_topics);
+    let protected = protection::count(
+        &shared.cluster.metadata.image(),
+        agreed.config.deletes_topics,
+    );
     let partitions = online.iter().map(|partition| {
         let log = partition.log();
         PartitionScrape {
@@ -57,22 +60,22 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
     Scrape {
         is_brief: false,
         tier: crate::api::tier::scrape(shared),
-        topics: shared.metadata.image().topics().len() as u64,
+        topics: shared.cluster.metadata.image().topics().len() as u64,
         topics_protected: protected as u64,
         compared_settings: compared.collect(),
         partitions: partitions.collect(),
-        partitions_offline: shared.partitions.failed_count() as u64,
+        partitions_offline: shared.replicas.partitions.failed_count() as u64,
         damaged_segments: online
             .iter()
             .map(|one| one.log().damaged_segments() as u64)
             .sum(),
-        in_flight_bytes: shared.budgets.clients.used_bytes(),
-        in_flight_bytes_max: shared.limits.in_flight_bytes_max,
-        admission_waiting: shared.budgets.waiting() as u64,
-        disk_is_low: shared.is_disk_low(),
-        disk_total_bytes: shared.disk.total_bytes(),
+        in_flight_bytes: shared.resources.budgets.clients.used_bytes(),
+        in_flight_bytes_max: shared.resources.limits.in_flight_bytes_max,
+        admission_waiting: shared.resources.budgets.waiting() as u64,
+        disk_is_low: shared.replicas.is_disk_low(),
+        disk_total_bytes: shared.replicas.disk.total_bytes(),
         disk_min_free_bytes: shared.config.storage.min_free_bytes,
-        audit_is_failing: shared.audit.is_failing(),
+        audit_is_failing: shared.security.audit.is_failing(),
         log_level_is_temporary: crate::telemetry::log_level::temporary().is_some(),
         clock_seconds: shared.clock.of_machine().millis() as f64 / 1000.0,
         expiry_is_suspended: shared.clock.expiry().is_suspended(),
@@ -182,9 +185,9 @@ fn coordinators<M: Machine>(kind: &'static str, shards: &Shards<M>) -> Coordinat
 }
 
 fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
-    let me = shared.node_id;
-    let image = shared.metadata.image();
-    let (voters, _) = shared.quorum.members();
+    let me = shared.cluster.node_id;
+    let image = shared.cluster.metadata.image();
+    let (voters, _) = shared.cluster.quorum.members();
     let mut lags: BTreeMap<_, u64> = BTreeMap::new();
     for (node, lag) in online
         .iter()
@@ -194,17 +197,24 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
         *most = lag.max(*most);
     }
     ClusterScrape {
-        controller: shared.controller.scrape(),
-        metadata_applied: shared.quorum.applied().index,
-        metadata_published: shared.metadata.index(),
-        metadata_version: shared.quorum.applied().image.metadata_version().get(),
-        quorum_term: shared.quorum.term(),
-        quorum_has_leader: shared.quorum.leader().is_some(),
+        controller: shared.cluster.controller.scrape(),
+        metadata_applied: shared.cluster.quorum.applied().index,
+        metadata_published: shared.cluster.metadata.index(),
+        metadata_version: shared
+            .cluster
+            .quorum
+            .applied()
+            .image
+            .metadata_version()
+            .get(),
+        quorum_term: shared.cluster.quorum.term(),
+        quorum_has_leader: shared.cluster.quorum.leader().is_some(),
         is_voter: voters.contains(&me),
-        is_forming: shared.controller.lacks_founders(&image) || shared.controller.lacks_voters(),
+        is_forming: shared.cluster.controller.lacks_founders(&image)
+            || shared.cluster.controller.lacks_voters(),
         is_fenced: image.broker(me).is_none_or(|own| own.fenced),
-        lease: shared.lease.left(),
-        heartbeat_age: shared.heartbeats.age(),
+        lease: shared.cluster.lease.left(),
+        heartbeat_age: shared.membership.heartbeats.age(),
         replicas: replicas_on(&image, me).into(),
         led: PartitionHealth::of_leader(&image, me),
         leaderless: PartitionHealth::of_cluster(&image).leaderless,
@@ -216,12 +226,12 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
 /// Takes the monitor's view, not that of the last round: a broker that has just started again is cleared by its first probe.
 fn health(shared: &Shared) -> HealthScrape {
     // The published image falls behind while the disk hangs.
-    let image = Arc::clone(&shared.quorum.applied().image);
+    let image = Arc::clone(&shared.cluster.quorum.applied().image);
     let (view, peers) = {
-        let monitor = shared.health.monitor();
-        let others = image
-            .brokers()
-            .filter(|(node, broker)| *node != shared.node_id && broker.registration.is_some());
+        let monitor = shared.cluster.health.monitor();
+        let others = image.brokers().filter(|(node, broker)| {
+            *node != shared.cluster.node_id && broker.registration.is_some()
+        });
         let peers = others.map(|(node, broker)| PeerScrape {
             node,
             is_out: broker.fenced || broker.shutting_down,
@@ -230,12 +240,12 @@ fn health(shared: &Shared) -> HealthScrape {
         let peers: Vec<PeerScrape> = peers.collect();
         (monitor.view(), peers)
     };
-    HealthScrape::new(shared.node_id, &view, peers)
+    HealthScrape::new(shared.cluster.node_id, &view, peers)
 }
 
 fn storage(shared: &Shared) -> StorageScrape {
-    let stats = shared.engine.stats();
-    let busy_ms = shared.health.monitor().disk_busy_ms();
+    let stats = shared.replicas.engine.stats();
+    let busy_ms = shared.cluster.health.monitor().disk_busy_ms();
     let bounds = SYNC_LATENCY_BOUNDS_US
         .iter()
         .map(|us| *us as f64 / 1e6)
@@ -249,13 +259,13 @@ fn storage(shared: &Shared) -> StorageScrape {
         segments_prepared: stats.segments_prepared,
         segments_late: stats.segments_created_inline + stats.inline_growths,
         disk_full: stats.disk_full_refusals,
-        producer_refusals: shared.engine.producer_refusals(),
-        producers_forgotten_early: shared.engine.producers_forgotten_early(),
+        producer_refusals: shared.replicas.engine.producer_refusals(),
+        producers_forgotten_early: shared.replicas.engine.producers_forgotten_early(),
         journal_commits: stats.journal_commits,
         journal_bytes: stats.journal_bytes,
         journal_overflows: stats.journal_overflows,
         journal_is_running: stats.journal_is_running,
-        disk: shared.engine.disk_stats(),
+        disk: shared.replicas.engine.disk_stats(),
         disk_busy_seconds: busy_ms as f64 / 1000.0,
     }
 }

@@ -104,7 +104,7 @@ impl Attempt {
     async fn plain(&self, message: &[u8]) -> Result<(Progress, Masked), Denial> {
         let (user, password) = read_plain(message).map_err(|error| self.unreadable(error))?;
         let keys = self.keys(user, &ScramHash::ALL);
-        let passwords = &self.shared.logins.plain;
+        let passwords = &self.shared.security.logins.plain;
         self.check_turn(user)?;
         // Each verdict is counted before anything waits, so guesses that arrive together are limited, too.
         let is_right = match passwords.recall(user, &keys, &password) {
@@ -130,7 +130,7 @@ impl Attempt {
         let no_keys = Denial::NotNow(
             "this broker does not have the key of the token, and cannot ask for it now",
         );
-        let Some(provider) = &self.shared.logins.provider else {
+        let Some(provider) = &self.shared.security.logins.provider else {
             return Err(no_keys);
         };
         // A signature cannot be guessed, so a valid token is accepted however many others from the address have failed.
@@ -139,7 +139,7 @@ impl Attempt {
             None => return Err(no_keys),
             Some(Err(error)) => return Err(self.unreadable(error)),
         };
-        let applied = self.shared.quorum.applied();
+        let applied = self.shared.cluster.quorum.applied();
         let local = applied.image.security().identities().user(&claims.user);
         let reason = if !is_user_name(&claims.user) {
             "the claim oidc.principal.claim is not a valid name"
@@ -165,7 +165,7 @@ impl Attempt {
 
     /// The user's keys for the first of these hash functions that it has, otherwise a decoy.
     fn keys(&self, name: &str, hashes: &[ScramHash]) -> PasswordKeys {
-        let applied = self.shared.quorum.applied();
+        let applied = self.shared.cluster.quorum.applied();
         let identities = applied.image.security().identities();
         let secret = identities.secret().map(Masked::expose).unwrap_or_default();
         let decoy = decoy_keys(secret, hashes[0], name);
@@ -175,7 +175,7 @@ impl Attempt {
     }
 
     fn wrong_password(&self, name: &str, hash: ScramHash) -> Denial {
-        let applied = self.shared.quorum.applied();
+        let applied = self.shared.cluster.quorum.applied();
         let user = applied.image.security().identities().user(name);
         let reason = match user.map(|user| user.password(hash)) {
             None => "no user has this name",
@@ -199,7 +199,7 @@ impl Attempt {
 
     /// Comes before a password is checked: a right guess must not stand out from the refused ones.
     fn check_turn(&self, user: &str) -> Result<(), Denial> {
-        let failures = &self.shared.logins.failures;
+        let failures = &self.shared.security.logins.failures;
         if failures.allows(self.ip(), user, Instant::now()) {
             return Ok(());
         }
@@ -213,7 +213,11 @@ impl Attempt {
             self.check_turn(user)?;
             return Err(wrong(user, "the connection belongs to another user"));
         }
-        self.shared.logins.failures.succeeded(self.ip(), user);
+        self.shared
+            .security
+            .logins
+            .failures
+            .succeeded(self.ip(), user);
         self.shared.metrics.logins().succeeded.inc();
         debug!(user, address = ?self.address, mechanism = self.mechanism.name(), "logged in");
         self.audit(user, Outcome::Allowed, None);
@@ -234,7 +238,7 @@ impl Attempt {
             principal,
             ..Caller::default()
         };
-        self.shared.audit.count(Event {
+        self.shared.security.audit.count(Event {
             reason,
             detail: Some(self.mechanism.name().to_owned()),
             ..Event::new(&caller, self.address, "Authenticate", outcome)
@@ -246,11 +250,11 @@ impl Attempt {
         let (shared, counters) = (&self.shared, self.shared.metrics.logins());
         let refusal = match denial {
             Denial::Wrong { user, reason } => {
-                let failures = &shared.logins.failures;
+                let failures = &shared.security.logins.failures;
                 failures.failed(self.ip(), &user, Instant::now());
                 counters.failed.inc();
                 // Any other name may be a password in the wrong field.
-                let applied = shared.quorum.applied();
+                let applied = shared.cluster.quorum.applied();
                 let is_known = applied.image.security().identities().user(&user).is_some();
                 let user = if is_known { user } else { String::new() };
                 let id = format!("{:08x}", u32::from_be_bytes(random::bytes()));
@@ -258,11 +262,11 @@ impl Attempt {
                 warn!(%id, address = %self.ip(), ?user, mechanism, "login failed: {reason}");
                 self.audit(&user, Outcome::Refused, Some(reason));
                 // A broker that starts may not know the user or its new password yet.
-                shared.check_serves_clients().err().unwrap_or(Refusal {
+                shared.readiness.check_serves_clients().err().unwrap_or(Refusal {
                     code: ErrorCode::AuthenticationFailed,
                     message: format!(
                         "authentication failed; the log of broker {} has the reason under id {id}",
-                        shared.node_id
+                        shared.cluster.node_id
                     ),
                 })
             }

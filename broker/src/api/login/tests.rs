@@ -412,7 +412,14 @@ async fn tokens_are_refused_after_the_identity_provider_publishes_an_empty_jwks(
     let (broker, keys) = with_provider().await;
     assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, r#"{"keys": []}"#).unwrap();
-    let provider = broker.running().shared().logins.provider.as_ref().unwrap();
+    let provider = broker
+        .running()
+        .shared()
+        .security
+        .logins
+        .provider
+        .as_ref()
+        .unwrap();
     assert!(!provider.read_keys().await);
     assert!(!accepts(&broker, 1).await);
 }

@@ -68,7 +68,7 @@ pub(super) fn open(shared: &Arc<Shared>, name: &str) -> Result<Arc<LedQueue>, Re
             format!("the name of a queue must have 1 to {ID_BYTES_MAX} bytes"),
         ));
     }
-    let (queue, is_new) = shared.queues.open(name)?;
+    let (queue, is_new) = shared.coordinators.queues.open(name)?;
     if is_new {
         spawn::here(run(Arc::clone(shared), Arc::clone(&queue)));
     }
@@ -87,7 +87,7 @@ async fn run(shared: Arc<Shared>, queue: Arc<LedQueue>) {
             Some(()) = in_flight.next() => false,
             () = queue.marks().marked() => false,
         };
-        if is_tick && in_flight.is_empty() && shared.queues.retire(&queue) {
+        if is_tick && in_flight.is_empty() && shared.coordinators.queues.retire(&queue) {
             return;
         }
         for errand in queue.due(is_tick, time(&shared)) {
@@ -107,7 +107,7 @@ async fn carry_out(shared: &Arc<Shared>, queue: &LedQueue, errand: Errand) {
     match errand {
         Errand::Load(served, request) => {
             let loaded = Box::pin(load(shared, coordinator, request)).await;
-            queue.on_loaded(&shared.fetches(), &served, loaded, time(shared));
+            queue.on_loaded(&shared.replicas.fetches(), &served, loaded, time(shared));
         }
         Errand::Store(request) => {
             let stored = ask(shared, coordinator, request).await;
@@ -126,7 +126,7 @@ async fn load(
     request: m::LoadQueueRequest,
 ) -> Result<m::LoadQueueResponse, Refusal> {
     let topic = m::CoordinatorKind::Group.topic();
-    if shared.metadata.image().topic(topic).is_none() {
+    if shared.cluster.metadata.image().topic(topic).is_none() {
         return Err(unavailable("the cluster has no groups or queues yet"));
     }
     let loaded = ask(shared, coordinator, request.clone()).await?;
@@ -171,13 +171,23 @@ async fn append(
     name: &TopicName,
 ) -> Result<DeadLetters, Refusal> {
     // With security on, nobody's right to create the topic, or to see its records, has been checked.
-    if shared.config.security_mode() == SecurityMode::Off
-        && shared.metadata.image().topic(name.as_str()).is_none()
+    if shared.security.mode == SecurityMode::Off
+        && shared
+            .cluster
+            .metadata
+            .image()
+            .topic(name.as_str())
+            .is_none()
         && served.is_of_share_group()
     {
         create_dead_letter_topic(shared, name, served.key().0).await?;
     }
-    let topic = shared.metadata.image().topic(name.as_str()).cloned();
+    let topic = shared
+        .cluster
+        .metadata
+        .image()
+        .topic(name.as_str())
+        .cloned();
     let topic = topic.ok_or_else(|| {
         refusal(
             ErrorCode::UnknownTopicOrPartition,
@@ -185,6 +195,7 @@ async fn append(
         )
     })?;
     let bytes_max = shared
+        .replicas
         .topic_settings()
         .in_force(&topic.configs)
         .max_message_bytes
@@ -193,7 +204,11 @@ async fn append(
     let reading = {
         let (shared, served) = (Arc::clone(shared), Arc::clone(served));
         read(move || {
-            served.dead_letters(&shared.fetches(), bytes_max as usize, shared.clock.stamp())
+            served.dead_letters(
+                &shared.replicas.fetches(),
+                bytes_max as usize,
+                shared.clock.stamp(),
+            )
         })
     };
     let letters = reading.await??;
@@ -222,10 +237,15 @@ async fn create_dead_letter_topic(
     name: &TopicName,
     source: TopicId,
 ) -> Result<(), Refusal> {
-    let largest = shared.metadata.image().topic_by_id(source).map(|topic| {
-        let config = shared.topic_settings().in_force(&topic.configs);
-        u64::from(config.max_message_bytes)
-    });
+    let largest = shared
+        .cluster
+        .metadata
+        .image()
+        .topic_by_id(source)
+        .map(|topic| {
+            let config = shared.replicas.topic_settings().in_force(&topic.configs);
+            u64::from(config.max_message_bytes)
+        });
     let mut size = largest.map(|bytes| m::ConfigEntry {
         key: "max.message.bytes".to_owned(),
         value: format!("{}B", bytes + DEAD_LETTER_HEADERS_BYTES),
@@ -262,6 +282,7 @@ impl Handle for m::AppendDeadLettersRequest {
         }];
         let timeout = call
             .shared
+            .cluster
             .peers
             .stretched(TIMEOUT)
             .saturating_sub(Duration::from_secs(1));
@@ -298,15 +319,15 @@ async fn ask<R>(
 where
     R: Answered + Request<Response: Send> + Sync,
 {
-    let node =
-        find(&shared.metadata.image()).ok_or_else(|| unavailable("its partition has no leader"))?;
-    if node == shared.node_id {
+    let node = find(&shared.cluster.metadata.image())
+        .ok_or_else(|| unavailable("its partition has no leader"))?;
+    if node == shared.cluster.node_id {
         return ask_here(shared, request).await;
     }
     tokio::select! {
         biased;
         answer = ask_broker(shared, node, &request) => answer,
-        () = shared.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed")),
+        () = shared.cluster.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed")),
     }
 }
 

@@ -47,12 +47,19 @@ async fn look(
     queue: &LedQueue,
     asked: &QueuePeek,
 ) -> Result<PeekedPartition, Refusal> {
-    let check_lease = || shared.lease.is_valid().then_some(()).ok_or_else(no_lease);
+    let check_lease = || {
+        shared
+            .cluster
+            .lease
+            .is_valid()
+            .then_some(())
+            .ok_or_else(no_lease)
+    };
     let deadline = Instant::now() + LOAD_WAIT;
     let mut loading = None;
     loop {
         check_lease()?;
-        let peeked = queue.peek(shared.leaders(), asked, &mut loading, lease::now())?;
+        let peeked = queue.peek(shared.replicas.leaders(), asked, &mut loading, lease::now())?;
         if let Some(peeked) = peeked {
             return check_lease().map(|()| peeked);
         }

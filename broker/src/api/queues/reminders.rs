@@ -48,11 +48,11 @@ pub(crate) async fn remind_all(shared: &Shared, queues: &[String]) {
         return;
     }
     for queue in queues {
-        shared.queues.expire_settings(queue);
+        shared.coordinators.queues.expire_settings(queue);
     }
     let mut waits = Vec::new();
-    for (node, _) in shared.metadata.image().brokers() {
-        if node != shared.node_id {
+    for (node, _) in shared.cluster.metadata.image().brokers() {
+        if node != shared.cluster.node_id {
             waits.push(until_reminded_or_fenced(shared, node, queues));
         }
     }
@@ -75,7 +75,7 @@ async fn until_reminded_or_fenced(shared: &Shared, node: NodeId, queues: &[Strin
     };
     tokio::select! {
         biased;
-        () = shared.metadata.until(is_fenced) => {}
+        () = shared.cluster.metadata.until(is_fenced) => {}
         () = reminded => {}
     }
 }
@@ -91,7 +91,7 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
         // A broker that has shut down stays unfenced until its session ends. Neither sign proves the stop alone: a broker
         // still leases while it shuts down, and a firewall can refuse connections to one that runs.
         Err(RequestError::Connect(ConnectError::Io { source, .. })) => {
-            let image = shared.metadata.image();
+            let image = shared.cluster.metadata.image();
             source.kind() == ErrorKind::ConnectionRefused
                 && image.broker(node).is_some_and(|one| one.shutting_down)
         }
@@ -110,12 +110,12 @@ impl Handle for m::RemindQueueRequest {
 
 /// Applies the reminder of a coordinator.
 fn apply(shared: &Arc<Shared>, reminder: &m::RemindQueueRequest) -> Result<(), Refusal> {
-    shared.queues.expire_settings(&reminder.queue);
-    if !reminder.load.is_empty() && shared.lease.is_valid() {
+    shared.coordinators.queues.expire_settings(&reminder.queue);
+    if !reminder.load.is_empty() && shared.cluster.lease.is_valid() {
         let queue = errands::open(shared, &reminder.queue)?;
         for at in &reminder.load {
             // The coordinator asks again as long as the partition needs a load.
-            let _ = queue.load(shared.leaders(), *at, lease::now());
+            let _ = queue.load(shared.replicas.leaders(), *at, lease::now());
         }
     }
     Ok(())

@@ -75,7 +75,7 @@ async fn a_known_worker_gets_no_job_after_a_pause_or_a_deletion_was_confirmed() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reminder_succeeds_for_a_running_or_cleanly_stopped_broker_but_not_for_a_killed_one() {
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
-    let nodes = [0, 1, 2].map(|index| cluster.broker(index).running().shared().node_id);
+    let nodes = [0, 1, 2].map(|index| cluster.broker(index).running().shared().cluster.node_id);
     let remind = async |cluster: &EmbeddedCluster, index: usize| {
         reminders::remind(cluster.broker(0).running().shared(), nodes[index], "jobs").await
     };
@@ -102,7 +102,14 @@ async fn a_peek_lists_jobs_without_becoming_a_worker() {
     let jobs = world.insist(&peek).await.peeked.jobs;
     let seen = jobs.iter().map(|job| (job.offset, job.worker.as_deref()));
     assert_eq!(Vec::from_iter(seen), [(Offset::ZERO, Some("bob"))]);
-    assert!(world.shared().queues.topics_of("jobs", "peek").is_empty());
+    assert!(
+        world
+            .shared()
+            .coordinators
+            .queues
+            .topics_of("jobs", "peek")
+            .is_empty()
+    );
     world.broker.shutdown().await.unwrap();
 }
 

@@ -94,8 +94,10 @@ fn lease(
     };
     let mut poll = Poll::new(queue, worker, &request, lease::now());
     if isolates_suspects {
-        let image = call.shared.metadata.image();
-        let earlier = image.brokers().filter(|(id, _)| *id < call.shared.node_id);
+        let image = call.shared.cluster.metadata.image();
+        let earlier = image
+            .brokers()
+            .filter(|(id, _)| *id < call.shared.cluster.node_id);
         poll.isolate_suspects(earlier.count());
     }
     let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
@@ -144,10 +146,11 @@ async fn wait(
     // `None` without the broker's lease, before or after the look.
     let look = |shared: &Shared, poll: &mut Poll, may_block| {
         let step = shared
+            .cluster
             .lease
             .is_valid()
-            .then(|| poll.look(&shared.fetches(), may_block, time(shared)));
-        step.filter(|_| shared.lease.is_valid())
+            .then(|| poll.look(&shared.replicas.fetches(), may_block, time(shared)));
+        step.filter(|_| shared.cluster.lease.is_valid())
     };
     let began = Instant::now();
     let mut deadline = began + Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
@@ -176,7 +179,7 @@ async fn wait(
         }
     }
     let mut response = poll.finish();
-    if step.is_none() || !shared.lease.is_valid() {
+    if step.is_none() || !shared.cluster.lease.is_valid() {
         response.partitions = request
             .partitions
             .iter()
@@ -232,7 +235,7 @@ impl Handle for SettleRequest {
             .map(|asked| {
                 (
                     asked.at,
-                    queue.settle(shared.leaders(), &worker, asked, now),
+                    queue.settle(shared.replicas.leaders(), &worker, asked, now),
                 )
             })
             .collect();
@@ -245,7 +248,7 @@ impl Handle for SettleRequest {
             let (mut partitions, mut lease_ms) = (Vec::new(), None);
             for (at, settling) in settling {
                 let settled = async { timeout_at(deadline, settling?).await.ok().and_then(Result::ok).ok_or_else(late)? }.await;
-                let (error, message, lost) = match settled.and_then(|one| shared.lease.is_valid().then_some(one).ok_or_else(no_lease)) {
+                let (error, message, lost) = match settled.and_then(|one| shared.cluster.lease.is_valid().then_some(one).ok_or_else(no_lease)) {
                     Ok(settled) => {
                         lease_ms = Some(settled.lease_ms.min(lease_ms.unwrap_or(u32::MAX)));
                         (ErrorCode::None, None, settled.lost)

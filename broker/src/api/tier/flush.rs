@@ -38,7 +38,7 @@ impl Handle for SaveCatalogRequest {
         let shared = Arc::clone(call.shared);
         let wait = Duration::from_millis(self.wait_ms_max.into());
         call.later(async move {
-            let runtime = shared.tier.runtime()?;
+            let runtime = shared.replicas.tier.runtime()?;
             let saving = async move { metadata(&shared, wait).await };
             let saved = spawn::returning(&runtime, saving).await;
             saved.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
@@ -48,8 +48,8 @@ impl Handle for SaveCatalogRequest {
 
 /// Fails if this broker cannot write to a store until an operator acts.
 fn check_store(shared: &Shared) -> Result<(), Refusal> {
-    let problem = match shared.tier.owner.standing() {
-        _ if shared.tier.host().is_none() => NO_STORE.to_owned(),
+    let problem = match shared.replicas.tier.owner.standing() {
+        _ if shared.replicas.tier.host().is_none() => NO_STORE.to_owned(),
         Some(Standing::Foreign(claim)) => claim.exclusion(),
         _ => return Ok(()),
     };
@@ -58,21 +58,21 @@ fn check_store(shared: &Shared) -> Result<(), Refusal> {
 
 /// Hastens the upload of a partition, and reports how far it is.
 fn partition(shared: &Shared, key: Key, end: Option<Offset>) -> Result<FlushProgress, Refusal> {
-    shared.leader(key, None)?;
+    shared.replicas.leader(key, None)?;
     check_store(shared)?;
-    if !shared.lease.is_valid() {
+    if !shared.cluster.lease.is_valid() {
         // Another leader may have committed more.
         let message = "this broker has lost touch with the controller";
         return Err(refusal(ErrorCode::NotLeader, message));
     }
-    let mut progress = match shared.tier.keeper(key) {
+    let mut progress = match shared.replicas.tier.keeper(key) {
         Some(keeper) => keeper.flush(end)?,
         None => FlushProgress {
             end,
             obstacle: Some("its leader does not know it as tiered".to_owned()),
         },
     };
-    if progress.obstacle.is_some() && !shared.tier.owner.is_owner() {
+    if progress.obstacle.is_some() && !shared.replicas.tier.owner.is_owner() {
         progress.obstacle = store_problem(shared, true).or(progress.obstacle);
     }
     Ok(progress)
@@ -82,7 +82,7 @@ fn partition(shared: &Shared, key: Key, end: Option<Offset>) -> Result<FlushProg
 async fn metadata(shared: &Shared, wait: Duration) -> Result<SaveCatalogResponse, Refusal> {
     check_store(shared)?;
     let busy = |_| refusal(ErrorCode::Busy, "too many requests wait for the store");
-    let _turn = shared.tier.checks.try_acquire().map_err(busy)?;
+    let _turn = shared.replicas.tier.checks.try_acquire().map_err(busy)?;
     let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(shared)).await {
         Ok(Ok(written)) => return Ok(SaveCatalogResponse::new(written)),
         Ok(Err(error)) => error.to_string(),
@@ -96,7 +96,7 @@ async fn metadata(shared: &Shared, wait: Duration) -> Result<SaveCatalogResponse
 }
 
 async fn save(shared: &Shared) -> Result<Timestamp, TierError> {
-    let (tier, host) = (&shared.tier, &*shared.tier.any_host);
+    let (tier, host) = (&shared.replicas.tier, &*shared.replicas.tier.any_host);
     // While the schemas fail, each attempt would otherwise leave a catalog behind.
     tier.schemas_demand.ask().await.map_err(TierError::Store)?;
     let before = catalog::list(host).await?.pop();
@@ -106,7 +106,8 @@ async fn save(shared: &Shared) -> Result<Timestamp, TierError> {
 
     // The writer leaves out what it cannot get, so the result is read as a recovery would read it.
     let newest = catalog::list(host).await?.pop();
-    let Some(listed) = newest.filter(|one| Some(*one) > before && one.cluster == shared.cluster_id)
+    let Some(listed) =
+        newest.filter(|one| Some(*one) > before && one.cluster == shared.cluster.cluster_id)
     else {
         let message = "the store shows no new catalog; none is written during a recovery";
         return Err(TierError::Store(message.to_owned()));

@@ -17,18 +17,24 @@ const USER_PART: u64 = 4;
 
 /// The shares from which the connection reserves, the narrowest first.
 pub(crate) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
-    let image = shared.metadata.published().load();
+    let image = shared.cluster.metadata.published().load();
     let quotas = image.security().quotas();
-    let is_closed = shared.config.security_mode() == SecurityMode::On;
+    let is_closed = shared.security.mode == SecurityMode::On;
     if !is_closed && quotas.is_empty() {
         return Vec::new();
     }
     let shares = holders(shared, &image, peer).into_iter();
     let shares = shares.filter_map(|holder| {
         let default = (is_closed && holder.0 == QuotaEntity::User)
-            .then_some(shared.limits.in_flight_bytes_max / USER_PART);
+            .then_some(shared.resources.limits.in_flight_bytes_max / USER_PART);
         let bytes = quotas.limits(holder.0, &holder.1)[QuotaLimit::Memory as usize].or(default)?;
-        Some(shared.budgets.quotas.of(account_of(holder, peer), bytes))
+        Some(
+            shared
+                .resources
+                .budgets
+                .quotas
+                .of(account_of(holder, peer), bytes),
+        )
     });
     shares.collect()
 }

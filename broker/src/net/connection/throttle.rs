@@ -62,7 +62,7 @@ pub(super) fn holders(
         Principal::User(name) if image.security().is_administrator(name) => return Vec::new(),
         Principal::User(name) => Some((QuotaEntity::User, name.to_string())),
         // It can only log in, and may turn out to be an administrator.
-        Principal::Anonymous if shared.config.security_mode() == SecurityMode::On => {
+        Principal::Anonymous if shared.security.mode == SecurityMode::On => {
             return Vec::new();
         }
         // A broker of an open cluster has nothing but its word.
@@ -113,7 +113,7 @@ fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), Refusal> {
 /// Counts a request that is held back, and now and then names its client.
 fn report_hold(shared: &Shared, peer: &Peer, wait: Duration) {
     shared.metrics.access().quota_delayed();
-    if shared.accounts.hold_line.is_due() {
+    if shared.resources.accounts.hold_line.is_due() {
         let client = peer.client.as_ref().map(|client| client.name.as_str());
         let address = peer.remote.map(tracing::field::display);
         info!(client, principal = %peer.caller.principal, address, ?wait, "a quota slows a client down");
@@ -149,7 +149,7 @@ impl Throttle {
             Err(refusal) => {
                 shared.metrics.access().quota_refused();
                 if let Some(address) = peer.remote {
-                    shared.foreign.note(address, &refusal.message);
+                    shared.telemetry.foreign.note(address, &refusal.message);
                 }
                 return Err(refused(protocol, frame, &refusal));
             }
@@ -189,7 +189,7 @@ impl Throttle {
     /// Takes new seats if the quotas or the caller have changed. Returns the time for which a new connection has to wait. One
     /// that is in use stays, whatever the new quotas are.
     pub(crate) fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
-        let image = shared.metadata.published().load();
+        let image = shared.cluster.metadata.published().load();
         let quotas = image.security().quotas();
         let known = self.known.as_ref();
         let is_same_caller = self.had_name == peer.client.is_some()
@@ -201,7 +201,7 @@ impl Throttle {
         let seats = holders.into_iter().filter_map(|holder| {
             let limits = quotas.limits(holder.0, &holder.1);
             let holder = account_of(holder, peer);
-            (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
+            (limits != Limits::default()).then(|| shared.resources.accounts.enter(holder, limits))
         });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
@@ -243,7 +243,7 @@ impl Throttle {
         let (Some(until), Some((known, _))) = (self.until, &self.known) else {
             return;
         };
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         let has_changed = |(entity, name): &(QuotaEntity, String)| {
             known.limits(*entity, name) != image.security().quotas().limits(*entity, name)
         };

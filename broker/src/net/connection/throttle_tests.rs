@@ -141,7 +141,7 @@ async fn exceeding_a_connection_or_partition_creation_quota_returns_quota_exceed
     first.ask(&new_topics(&["a", "b", "c"])).await.unwrap();
     let refused = first.ask(&new_topics(&["d"])).await;
     assert_eq!(refused, Err(ErrorCode::QuotaExceeded));
-    assert!(world.shared().metadata.image().topic("d").is_none());
+    assert!(world.shared().cluster.metadata.image().topic("d").is_none());
     let second = async || Wire::open(&world, "greedy").await.ask(&TOPICS).await;
     assert_eq!(second().await, Err(ErrorCode::QuotaExceeded));
     first.ask(&TOPICS).await.unwrap();
@@ -195,7 +195,7 @@ async fn produce_is_refused_while_a_topic_is_over_its_storage_quota() {
     measure_storage(world.shared()).await;
     assert_eq!(written(&produce).await, ErrorCode::None);
     let is_full = || {
-        let image = world.shared().metadata.image();
+        let image = world.shared().cluster.metadata.image();
         image.security().quotas().full().len() == 1
     };
     // Without a call here: the controller looks by itself.
@@ -246,7 +246,7 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
     const FRAME_BYTES: usize = 1 << 20;
     let world = World::start(SecurityMode::Off, |_| {}).await;
     set(&world, ADDRESSES, QuotaLimit::Memory, Some(100 << 10)).await;
-    let used = || world.shared().budgets.clients.used_bytes();
+    let used = || world.shared().resources.budgets.clients.used_bytes();
     let kafka_address = world.broker.kafka_address();
     for is_kafka in [false, true] {
         let mut senders = tokio::task::JoinSet::new();
@@ -300,8 +300,8 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
 async fn with_security_on_the_default_user_quota_is_a_quarter_of_the_request_memory() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let shared = world.shared();
-    let budget = &shared.budgets.clients;
-    let fifth = shared.limits.in_flight_bytes_max / 5;
+    let budget = &shared.resources.budgets.clients;
+    let fifth = shared.resources.limits.in_flight_bytes_max / 5;
     // Each from an address of its own.
     let fifths_of = |caller: Caller| {
         let shares = super::super::memory_quotas::shares(shared, &peer(caller, None));
@@ -325,8 +325,8 @@ async fn a_kafka_fetch_is_throttled_instead_of_disconnected_when_the_memory_budg
     const PARTITIONS: usize = 1000;
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let (shared, address) = (world.shared(), world.broker.kafka_address());
-    let budget = &shared.budgets.clients;
-    let all = shared.limits.in_flight_bytes_max as usize;
+    let budget = &shared.resources.budgets.clients;
+    let all = shared.resources.limits.in_flight_bytes_max as usize;
     // Each address gets half.
     let mut held = [(); 2].map(|()| Reservation::empty(&budget.share()));
     for reservation in &mut held {

@@ -44,7 +44,7 @@ impl Wire {
         dialect: &Dialect,
         slot: &Slot,
     ) -> Option<Self> {
-        let Some(certificates) = &shared.certificates else {
+        let Some(certificates) = &shared.security.certificates else {
             return Some(Self::plain(stream));
         };
         let opening = Self::secure(shared, certificates, stream, dialect, slot);
@@ -60,7 +60,7 @@ impl Wire {
             Ok(wire) => Some(wire),
             Err(Failure::Lost) => None,
             Err(Failure::Refused(reason)) => {
-                shared.foreign.note(address, &reason);
+                shared.telemetry.foreign.note(address, &reason);
                 None
             }
         }
@@ -106,7 +106,7 @@ impl Wire {
         let _turn = slot.handshake_turn().await;
         let (stream, credential) = handshake::accept(certificates, stream, port).await?;
         if let Some(shown) = &credential {
-            let checked = shown.check_user(&shared.quorum.applied().image);
+            let checked = shown.check_user(&shared.cluster.quorum.applied().image);
             if let Err(reason) = checked {
                 shared.metrics.logins().failed.inc();
                 if !matches!(dialect, Dialect::Kafka(_)) {

@@ -59,7 +59,7 @@ impl Completion {
 
     /// `had_lease` says whether the lease was valid right after the last read.
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
-        let answer = fetch.finish(&shared.fetch_sessions);
+        let answer = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
             Self::Follower(payers) => for_follower(shared, answer, &payers),
             Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
@@ -142,7 +142,7 @@ impl Consumer {
     }
 
     fn complete(mut self, shared: &Shared, mut answer: Answer, had_lease: bool) -> Fetched {
-        if !(had_lease && shared.lease.is_valid()) {
+        if !(had_lease && shared.cluster.lease.is_valid()) {
             fence(&mut answer);
         }
         let delivery = Delivery::of(&answer);
@@ -163,7 +163,10 @@ impl Consumer {
                     .retain(|result| news.is_news(topic.id, result));
                 !topic.partitions.is_empty()
             });
-            shared.consumer_sessions.keep(session, lease::now());
+            shared
+                .replicas
+                .consumer_sessions
+                .keep(session, lease::now());
             id
         });
         Fetched {
@@ -181,7 +184,7 @@ impl Consumer {
     }
 
     fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {
-        let rights = Rights::of(shared, &self.origin, Api::Fetch.name());
+        let rights = Rights::of(&shared, &self.origin, Api::Fetch.name());
         if rights.index() == self.rules_index {
             return;
         }
@@ -231,9 +234,11 @@ fn returns_to_leader(
         .zip(named_epochs)
         .filter(|((_, result), _)| result.error == ErrorCode::NotLeader);
     let returns = refused.filter_map(|((topic_id, result), named)| {
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         let known = image.topic_by_id(topic_id)?.partition(result.partition)?;
-        let node_id = known.leader.filter(|leader| *leader != shared.node_id)?;
+        let node_id = known
+            .leader
+            .filter(|leader| *leader != shared.cluster.node_id)?;
         let redirect = FetchRedirect {
             topic_id,
             partition: result.partition,

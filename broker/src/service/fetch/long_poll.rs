@@ -80,7 +80,7 @@ pub(super) fn read(
         Ok(fetch) => fetch,
         Err(refusal) => return Eventual::Ready(Err(FetchError::Other(refusal))).into(),
     };
-    let had_lease = shared.lease.is_valid();
+    let had_lease = shared.cluster.lease.is_valid();
     if fetch.is_loading() {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
@@ -111,7 +111,7 @@ pub(super) fn read(
         } else {
             tokio::time::sleep(wait.longest.min(UNWATCHED_WAIT)).await;
             fetch.look_again(&wait.fetches(&shared));
-            shared.lease.is_valid()
+            shared.cluster.lease.is_valid()
         };
         bring_in(shared, fetch, wait, had_lease, cold_reads, completion).await
     };
@@ -151,7 +151,7 @@ impl Wait {
         Fetches {
             needs: self.needs,
             reader: self.connection | NEVER_WAITS,
-            ..shared.fetches()
+            ..shared.replicas.fetches()
         }
     }
 
@@ -160,7 +160,11 @@ impl Wait {
         if !self.is_for_follower || !fetch.is_small() {
             return None;
         }
-        shared.engine.hold_followers().map(Instant::from_std)
+        shared
+            .replicas
+            .engine
+            .hold_followers()
+            .map(Instant::from_std)
     }
 
     /// Reads the partitions repeatedly until there is enough, the time is over, or `hurried` reports that other
@@ -188,15 +192,19 @@ impl Wait {
             // Check after registering, so that progress since the first look is not missed. A session registers before that.
             if woken_at.is_some() || (fetch.marks().is_none() && !fetch.is_at_tail()) {
                 fetch.look_again(&self.fetches(shared));
-                had_lease = shared.lease.is_valid();
+                had_lease = shared.cluster.lease.is_valid();
             }
             if fetch.is_enough() {
                 if let Some(end) = self.hold_end(shared, fetch) {
-                    let released =
-                        poll_fn(|context| shared.engine.poll_followers_released(context.waker()));
+                    let released = poll_fn(|context| {
+                        shared
+                            .replicas
+                            .engine
+                            .poll_followers_released(context.waker())
+                    });
                     let _ = tokio::time::timeout_at(end.min(deadline), released).await;
                     fetch.look_again(&self.fetches(shared));
-                    return shared.lease.is_valid();
+                    return shared.cluster.lease.is_valid();
                 }
                 return had_lease;
             }
@@ -213,7 +221,7 @@ impl Wait {
                 () = hurried.notified() => return had_lease,
                 () = &mut timeout => {
                     fetch.look_again(&self.fetches(shared));
-                    return shared.lease.is_valid();
+                    return shared.cluster.lease.is_valid();
                 }
                 () = progress.made() => {}
             }
@@ -339,7 +347,7 @@ async fn bring_in(
             let _permit = permit;
             let had_lease = if fetch.is_unlocated() {
                 fetch.locate(&wait.fetches(&worker));
-                worker.lease.is_valid()
+                worker.cluster.lease.is_valid()
             } else {
                 had_lease
             };

@@ -64,7 +64,7 @@ fn take(
     named: &SessionParams,
     now: Moment,
 ) -> Result<Option<Box<Session>>, SessionError> {
-    let sessions = &shared.consumer_sessions;
+    let sessions = &shared.replicas.consumer_sessions;
     let claim = Claim {
         principal: &reader.origin.caller.principal,
         uses_topic_ids: named.uses_topic_ids,
@@ -96,8 +96,8 @@ impl InSession {
     /// Call this before reading the metadata and the permissions, so that no change is missed.
     fn circumstances(&self, shared: &Shared) -> Circumstances {
         Circumstances {
-            topics: shared.metadata.index(),
-            rules: shared.quorum.applied().index,
+            topics: shared.cluster.metadata.index(),
+            rules: shared.cluster.quorum.applied().index,
             caller: Arc::clone(&self.reader.origin.caller),
             isolation: self.limits.isolation,
             locality: self.reader.locality(shared, &self.rack),
@@ -116,8 +116,8 @@ impl InSession {
         for TopicPartitions { topic, partitions } in named.forgotten {
             self.session.forget(&Arc::new(topic), &partitions);
         }
-        let image = shared.metadata.published().load();
-        let rights = Rights::of(shared, &self.reader.origin, Api::Fetch.name());
+        let image = shared.cluster.metadata.published().load();
+        let rights = Rights::of(&shared, &self.reader.origin, Api::Fetch.name());
         let readable = |topic: &TopicRef| readable(&image, &rights, topic);
         self.session.review(circumstances, now, readable);
         for TopicPartitions { topic, partitions } in topics {
@@ -130,7 +130,7 @@ impl InSession {
         // Most requests only move offsets, and need not lock the table of all sessions for that.
         match self.session.size() == before {
             true => Ok(()),
-            false => shared.consumer_sessions.resize(&self.session),
+            false => shared.replicas.consumer_sessions.resize(&self.session),
         }
     }
 
@@ -165,7 +165,7 @@ impl InSession {
         // A look that gives up counts as enough, and the read that follows locates the records.
         let fetches = Fetches {
             reader: self.reader.connection | NEVER_WAITS,
-            ..shared.fetches()
+            ..shared.replicas.fetches()
         };
         self.session
             .is_due(&fetches, self.limits.isolation, bytes_min, now)
@@ -194,7 +194,7 @@ impl InSession {
     /// Reads the pending partitions. It does not wait, not even for the tier: records in other partitions would not wake it.
     fn read(mut self, shared: &Arc<Shared>) -> Eventual<Result<Fetched, FetchError>> {
         // Another broker may lead any of the partitions by now, so each gets a result.
-        if !shared.lease.is_valid() {
+        if !shared.cluster.lease.is_valid() {
             self.session.make_all_pending();
         }
         let topics = self

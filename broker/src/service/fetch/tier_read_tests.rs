@@ -32,10 +32,10 @@ async fn evicted() -> (EmbeddedBroker, Arc<Shared>, Arc<Partition>) {
     ];
     let created = call(shared, &requests::create_topic(TOPIC, 1, &configs)).await;
     let key = (created.topics[0].topic_id.unwrap(), PartitionId::ZERO);
-    until("it is led", || shared.leader(key, None).is_ok()).await;
+    until("it is led", || shared.replicas.leader(key, None).is_ok()).await;
     for (offset, time) in TIMES.into_iter().enumerate() {
         if offset == 4 {
-            let partition = shared.leader(key, None).unwrap();
+            let partition = shared.replicas.leader(key, None).unwrap();
             until("it is evicted", || partition.log().log_start().get() == 4).await;
             call(
                 shared,
@@ -59,12 +59,13 @@ async fn evicted() -> (EmbeddedBroker, Arc<Shared>, Arc<Partition>) {
     let shared = Arc::clone(broker.running().shared());
     let led = || {
         shared
+            .replicas
             .leader(key, None)
             .ok()
             .filter(|one| one.high_watermark_is_known())
     };
     until("it is led again", || {
-        led().is_some() && shared.lease.is_valid()
+        led().is_some() && shared.cluster.lease.is_valid()
     })
     .await;
     let partition = led().unwrap();

@@ -1,12 +1,13 @@
 //! Why the batches for a partition are not acknowledged.
 
+use std::sync::Arc;
+
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record::RecordError;
 use highwater_protocol::record_batch::BatchError;
 use highwater_replica::partition::Partition;
 use highwater_replica::refusal::Refusal;
-use std::sync::Arc;
 
 use crate::service::acknowledgement::AckError;
 use crate::service::refusal;
@@ -61,7 +62,7 @@ impl From<Refusal> for ProduceError {
 }
 
 impl ProduceError {
-    pub(crate) const fn code(&self) -> ErrorCode {
+    pub(crate) fn code(&self) -> ErrorCode {
         match self {
             Self::Topic(error) | Self::TransactionalIdNotAuthorized(error) => error.code,
             Self::Malformed { error, .. }
@@ -103,7 +104,7 @@ impl ProduceError {
     }
 
     /// Whether the batches may be in the log all the same, so that a repetition could store them twice.
-    pub(crate) const fn may_have_appended(&self) -> bool {
+    pub(crate) fn may_have_appended(&self) -> bool {
         matches!(self, Self::Unacknowledged(_)) || self.code().may_have_committed()
     }
 

@@ -112,7 +112,7 @@ impl Transaction {
         results: &mut Results,
     ) -> Option<Unwritten> {
         let producer = self.producer.filter(|_| !self.writes.is_empty())?;
-        let is_checked = shared.config.security_mode() == SecurityMode::On;
+        let is_checked = shared.security.mode == SecurityMode::On;
         let mut turns = client.turns.lock();
         let mut unwritten = Unwritten {
             claimed: is_checked.then(|| turns.fingerprint(&self.transactional_id)),

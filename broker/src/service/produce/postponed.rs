@@ -87,7 +87,7 @@ impl Postponed {
         let mut lent = if rules.is_strict {
             decompression.clone()
         } else {
-            Decompression::of_bytes(records.len(), &shared.limits.memory)
+            Decompression::of_bytes(records.len(), &shared.resources.limits.memory)
         };
         let done = on_own_thread(shared, move || {
             lent.begin_partition();
@@ -125,7 +125,9 @@ impl Postponed {
             None => Ok(()),
         };
         // The leadership may have ended during the wait.
-        let partition = shared.leader(partition.key(), self.batches.leader_epoch)?;
+        let partition = shared
+            .replicas
+            .leader(partition.key(), self.batches.leader_epoch)?;
         check_lease(shared)?;
         check_disk(shared)?;
         match validated {

@@ -30,7 +30,7 @@ pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Res
 /// The lease is checked again before the response. This first check avoids appending records that the next leader would not
 /// have.
 pub(crate) fn check_lease(shared: &Shared) -> Result<(), Refusal> {
-    if shared.lease.is_valid() {
+    if shared.cluster.lease.is_valid() {
         return Ok(());
     }
     let message = "this broker's lease has expired; nothing was appended";
@@ -38,7 +38,7 @@ pub(crate) fn check_lease(shared: &Shared) -> Result<(), Refusal> {
 }
 
 pub(crate) fn check_disk(shared: &Shared) -> Result<(), Refusal> {
-    if !shared.is_disk_low() {
+    if !shared.replicas.is_disk_low() {
         return Ok(());
     }
     let message = format!(
@@ -50,7 +50,7 @@ pub(crate) fn check_disk(shared: &Shared) -> Result<(), Refusal> {
 }
 
 pub(crate) fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
-    let image = shared.metadata.published().load();
+    let image = shared.cluster.metadata.published().load();
     let Some(prefix) = image
         .security()
         .quotas()
@@ -85,7 +85,7 @@ pub(super) fn check_owner(
     if !id.has_owner() || header.is_transactional || is_own() {
         return Ok(());
     }
-    Rights::of(shared, origin, Api::Produce.name()).refuse_foreign_producer()
+    Rights::of(&shared, origin, Api::Produce.name()).refuse_foreign_producer()
 }
 
 #[cold]

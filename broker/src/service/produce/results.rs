@@ -133,7 +133,7 @@ impl Results {
             self.rejected += indexes.len();
         }
         let (topic, refusal) = (&self.produced.topics[position.0].topic, error.to_refusal());
-        let image = shared.metadata.image();
+        let image = shared.cluster.metadata.image();
         match (topic, topic.find(&image)) {
             (_, Some(found)) => {
                 shared
@@ -206,7 +206,7 @@ impl Results {
     /// Whether no append has to wait. Without a lease, another broker may lead the partitions by now.
     pub(super) fn is_acknowledged(&self, shared: &Shared) -> bool {
         self.waits.iter().all(|wait| wait.when == AckWhen::Now)
-            && (self.waits.is_empty() || shared.lease.is_valid())
+            && (self.waits.is_empty() || shared.cluster.lease.is_valid())
     }
 
     pub(super) async fn await_acknowledgements(&mut self, shared: &Shared, deadline: Instant) {

@@ -82,7 +82,7 @@ impl QuickCheck {
 
 fn topic_of(shared: &Shared, partition: &Partition) -> Arc<DemandingTopic> {
     let (topic_id, _) = partition.key();
-    let exists = |id| shared.metadata.image().topic_by_id(id).is_some();
+    let exists = |id| shared.cluster.metadata.image().topic_by_id(id).is_some();
     let demanded = &shared.coordinators.demanded_schemas;
     demanded.topic(topic_id, partition.topic(), exists)
 }
@@ -100,7 +100,7 @@ impl Validation {
         Self {
             arrived: Instant::now(),
             deadline: None,
-            decompression: Decompression::of_bytes(record_bytes, &shared.limits.memory),
+            decompression: Decompression::of_bytes(record_bytes, &shared.resources.limits.memory),
         }
     }
 

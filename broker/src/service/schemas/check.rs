@@ -106,7 +106,7 @@ impl Asked<'_> {
             guid: unknown,
         };
         let source = Source::new(schemas, &Arc::new(schema))?;
-        match self.shared.limits.memory.schema_bytes_max() {
+        match self.shared.resources.limits.memory.schema_bytes_max() {
             Some(limit) if source.bytes() > limit => Err(invalid(format!(
                 "with its references it has {} bytes, and the memory of this broker allows {limit}; give the brokers more memory",
                 source.bytes()

@@ -246,7 +246,7 @@ impl Asked<'_> {
         if lenient.last_in(versions).is_some() {
             return Ok(lenient);
         }
-        match source.parse_new(self.shared.limits.memory.piece_bytes_max) {
+        match source.parse_new(self.shared.resources.limits.memory.piece_bytes_max) {
             Ok(parsed) => {
                 let mut strict = self.identify_parsed(source, parsed)?;
                 strict.ids = [lenient.ids, strict.ids].concat();

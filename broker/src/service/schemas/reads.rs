@@ -263,7 +263,7 @@ impl Asked<'_> {
 
     /// The cluster's id as Kafka's clients see it, and the name that Confluent's registry has by default.
     fn cluster_ids(&self) -> Value {
-        let id = kafka_cluster_id(self.shared.cluster_id);
+        let id = kafka_cluster_id(self.shared.cluster.cluster_id);
         let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
         json!({ "id": "", "scope": { "path": [], "clusters": clusters } })
     }
@@ -317,7 +317,7 @@ impl Asked<'_> {
         });
         let mut normalize = schemas.normalize().clone();
         normalize.retain(|subject, _| self.may_read(subject));
-        let next_id = self.shared.metadata.image().schema_id_next();
+        let next_id = self.shared.cluster.metadata.image().schema_id_next();
         Ok(State {
             revision: revision.unwrap_or_default(),
             next_id: next_id.max(schemas.id_after_last()),

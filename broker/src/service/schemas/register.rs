@@ -230,7 +230,7 @@ impl Asked<'_> {
     fn check_compatible(&self, subject: &str, new: &Schema, basis: &Basis) -> Result<(), Failure> {
         let level = basis
             .level
-            .unwrap_or(self.shared.agreed().config.schemas.compatibility);
+            .unwrap_or(self.shared.replicas.agreed().config.schemas.compatibility);
         let reasons = self.compare(subject, new, level, &basis.versions)?;
         if reasons.is_empty() {
             return Ok(());

@@ -126,7 +126,7 @@ pub(super) fn plan(
         shard,
         query: with_values.collect(),
         fields: Fields::of(&request.method, &path),
-        rights: Rights::of(shared, origin, API),
+        rights: Rights::of(&shared, origin, API),
         body: &request.body,
     };
     asked.rights.check_logged_in().map_err(failure)?;
@@ -221,7 +221,7 @@ impl Asked<'_> {
     pub(super) fn level(&self, schemas: &Schemas, subject: &str) -> Level {
         schemas
             .level(subject)
-            .unwrap_or(self.shared.agreed().config.schemas.compatibility)
+            .unwrap_or(self.shared.replicas.agreed().config.schemas.compatibility)
     }
 
     fn delete(&self, subject: &str, version: Option<&str>) -> Result<Plan, Failure> {

@@ -144,7 +144,7 @@ async fn schema_versions_can_be_registered_looked_up_soft_deleted_and_hard_delet
         42201
     );
     assert_eq!(
-        at.0.metadata.image().topics().count(),
+        at.0.cluster.metadata.image().topics().count(),
         0,
         "only a valid change creates the topic"
     );
@@ -627,7 +627,7 @@ async fn a_schema_registry_cut_off_from_the_controller_serves_only_cached_schema
     );
     at.expect(cached).await;
     cluster.kill(1 - index).await.unwrap();
-    at.0.lease.end();
+    at.0.cluster.lease.end();
     let unknown = request("GET /schemas/ids/2", &Value::Null);
     assert_eq!(
         coordinate(&at.0, &at.1, &unknown)

@@ -22,7 +22,10 @@ pub(super) async fn look(shared: &Shared, client: &ClusterClient) -> (Vec<QueueB
 }
 
 fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
-    let (shards, image) = (shared.coordinators.groups().all(), shared.metadata.image());
+    let (shards, image) = (
+        shared.coordinators.groups().all(),
+        shared.cluster.metadata.image(),
+    );
     let mut listed = Vec::new();
     for shard in &shards {
         let queues = shard.look(|groups| groups.queues().list(false));
@@ -62,7 +65,10 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
 }
 
 fn backlog(shared: &Shared, view: QueueView) -> QueueBacklog {
-    let (image, settings) = (shared.metadata.image(), shared.topic_settings());
+    let (image, settings) = (
+        shared.cluster.metadata.image(),
+        shared.replicas.topic_settings(),
+    );
     let topics = view.partitions.chunk_by(|a, b| a.topic == b.topic);
     let ratios = topics.filter_map(|of_topic| {
         let own = &image.topic(&of_topic[0].topic)?.configs;

@@ -53,11 +53,11 @@ fn digest(image: &ClusterImage) -> u64 {
 
 /// Waits for a new catalog, unless the last one has the topics as they are.
 pub(super) async fn save_changes(shared: &Shared) -> Result<(), String> {
-    let saved = *shared.tier.saved_topics.lock();
-    if saved == Some(digest(&shared.controller.image())) {
+    let saved = *shared.replicas.tier.saved_topics.lock();
+    if saved == Some(digest(&shared.cluster.controller.image())) {
         return Ok(());
     }
-    shared.tier.catalog_demand.ask().await
+    shared.replicas.tier.catalog_demand.ask().await
 }
 
 /// Whether a catalog would get all groups and queues.
@@ -69,29 +69,37 @@ async fn coordinators_answer(shared: &Shared, client: &ClusterClient) -> bool {
 
 /// Never returns.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let (owner, interval) = (&shared.tier.owner, shared.config.tier.catalog_interval);
+    let (owner, interval) = (
+        &shared.replicas.tier.owner,
+        shared.config.tier.catalog_interval,
+    );
     // A catalog that is written without them would drop what they are about.
     while owner.doubts.lock().is_none() {
         sleep(CHECK_INTERVAL / 50).await;
     }
     let client = ClusterClient::new(&shared, &Handle::current());
-    let saved = &shared.tier.saved_topics;
+    let saved = &shared.replicas.tier.saved_topics;
     let mut due = Instant::now();
     let mut writer = None;
-    let demand = &shared.tier.catalog_demand;
+    let demand = &shared.replicas.tier.catalog_demand;
     loop {
         demand.pause(CHECK_INTERVAL.min(interval / 10)).await;
         let askers = demand.take();
-        let (Ok(term), Some(Standing::Ours(claim))) = (shared.controller.term(), owner.standing())
+        let (Ok(term), Some(Standing::Ours(claim))) =
+            (shared.cluster.controller.term(), owner.standing())
         else {
             owner.on_catalog(Ok(None));
             *saved.lock() = None;
             continue;
         };
         writer.take_if(|(of, _)| *of != (term, claim));
-        let (_, writer) = writer
-            .get_or_insert_with(|| ((term, claim), Writer::new(&*shared.tier.any_host, claim)));
-        let (topics, began) = (digest(&shared.metadata.image()), Instant::now());
+        let (_, writer) = writer.get_or_insert_with(|| {
+            (
+                (term, claim),
+                Writer::new(&*shared.replicas.tier.any_host, claim),
+            )
+        });
+        let (topics, began) = (digest(&shared.cluster.metadata.image()), Instant::now());
         let is_due = began >= due || *saved.lock() != Some(topics);
         if !is_due && askers.is_empty() {
             continue;
@@ -125,9 +133,9 @@ async fn write(
     client: &ClusterClient,
     writer: &mut Writer,
 ) -> Result<Option<Timestamp>, TierError> {
-    let host = &*shared.tier.any_host;
+    let host = &*shared.replicas.tier.any_host;
     let earlier = catalog::list(host).await?;
-    let owner = &shared.tier.owner;
+    let owner = &shared.replicas.tier.owner;
     let follows = may_follow(shared, &earlier).await?;
     let before = catalog::newest(host, &earlier).await?;
     let mut inherited = BTreeSet::new();
@@ -137,7 +145,7 @@ async fn write(
         .filter(|before| follows || before.topics.is_empty())
     {
         inherited = before
-            .unfinished_purges(host, &shared.controller.image())
+            .unfinished_purges(host, &shared.cluster.controller.image())
             .await?;
     }
     owner.inherited_purges.lock().clone_from(&inherited);
@@ -147,9 +155,9 @@ async fn write(
     let (groups, has_all_groups) = groups(client).await;
     let (queues, handled, has_all_queues) = queues(shared, client).await;
     let (config, now, image) = (
-        &shared.agreed().config,
+        &shared.replicas.agreed().config,
         shared.clock.stamp(),
-        shared.controller.image(),
+        shared.cluster.controller.image(),
     );
     let keys = topic_settings()
         .map(|setting| setting.key)
@@ -211,8 +219,8 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
 
 /// Whether this cluster's catalog may become the newest. It must not hide the topics of a cluster that it has not recovered.
 async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierError> {
-    let image = shared.metadata.image();
-    let is_own = |one: &Listed| one.cluster == shared.cluster_id;
+    let image = shared.cluster.metadata.image();
+    let is_own = |one: &Listed| one.cluster == shared.cluster.cluster_id;
     if earlier.last().is_none_or(is_own) {
         return Ok(true);
     }
@@ -221,7 +229,7 @@ async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierErr
         return Ok(false);
     }
     for listed in earlier.iter().rev() {
-        let topics = match catalog::load(&*shared.tier.any_host, listed).await {
+        let topics = match catalog::load(&*shared.replicas.tier.any_host, listed).await {
             Err(error) if error.is_damage() => continue,
             loaded => loaded?.topics,
         };
@@ -400,8 +408,11 @@ mod tests {
         const DEADLINE: Duration = Duration::from_secs(60);
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
-        let (host, mut listed) = (&*shared.tier.any_host, Vec::<Listed>::new());
-        for (number, cluster) in [(1, shared.cluster_id), (2, ClusterId::from_bytes([7; 16]))] {
+        let (host, mut listed) = (&*shared.replicas.tier.any_host, Vec::<Listed>::new());
+        for (number, cluster) in [
+            (1, shared.cluster.cluster_id),
+            (2, ClusterId::from_bytes([7; 16])),
+        ] {
             assert!(may_follow(shared, &listed).await.unwrap());
             let claim = Claim {
                 number,
@@ -417,10 +428,10 @@ mod tests {
 
         let lock = m::RECOVERY_ID.to_string();
         let request = create_topic("t", 1, &[(m::RESTORE_ID, lock.as_str())]);
-        let created = shared.controller_client.call(request, DEADLINE);
+        let created = shared.cluster.controller_client.call(request, DEADLINE);
         created.await.unwrap();
         let exists = |image: &ClusterImage| image.topic("t").is_some();
-        assert!(shared.metadata.wait_for(exists, DEADLINE).await);
+        assert!(shared.cluster.metadata.wait_for(exists, DEADLINE).await);
         assert!(!may_follow(shared, &listed).await.unwrap());
         broker.shutdown().await.unwrap();
     }

@@ -22,7 +22,7 @@ const SAMPLES_MAX: usize = 8;
 
 /// Never returns.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let interval = shared.tier.owner.interval;
+    let interval = shared.replicas.tier.owner.interval;
     let (mut retry, mut last, mut own) = (RETRY_MIN, None, None);
     let mut succession = Succession::default();
     loop {
@@ -36,7 +36,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             Ok(Standing::Ours(claim))
                 if own.replace(*claim).is_some_and(|before| before != *claim) =>
             {
-                shared.tier.reset_keepers();
+                shared.replicas.tier.reset_keepers();
             }
             Ok(Standing::Foreign(claim)) if is_news => error!(
                 "this broker uploads, evicts and sweeps nothing, because {}",
@@ -59,8 +59,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 retry.min(interval)
             };
         // An upload may find the claims gone in the meantime.
-        let standing = shared.tier.owner.standing();
-        while Instant::now() < due && shared.tier.owner.standing() == standing {
+        let standing = shared.replicas.tier.owner.standing();
+        while Instant::now() < due && shared.replicas.tier.owner.standing() == standing {
             sleep_until(due.min(Instant::now() + RETRY_MAX)).await;
         }
     }
@@ -71,9 +71,9 @@ async fn look(
     succession: &mut Succession,
     was_owner: bool,
 ) -> Result<Standing, StoreError> {
-    let (owner, host) = (&shared.tier.owner, &*shared.tier.any_host);
+    let (owner, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
     match owner.look(host).await? {
-        standing if shared.controller.term().is_err() => Ok(standing),
+        standing if shared.cluster.controller.term().is_err() => Ok(standing),
         Standing::Inherited if may_inherit(shared, succession).await? => owner.claim(host).await,
         Standing::Unclaimed if !is_other_store(shared, was_owner).await? => owner.claim(host).await,
         standing => Ok(standing),
@@ -85,15 +85,17 @@ async fn may_inherit(shared: &Shared, succession: &mut Succession) -> Result<boo
         return Ok(true);
     }
     let interval_ms = shared.config.tier.catalog_interval.as_millis() as u64;
-    let is_due = succession.is_due(&*shared.tier.any_host, interval_ms).await;
+    let is_due = succession
+        .is_due(&*shared.replicas.tier.any_host, interval_ms)
+        .await;
     is_due.map_err(|error| StoreError::Failed(error.to_string()))
 }
 
 /// Whether the cluster has used a store, and this one has none of its manifests. A second store would split the records.
 async fn is_other_store(shared: &Shared, was_owner: bool) -> Result<bool, StoreError> {
-    let names = some_manifests(&shared.controller.image());
+    let names = some_manifests(&shared.cluster.controller.image());
     for name in &names {
-        match shared.tier.any_host.get(name, 0..1).await {
+        match shared.replicas.tier.any_host.get(name, 0..1).await {
             Err(StoreError::NotFound) => {}
             read => return read.map(|_| false),
         }
@@ -125,8 +127,8 @@ mod tests {
     async fn uploads_fail_instead_of_recreating_a_missing_tiered_storage_directory() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let (shared, store) = (broker.running().shared(), broker.data_dir().join("tier"));
-        let host = &*shared.tier.any_host;
-        shared.tier.owner.claim(host).await.unwrap();
+        let host = &*shared.replicas.tier.any_host;
+        shared.replicas.tier.owner.claim(host).await.unwrap();
         host.put("first", Vec::new()).await.unwrap();
         std::fs::rename(&store, store.with_extension("away")).unwrap();
         host.put("second", Vec::new()).await.unwrap_err();

@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Returns when the store has this cluster's claim. It may then have tiered topics although the metadata has none.
 pub(super) async fn until_claimed(shared: &Arc<Shared>) {
     if shared.config.tier.store.is_some()
-        && let Ok(runtime) = shared.tier.runtime()
+        && let Ok(runtime) = shared.replicas.tier.runtime()
         && let Ok(true) = spawn::returning(&runtime, finds_claim(Arc::clone(shared))).await
     {
         return;
@@ -27,7 +27,7 @@ pub(super) async fn until_claimed(shared: &Arc<Shared>) {
 }
 
 async fn finds_claim(shared: Arc<Shared>) -> bool {
-    let (known, host) = (&shared.tier.owner, &*shared.tier.any_host);
+    let (known, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
     // Once the other tasks run, they watch the claims.
     while known.doubts.lock().is_none() {
         // A look would report an unused store as one that has lost its claims.
@@ -46,16 +46,16 @@ async fn finds_claim(shared: Arc<Shared>) -> bool {
 
 /// Returns when no doubt is left.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let owner = &shared.tier.owner;
+    let owner = &shared.replicas.tier.owner;
     // Without a lease, the image may still be catching up.
-    while !shared.lease.is_valid() {
+    while !shared.cluster.lease.is_valid() {
         sleep(PAUSE_MIN).await;
     }
     // A private store is restored together with the metadata.
     *owner.doubts.lock() = Some(if shared.config.has_private_store() {
         Doubts::default()
     } else {
-        Doubts::of(&shared.metadata.image())
+        Doubts::of(&shared.cluster.metadata.image())
     });
     let (mut due, mut pause) = (Instant::now(), PAUSE_MIN);
     while !is_settled(&shared) {
@@ -77,21 +77,21 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 fn is_settled(shared: &Shared) -> bool {
-    let mut doubts = shared.tier.owner.doubts.lock();
+    let mut doubts = shared.replicas.tier.owner.doubts.lock();
     doubts.as_mut().is_some_and(|doubts| {
-        doubts.on_image(&shared.metadata.image());
+        doubts.on_image(&shared.cluster.metadata.image());
         doubts.is_settled()
     })
 }
 
 async fn compare(shared: &Shared) -> Result<(), TierError> {
-    let (owner, host) = (&shared.tier.owner, &*shared.tier.any_host);
+    let (owner, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
     let newest = catalog::newest(host, &catalog::list(host).await?).await?;
     if owner.look(host).await? != Standing::Unclaimed {
         owner.compare(
             newest.as_ref(),
-            &shared.metadata.image(),
-            &shared.agreed().config.topic_defaults,
+            &shared.cluster.metadata.image(),
+            &shared.replicas.agreed().config.topic_defaults,
         );
     }
     Ok(())

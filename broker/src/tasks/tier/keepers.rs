@@ -31,11 +31,14 @@ type Running = BTreeMap<Key, JoinHandle<()>>;
 
 fn is_disk_low(shared: &Shared) -> bool {
     let enough = shared.config.storage.min_free_bytes.saturating_mul(2);
-    shared.disk.total_bytes() > 0 && shared.disk.free_bytes() < enough
+    shared.replicas.disk.total_bytes() > 0 && shared.replicas.disk.free_bytes() < enough
 }
 
 fn conditions(shared: &Shared, keeper: &Keeper) -> Conditions {
-    let ((topic, index), image) = (keeper.partition().key(), shared.metadata.published().load());
+    let ((topic, index), image) = (
+        keeper.partition().key(),
+        shared.cluster.metadata.published().load(),
+    );
     let partition = image
         .topic_by_id(topic)
         .and_then(|topic| topic.partition(index));
@@ -47,7 +50,8 @@ fn conditions(shared: &Shared, keeper: &Keeper) -> Conditions {
 
 fn is_due(shared: &Shared, keeper: &Keeper) -> bool {
     // Without a lease, each round would only leave orphans.
-    keeper.is_due(&*shared.tier.any_host, conditions(shared, keeper)) && shared.lease.is_valid()
+    keeper.is_due(&*shared.replicas.tier.any_host, conditions(shared, keeper))
+        && shared.cluster.lease.is_valid()
 }
 
 /// Looks at every keeper, and returns the pause before the next pass.
@@ -56,7 +60,7 @@ fn pass(
     mut interval: Duration,
     mut look: impl FnMut(Key, Arc<Keeper>),
 ) -> Duration {
-    let (began, keepers) = (Instant::now(), shared.tier.keepers());
+    let (began, keepers) = (Instant::now(), shared.replicas.tier.keepers());
     let longest = Duration::from_millis(keepers.len() as u64);
     for keeper in keepers {
         interval = interval.min(keeper.partition().config().tier_upload_interval / 2);
@@ -70,13 +74,14 @@ fn pass(
 
 /// Audits, rounds, verifications and sweeps. Never returns.
 pub(super) async fn visit(shared: Arc<Shared>) {
-    let long_visits = shared.tier.any_host.store.bulk_at_once;
+    let long_visits = shared.replicas.tier.any_host.store.bulk_at_once;
     let slots = [SHORT_VISITS, long_visits].map(|count| Arc::new(Semaphore::new(count)));
     let mut running = Running::new();
     loop {
         running.retain(|_, task| !task.is_finished());
-        shared.tier.forget_retired();
+        shared.replicas.tier.forget_retired();
         shared
+            .replicas
             .tier
             .any_host
             .store
@@ -95,7 +100,7 @@ pub(super) async fn visit(shared: Arc<Shared>) {
 
 /// Under a backlog one round follows the other, each from the end of the queue.
 async fn visit_while_due(shared: Arc<Shared>, keeper: Arc<Keeper>, slots: [Arc<Semaphore>; 2]) {
-    let (tier, partition) = (&shared.tier, keeper.partition());
+    let (tier, partition) = (&shared.replicas.tier, keeper.partition());
     while is_due(&shared, &keeper) {
         let stored = partition
             .tier()
@@ -127,7 +132,7 @@ pub(super) async fn tidy(shared: Arc<Shared>) {
     loop {
         running.retain(|_, task| !task.is_finished());
         let pause = pass(&shared, TIDY_INTERVAL.min(check_interval), |key, keeper| {
-            if running.contains_key(&key) || !shared.lease.is_valid() {
+            if running.contains_key(&key) || !shared.cluster.lease.is_valid() {
                 return;
             }
             let mut work = tidy_one(Arc::clone(&shared), keeper).boxed();
@@ -141,7 +146,7 @@ pub(super) async fn tidy(shared: Arc<Shared>) {
 }
 
 async fn tidy_one(shared: Arc<Shared>, keeper: Arc<Keeper>) {
-    let tier = &shared.tier;
+    let tier = &shared.replicas.tier;
     keeper
         .tidy(
             &*tier.any_host,

@@ -17,7 +17,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Never returns. Dropping it ends the loads.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let cache = &shared.tier.reads.cache;
+    let cache = &shared.replicas.tier.reads.cache;
     let mut running = JoinSet::new();
     loop {
         for load in cache.take_loads(lease::now()) {
@@ -37,7 +37,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 async fn run_one(shared: Arc<Shared>, load: Load) {
-    let (tier, key) = (&shared.tier, load.key());
+    let (tier, key) = (&shared.replicas.tier, load.key());
     if let Some(host) = tier.host()
         && let Err(error) = tier.reads.cache.load(&**host, &tier.manifests, load).await
         && error.is_damage()

@@ -14,9 +14,9 @@ use crate::shared::Shared;
 /// Returns whether the registry has all of the newest copy. Only the controller's broker adds what it lacks.
 pub(super) async fn bring_back(shared: &Arc<Shared>) -> Result<bool, Box<dyn Error + Send + Sync>> {
     let (owner, host, cluster) = (
-        &shared.tier.owner,
-        &*shared.tier.any_host,
-        shared.cluster_id,
+        &shared.replicas.tier.owner,
+        &*shared.replicas.tier.any_host,
+        shared.cluster.cluster_id,
     );
     let (json, _) = schemas::read(host, cluster).await?;
     // A missing mount has no copies either.
@@ -38,7 +38,7 @@ pub(super) async fn bring_back(shared: &Arc<Shared>) -> Result<bool, Box<dyn Err
     if lacks_none && stored.state.next_id <= local.state.next_id {
         return Ok(true);
     }
-    if shared.controller.term().is_err() {
+    if shared.cluster.controller.term().is_err() {
         return Ok(false);
     }
     if let Err(failure) = restore(own, &stored).await {

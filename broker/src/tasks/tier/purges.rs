@@ -20,8 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Those in the metadata, and those that a lost cluster or lost metadata has left in the catalog.
 fn deleted_topics(shared: &Shared) -> BTreeSet<TopicId> {
-    let image = shared.metadata.image();
-    let mut deleted = shared.tier.owner.inherited_purges.lock().clone();
+    let image = shared.cluster.metadata.image();
+    let mut deleted = shared.replicas.tier.owner.inherited_purges.lock().clone();
     deleted.retain(|topic| image.topic_by_id(*topic).is_none());
     deleted.extend(image.tier_purges());
     deleted
@@ -29,12 +29,12 @@ fn deleted_topics(shared: &Shared) -> BTreeSet<TopicId> {
 
 /// Never returns.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let (host, config) = (&*shared.tier.any_host, &shared.config.tier);
+    let (host, config) = (&*shared.replicas.tier.any_host, &shared.config.tier);
     // When the next purge is due, and from when on it can be the last.
     let mut times = BTreeMap::<TopicId, (Instant, Instant)>::new();
     loop {
         sleep(INTERVAL).await;
-        let delay = shared.agreed().config.tier.sweep_delay;
+        let delay = shared.replicas.agreed().config.tier.sweep_delay;
         // A copy of the cluster is noticed before it deletes anything. A private store has no such risk, and its disk may be full.
         let first = if shared.config.has_private_store() {
             Duration::ZERO
@@ -44,7 +44,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let deleted = deleted_topics(&shared);
         times.retain(|topic, _| deleted.contains(topic));
         for topic in deleted {
-            if shared.controller.term().is_err() || !host.is_owner() {
+            if shared.cluster.controller.term().is_err() || !host.is_owner() {
                 // Otherwise a suspended copy would purge as soon as the original takes the store back.
                 times.clear();
                 break;
@@ -54,7 +54,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             if now < *due {
                 continue;
             }
-            if is_being_copied(&shared.metadata.image(), topic) {
+            if is_being_copied(&shared.cluster.metadata.image(), topic) {
                 // Leaves time to begin again if that recovery is given up.
                 *due = now + delay;
                 continue;
@@ -62,7 +62,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
             *due = now + config.timeout;
             match purge(host, topic).await {
                 Ok(0) if now >= *settled => {
-                    shared.tier.owner.inherited_purges.lock().remove(&topic);
+                    shared
+                        .replicas
+                        .tier
+                        .owner
+                        .inherited_purges
+                        .lock()
+                        .remove(&topic);
                     match tell_controller(&shared, Vec::new(), vec![topic]).await {
                         Ok(_) => info!(%topic, "a deleted topic is gone from the store"),
                         Err(refusal) => {
@@ -95,6 +101,7 @@ mod tests {
         let mut broker = EmbeddedBroker::start().await.unwrap();
         let shared = Arc::clone(broker.running().shared());
         let created = shared
+            .cluster
             .controller_client
             .call(create_topic("t", 1, &[("tiered", "on")]), DEADLINE);
         let key = (
@@ -110,7 +117,7 @@ mod tests {
             },
         );
         let (host, path) = (
-            Arc::clone(&shared.tier.any_host),
+            Arc::clone(&shared.replicas.tier.any_host),
             broker.data_dir().join("tier").join(&name),
         );
         let until = async |is_so: &dyn Fn() -> bool| {
@@ -127,12 +134,14 @@ mod tests {
             ids: Vec::new(),
         };
         shared
+            .cluster
             .controller_client
             .call(deletion, DEADLINE)
             .await
             .unwrap();
         until(&|| !path.exists()).await;
         let is_forgotten = shared
+            .cluster
             .metadata
             .wait_for(|image| image.tier_purges().next().is_none(), 3 * INTERVAL);
         assert!(!is_forgotten.await);
@@ -148,7 +157,7 @@ mod tests {
             let refusal = host.confirm_owner().await.unwrap_err().to_string();
             assert!(refusal.contains("stop the copy"), "{refusal}");
             sleep(2 * INTERVAL).await;
-            shared.tier.owner.take_over(&host).await.unwrap();
+            shared.replicas.tier.owner.take_over(&host).await.unwrap();
             sleep(2 * INTERVAL).await;
         }
 
@@ -160,6 +169,7 @@ mod tests {
             broker
                 .running()
                 .shared()
+                .cluster
                 .metadata
                 .image()
                 .tier_purges()

@@ -15,11 +15,14 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Returns when the registry may replace the copies in the store. A flush gets another attempt at once, and the cause of its failure.
 async fn until_compared(shared: &Arc<Shared>) {
-    let (owner, demand) = (&shared.tier.owner, &shared.tier.schemas_demand);
+    let (owner, demand) = (
+        &shared.replicas.tier.owner,
+        &shared.replicas.tier.schemas_demand,
+    );
     let mut pause = PAUSE_MIN;
     // A private store is restored together with the registry.
     while !shared.config.has_private_store() {
-        if !owner.is_owner() || !shared.lease.is_valid() {
+        if !owner.is_owner() || !shared.cluster.lease.is_valid() {
             tokio::time::sleep(PAUSE_MIN).await;
             continue;
         }
@@ -42,8 +45,9 @@ async fn until_compared(shared: &Arc<Shared>) {
 pub(super) async fn run(shared: Arc<Shared>) {
     until_compared(&shared).await;
     loop {
-        let is_due = shared.controller.term().is_ok() && shared.tier.owner.is_owner();
-        let demand = &shared.tier.schemas_demand;
+        let is_due =
+            shared.cluster.controller.term().is_ok() && shared.replicas.tier.owner.is_owner();
+        let demand = &shared.replicas.tier.schemas_demand;
         let askers = demand.take();
         if is_due {
             let outcome = save(&shared)
@@ -57,7 +61,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             drop(askers);
         }
         if !is_due {
-            shared.tier.any_host.store.on_schemas(None);
+            shared.replicas.tier.any_host.store.on_schemas(None);
         }
         let looks = if is_due { 5 } else { 50 };
         demand
@@ -74,6 +78,7 @@ async fn save(shared: &Arc<Shared>) -> Result<(), Box<dyn std::error::Error + Se
         .err()
         .filter(|error| error.is::<highwater_tier::TierError>());
     shared
+        .replicas
         .tier
         .any_host
         .store
@@ -85,14 +90,17 @@ async fn upload_if_changed(
     shared: &Arc<Shared>,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let own = &OwnRegistry::of(shared);
-    let (host, state) = (&*shared.tier.any_host, own.get::<State>(STATE).await?);
+    let (host, state) = (
+        &*shared.replicas.tier.any_host,
+        own.get::<State>(STATE).await?,
+    );
     if !state.revision.is_empty() {
-        let copies = list(host, shared.cluster_id).await?;
+        let copies = list(host, shared.cluster.cluster_id).await?;
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
         let nonce = hasher.hash_one((state.revision, state.next_id));
         if copies.first().is_none_or(|newest| newest.0.nonce != nonce) {
             let json = serde_json::to_vec(&dump(own).await?)?;
-            add(host, shared.cluster_id, nonce, json.into()).await?;
+            add(host, shared.cluster.cluster_id, nonce, json.into()).await?;
         }
     }
     Ok(())

@@ -42,7 +42,7 @@ async fn http_records_are_acknowledged_only_when_replicated_and_outwait_a_failov
     })
     .await;
     let first = stage.shared(0);
-    let victim = usize::from(first.quorum.leader() == Some(first.node_id));
+    let victim = usize::from(first.cluster.quorum.leader() == Some(first.cluster.node_id));
     let survivor = 1 - victim;
     stage
         .create_on(
@@ -143,7 +143,10 @@ async fn a_broker_that_has_its_lease_but_is_behind_is_not_ready() {
         medians: None,
     };
     let is_closed = async || {
-        shared.health.on_answer(&far_ahead, &shared.metadata);
+        shared
+            .cluster
+            .health
+            .on_answer(&far_ahead, &shared.cluster.metadata);
         is_closed_and_reserved(broker.kafka_address())
     };
     eventually("the port is closed", is_closed).await;

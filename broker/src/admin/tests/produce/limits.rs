@@ -93,7 +93,7 @@ async fn with_stalled_upload(body: &str) -> (Stage, TcpStream) {
     })
     .await;
     stage.change(&create_topic("logs", 1, &[])).await;
-    let budgets = &stage.shared(0).budgets;
+    let budgets = &stage.shared(0).resources.budgets;
     let mut stalled = stage.announce("", 2 * body.len()).await;
     assert_eq!(budgets.clients.used_bytes(), 0);
     stalled.write_all(body.as_bytes()).await.unwrap();
@@ -108,7 +108,7 @@ async fn with_stalled_upload(body: &str) -> (Stage, TcpStream) {
 async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
     let body = records_of(1, 400_000);
     let (stage, stalled) = with_stalled_upload(&body).await;
-    let budgets = &stage.shared(0).budgets;
+    let budgets = &stage.shared(0).resources.budgets;
     // A single request uses the overdraft, and nobody waits for the stalled one.
     stage.send(&body).await.assert_written();
     assert_eq!(budgets.clients.used_bytes(), BUDGET / 2);
@@ -140,7 +140,7 @@ async fn an_http_body_that_stalls_is_given_up() {
 async fn stalled_http_uploads_leave_other_clients_their_overdraft_and_yield_to_waiting_requests() {
     let body = records_of(1, 400_000);
     let (stage, _with_share) = with_stalled_upload(&body).await;
-    let budgets = &stage.shared(0).budgets;
+    let budgets = &stage.shared(0).resources.budgets;
     // One of these gets the overdraft, and the other waits.
     let mut stalled = Vec::new();
     for _ in 0..2 {

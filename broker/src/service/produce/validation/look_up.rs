@@ -167,7 +167,7 @@ pub(super) async fn load(
         let is_missing = demanded.parsed.lock().get(id).is_none();
         if is_missing {
             let _turn = demanded.calls.acquire().await;
-            let memory_bytes = shared.limits.memory.piece_bytes_max;
+            let memory_bytes = shared.resources.limits.memory.piece_bytes_max;
             let schema = fetch(&OwnRegistry::of(&shared), id, memory_bytes).await?;
             demanded.parsed.lock().insert(id, schema);
         }

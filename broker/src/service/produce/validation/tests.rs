@@ -50,7 +50,12 @@ impl Scene {
         let shared = Arc::clone(broker.running().shared());
         let request = requests::create_topic("t", 1, &[(setting, level)]);
         let topic_id = call(&shared, &request).await.topics[0].topic_id.unwrap();
-        let is_led = || shared.leader((topic_id, PartitionId::ZERO), None).is_ok();
+        let is_led = || {
+            shared
+                .replicas
+                .leader((topic_id, PartitionId::ZERO), None)
+                .is_ok()
+        };
         until("the partition is led", is_led).await;
         let stream = TcpStream::connect(broker.kafka_address()).unwrap();
         stream
@@ -143,7 +148,10 @@ impl Scene {
 
     /// Makes the last look-up as old as after a long pause of the producers.
     fn age_knowledge(&self) {
-        let partition = self.shared.leader((self.topic_id, PartitionId::ZERO), None);
+        let partition = self
+            .shared
+            .replicas
+            .leader((self.topic_id, PartitionId::ZERO), None);
         let topic = topic_of(&self.shared, &partition.unwrap());
         topic.knowledge.send_modify(|known| known.as_of = None);
     }
