@@ -212,7 +212,7 @@ pub(crate) fn dispatch(
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return Answer::Last(sender.refuse(api, shared, &refusal));
     }
-    if let Err(refusal) = nodes::check_request(shared, peer, api) {
+    if let Err(refusal) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
         peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
         return Answer::Last(sender.refuse(api, shared, &refusal));
     }
@@ -275,7 +275,8 @@ impl Incoming<'_> {
         // On a link between brokers, the rule of the API decides.
         if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
             && peer.origin().link.is_none()
-            && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
+            && let Err(refusal) =
+                nodes::check_claim(&shared.metrics, &shared.security, peer, joining.node_id)
         {
             peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
             return Answer::Now(sender.refuse(api, shared, &refusal));

@@ -179,7 +179,7 @@ pub(crate) fn dispatch(
         received,
     };
     let api = ApiKey::from_number(start.api);
-    if api.is_some_and(shows_the_way) && !knows_leaders(shared) {
+    if api.is_some_and(shows_the_way) && !knows_leaders(&shared.cluster) {
         debug!("a Kafka client has to ask another broker, because this one is behind or cut off");
         return CLOSE;
     }

@@ -25,6 +25,7 @@ use crate::cluster::lease;
 use crate::resources::machine::cores;
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Interval at which offline replicas are checked: whether they can be rebuilt now, or whether the
 /// disk has space again.
@@ -189,16 +190,16 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
                     return;
                 }
             }
-            () = until_retry_is_due(&shared, &reconcile) => {}
+            () = until_retry_is_due(&shared.replicas, &reconcile) => {}
         }
     }
 }
 
 /// A replica outside the ISR goes offline without any change of the metadata, so only this wait can lead to its rebuild.
-async fn until_retry_is_due(shared: &Shared, reconcile: &Reconcile) {
+async fn until_retry_is_due(replicas: &Replicas, reconcile: &Reconcile) {
     loop {
         tokio::time::sleep(RETRY_INTERVAL).await;
-        if shared.replicas.partitions.has_offline() || reconcile.has_unfinished() {
+        if replicas.partitions.has_offline() || reconcile.has_unfinished() {
             return;
         }
     }

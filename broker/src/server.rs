@@ -69,10 +69,12 @@ use crate::net::listener;
 use crate::net::network_thread::NetworkThread;
 use crate::resources::machine::cores;
 use crate::resources::spawn;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::heartbeats::Wish;
+use crate::shared::membership::Membership;
 use crate::shared::readiness::{Phase, StartProgress};
 use crate::shared::tier::store::TierStore;
+use crate::shared::{Resources, Shared};
 use crate::tasks::compactor::Compactor;
 use crate::tasks::coordinators::CoordinatorTasks;
 use crate::tasks::shortages::watch_resources;
@@ -558,13 +560,13 @@ impl Control {
         let shared = self.shared;
         if ending == Ending::Orderly {
             tier::save_before_stop(&shared).await;
-            hand_over(&shared).await;
+            hand_over(&shared.config, &shared.cluster, &shared.membership).await;
         }
         shared.readiness.set(Phase::Stopping);
         shared.draining.cancel();
         self.services.stop(ending).await;
         if ending == Ending::Orderly {
-            drain(&shared).await;
+            drain(&shared.config, &shared.resources).await;
         }
         for chore in self.chores {
             chore.abort();
@@ -618,10 +620,10 @@ impl Control {
 /// Hands the leaderships of this broker over, within the configured time. Without a controller that
 /// is impossible, so the broker stops at once if a majority of the voters has ended, and otherwise after the time of a
 /// few elections.
-async fn hand_over(shared: &Shared) {
-    let nobody_answers = shared.config.cluster.election_timeout * ELECTIONS_AWAITED;
-    shared.membership.heartbeats.wish(Wish::Stop);
-    let mut standing = shared.membership.heartbeats.standing();
+async fn hand_over(config: &BrokerConfig, cluster: &Cluster, membership: &Membership) {
+    let nobody_answers = config.cluster.election_timeout * ELECTIONS_AWAITED;
+    membership.heartbeats.wish(Wish::Stop);
+    let mut standing = membership.heartbeats.standing();
     let done = async {
         loop {
             let now = *standing.borrow_and_update();
@@ -634,11 +636,11 @@ async fn hand_over(shared: &Shared) {
             }
         }
     };
-    let done = tokio::time::timeout(shared.config.shutdown_timeout, done);
+    let done = tokio::time::timeout(config.shutdown_timeout, done);
     let is_done = tokio::select! {
         biased;
         done = done => matches!(done, Ok(true)),
-        () = shared.cluster.quorum.majority_ended() => false,
+        () = cluster.quorum.majority_ended() => false,
     };
     if !is_done {
         warn!(
@@ -649,9 +651,9 @@ async fn hand_over(shared: &Shared) {
 }
 
 /// Waits until connections have completed their requests in flight, up to the configured time.
-async fn drain(shared: &Shared) {
-    let deadline = Instant::now() + shared.config.shutdown_timeout;
-    let connections = || shared.resources.connections.load(Ordering::Acquire);
+async fn drain(config: &BrokerConfig, resources: &Resources) {
+    let deadline = Instant::now() + config.shutdown_timeout;
+    let connections = || resources.connections.load(Ordering::Acquire);
     info!(connections = connections(), "broker is stopping");
     while connections() > 0 {
         if Instant::now() >= deadline {

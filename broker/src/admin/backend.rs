@@ -40,6 +40,8 @@ use crate::cluster::lease::Loss;
 use crate::service::cluster_client::ClusterClient;
 use crate::service::controller::{Asker, pass_on_for};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
 use crate::shared::readiness::{Phase, Readiness};
 use crate::telemetry::metrics::Metrics;
 
@@ -168,7 +170,8 @@ impl AdminBackend for Backend {
                 });
             }
             Phase::Serving => {
-                view.waits_for = shared.and_then(|shared| kept_from_serving(&shared));
+                view.waits_for = shared
+                    .and_then(|shared| kept_from_serving(&shared.cluster, &shared.membership));
                 view.status = match view.waits_for {
                     None => Status::Serving,
                     Some(_) => Status::Fenced,
@@ -459,16 +462,16 @@ fn only<T>(results: Vec<T>) -> Result<T, Refusal> {
 
 /// The reason why a started broker must not answer clients, if there is one. A short lapse of the lease is none: a load
 /// balancer would remove the broker for longer.
-fn kept_from_serving(shared: &Shared) -> Option<String> {
-    if shared.membership.heartbeats.has_ended() {
+fn kept_from_serving(cluster: &Cluster, membership: &Membership) -> Option<String> {
+    if membership.heartbeats.has_ended() {
         return Some("the cluster no longer accepts this broker; see the broker's log".to_owned());
     }
-    let Some(loss) = shared.cluster.lease.loss() else {
+    let Some(loss) = cluster.lease.loss() else {
         // Its ports for applications are closed then.
-        return (!knows_leaders(shared)).then(|| "its metadata is outdated".to_owned());
+        return (!knows_leaders(cluster)).then(|| "its metadata is outdated".to_owned());
     };
-    let image = shared.cluster.metadata.image();
-    let reason = match image.broker(shared.cluster.node_id) {
+    let image = cluster.metadata.image();
+    let reason = match image.broker(cluster.node_id) {
         Some(own) if !own.fenced => match loss {
             Loss::Session => {
                 "its lease has expired, because the controller does not respond to heartbeats"
@@ -479,7 +482,7 @@ fn kept_from_serving(shared: &Shared) -> Option<String> {
         },
         _ => "the controller has fenced it, and will unfence it when it has caught up",
     };
-    Some(match shared.cluster.quorum.awaited_voter() {
+    Some(match cluster.quorum.awaited_voter() {
         Some(awaited) => format!("{reason}; {awaited}"),
         None => reason.to_owned(),
     })

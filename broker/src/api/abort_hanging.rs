@@ -73,7 +73,7 @@ async fn abort(
         place: (),
     };
     let deadline = Instant::now() + shared.cluster.peers.stretched(ANSWER_MAX);
-    let failed = acknowledged(&shared, vec![wait], deadline).await;
+    let failed = acknowledged(&shared.cluster, vec![wait], deadline).await;
     if let Some(((), error)) = failed.into_iter().next() {
         return Err(error.into());
     }

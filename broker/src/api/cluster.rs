@@ -54,7 +54,7 @@ pub(crate) async fn describe(
     // The metadata lacks the id on a broker that has just joined, and on one that is still forming the cluster.
     response.cluster_id = shared.cluster.cluster_id;
     for broker in &mut response.brokers {
-        broker.host = reachable_host(&shared, local, broker.node_id, &broker.host);
+        broker.host = reachable_host(&shared.cluster, local, broker.node_id, &broker.host);
     }
     Ok(response)
 }

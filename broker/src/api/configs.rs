@@ -12,52 +12,60 @@ use highwater_protocol::messages::{
 
 use super::{Answer, Call, Handle};
 use crate::controller::ChangeError;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 impl Handle for DescribeConfigsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let described = describe(call.shared, &self);
+        let described = describe(&call.shared.cluster, &call.shared.replicas, &self);
         call.now(described)
     }
 }
 
-fn describe(shared: &Shared, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+fn describe(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    request: &DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     let keys = request.keys.as_ref();
     let keys: Option<HashSet<&str>> = keys.map(|keys| keys.iter().map(String::as_str).collect());
     // A topic that is named several times is described once.
     let mut seen = HashSet::new();
     let names = request.topics.iter().filter(|name| seen.insert(*name));
-    let topics = names.map(|name| match described(shared, name, keys.as_ref()) {
-        Ok(configs) => TopicConfigs {
-            name: name.clone(),
-            error: ErrorCode::None,
-            message: None,
-            configs,
+    let topics = names.map(
+        |name| match described(cluster, replicas, name, keys.as_ref()) {
+            Ok(configs) => TopicConfigs {
+                name: name.clone(),
+                error: ErrorCode::None,
+                message: None,
+                configs,
+            },
+            Err(error) => TopicConfigs {
+                name: name.clone(),
+                error: error.code(),
+                message: Some(error.to_string()),
+                configs: Vec::new(),
+            },
         },
-        Err(error) => TopicConfigs {
-            name: name.clone(),
-            error: error.code(),
-            message: Some(error.to_string()),
-            configs: Vec::new(),
-        },
-    });
+    );
     DescribeConfigsResponse {
         topics: topics.collect(),
     }
 }
 
 fn described(
-    shared: &Shared,
+    cluster: &Cluster,
+    replicas: &Replicas,
     name: &str,
     keys: Option<&HashSet<&str>>,
 ) -> Result<Vec<ConfigDescription>, ChangeError> {
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     let topic = image
         .topic(name)
         .ok_or_else(|| ControllerError::UnknownTopic {
             name: name.to_owned(),
         })?;
-    let settings = shared.replicas.topic_settings().describe_topic(topic);
+    let settings = replicas.topic_settings().describe_topic(topic);
     let wanted = settings
         .into_iter()
         .filter(|setting| keys.is_none_or(|keys| keys.contains(setting.key)));
@@ -76,11 +84,7 @@ fn described(
         let default = setting.default?;
         let flag = kafka::flag(
             setting.name,
-            shared
-                .replicas
-                .topic_settings()
-                .in_force(&topic.configs)
-                .tiered,
+            replicas.topic_settings().in_force(&topic.configs).tiered,
         );
         let (value, source) = match (topic.configs.get(setting.text_key), flag) {
             (Some(text), _) => (text.clone(), ConfigSource::Topic),

@@ -25,6 +25,7 @@ use super::{Answer, Call, Handle};
 use crate::service::coordinators::check_not_internal;
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Time limit for the followers. It is longer than the default session, after which a dead follower is no longer in sync, and
 /// shorter than the time for which clients wait.
@@ -105,7 +106,7 @@ async fn delete(
     }
     let commits = tiered
         .iter()
-        .map(|(key, accepted)| commit(&shared, *key, *accepted, deadline));
+        .map(|(key, accepted)| commit(&shared.replicas, *key, *accepted, deadline));
     let commits = join_all(commits).await;
     let committed: BTreeMap<_, _> = tiered.into_keys().zip(commits).collect();
     let mut results = Vec::with_capacity(accepted.len());
@@ -115,7 +116,7 @@ async fn delete(
             (Ok(_), Some(committed)) => committed.clone(),
             (Ok(Accepted { start, before, .. }), None) => {
                 let start = start.unwrap_or(before);
-                followed(&shared, key, start, deadline)
+                followed(&shared.replicas, key, start, deadline)
                     .await
                     .map(|()| start)
             }
@@ -151,15 +152,15 @@ fn result(key: Key, start: Result<Offset, Refusal>) -> DeleteRecordsPartitionRes
 
 /// Moves the start in the pointer, which needs no store. Returns the log start.
 async fn commit(
-    shared: &Shared,
+    replicas: &Replicas,
     key: Key,
     accepted: Accepted,
     deadline: Instant,
 ) -> Result<Offset, Refusal> {
-    let partition = shared.replicas.leader(key, None)?;
+    let partition = replicas.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
     if pointer.start < start {
-        let manifest = shared.replicas.tier.manifests.cached(&partition);
+        let manifest = replicas.tier.manifests.cached(&partition);
         let commit = TierCommit {
             topic_id: key.0,
             partition: key.1,
@@ -172,7 +173,7 @@ async fn commit(
                 ..TierPointer::clone(&pointer)
             },
         };
-        let reason = match timeout_at(deadline, shared.replicas.tier.commit(commit, true)).await {
+        let reason = match timeout_at(deadline, replicas.tier.commit(commit, true)).await {
             Ok(Ok(())) => return Ok(partition.log_start()),
             _ if partition.leads_in() != Some(accepted.epoch) => {
                 return Err(not_leader(&partition));
@@ -190,12 +191,12 @@ async fn commit(
 
 /// Waits until all replicas that may be elected have the new log start.
 async fn followed(
-    shared: &Shared,
+    replicas: &Replicas,
     key: Key,
     start: Offset,
     deadline: Instant,
 ) -> Result<(), Refusal> {
-    let partition = shared.replicas.leader(key, None)?;
+    let partition = replicas.leader(key, None)?;
     loop {
         match partition.trim_state(start) {
             Some(AckState::Done) => return Ok(()),

@@ -8,7 +8,8 @@ use highwater_protocol::principal::Principal;
 
 use super::{Answer, Call, Handle};
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
 
 impl Handle for DiscoverRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -23,7 +24,8 @@ impl Handle for DiscoverRequest {
             return call.refuse(refusal(ErrorCode::Busy, message));
         }
         let found = discover(
-            call.shared,
+            &call.shared.cluster,
+            &call.shared.membership,
             matches!(call.peer.caller.principal, Principal::Node(_)),
         );
         call.now(found)
@@ -31,9 +33,9 @@ impl Handle for DiscoverRequest {
 }
 
 /// A node that has shown its certificate gets the controller's address for brokers.
-fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
-    let image = &shared.cluster.quorum.applied().image;
-    let controller = shared.cluster.quorum.leader().and_then(|node_id| {
+fn discover(cluster: &Cluster, membership: &Membership, is_node: bool) -> DiscoverResponse {
+    let image = &cluster.quorum.applied().image;
+    let controller = cluster.quorum.leader().and_then(|node_id| {
         let broker = image.broker(node_id)?;
         let mut endpoint = broker.endpoint(node_id);
         if let Some(listener) = broker.for_brokers().filter(|_| is_node) {
@@ -42,11 +44,11 @@ fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
         Some(endpoint)
     });
     DiscoverResponse {
-        incarnation: shared.membership.incarnation,
-        directory: shared.membership.directory,
-        cluster_id: Some(shared.cluster.cluster_id),
-        node_id: Some(shared.cluster.node_id),
+        incarnation: membership.incarnation,
+        directory: membership.directory,
+        cluster_id: Some(cluster.cluster_id),
+        node_id: Some(cluster.node_id),
         controller,
-        quorum: shared.cluster.identity.quorum,
+        quorum: cluster.identity.quorum,
     }
 }

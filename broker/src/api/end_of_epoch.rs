@@ -18,6 +18,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Answer, Call, Handle};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// How long a request waits for the store. Its consumer reads none of the partitions in it meanwhile.
 const STORE_WAIT: Duration = Duration::from_secs(2);
@@ -116,7 +118,7 @@ fn respond(
 
 fn one(shared: &Shared, asked: &Lookup) -> Found {
     let (_, partition) = asked.key;
-    find(shared, asked).unwrap_or_else(|refusal| Found {
+    find(&shared.cluster, &shared.replicas, asked).unwrap_or_else(|refusal| Found {
         result: EndOfEpochPartitionResult {
             partition,
             error: refusal.code,
@@ -127,10 +129,9 @@ fn one(shared: &Shared, asked: &Lookup) -> Found {
     })
 }
 
-fn find(shared: &Shared, asked: &Lookup) -> Result<Found, Refusal> {
-    let led = shared.replicas.leader(asked.key, asked.leader_epoch)?;
-    let exact = shared
-        .replicas
+fn find(cluster: &Cluster, replicas: &Replicas, asked: &Lookup) -> Result<Found, Refusal> {
+    let led = replicas.leader(asked.key, asked.leader_epoch)?;
+    let exact = replicas
         .tier
         .end_of_epoch(&led, asked.epoch, asked.connection);
     let is_loading = matches!(exact, Err(Miss::Loading));
@@ -138,7 +139,7 @@ fn find(shared: &Shared, asked: &Lookup) -> Result<Found, Refusal> {
     // consumers detect no false truncation.
     let end = exact.unwrap_or_else(|_| led.log().end_offset_for(asked.epoch));
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
-    if !shared.cluster.lease.is_valid() {
+    if !cluster.lease.is_valid() {
         return Err(not_leader(&led));
     }
     let (_, partition) = asked.key;

@@ -32,11 +32,11 @@ impl Handle for FindCoordinatorRequest {
             }
             let image = shared.cluster.metadata.image();
             let host = |endpoint: &BrokerEndpoint| {
-                reachable_host(&shared, local, endpoint.node_id, &endpoint.host)
+                reachable_host(&shared.cluster, local, endpoint.node_id, &endpoint.host)
             };
             // Another broker is still named: it may be the only way on for a client that has no other address, and the epoch
             // keeps a client from going back to an earlier coordinator.
-            let withheld = (!knows_leaders(&shared)).then_some(shared.cluster.node_id);
+            let withheld = (!knows_leaders(&shared.cluster)).then_some(shared.cluster.node_id);
             let coordinators = self.ids.into_iter().map(|id| {
                 let found = match find(&image, self.kind, &id) {
                     Ok((broker, _)) if Some(broker.node_id) == withheld => Err(unavailable(

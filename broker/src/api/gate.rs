@@ -19,7 +19,7 @@ use crate::shared::Shared;
 pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), Refusal> {
     let message = match api {
         Api::Hello | Api::Authenticate => return Ok(()),
-        _ if login::is_required(shared, peer) => {
+        _ if login::is_required(&shared.security, peer) => {
             format!("{api} needs a login or a client certificate: security.mode is on")
         }
         // The connection looks at intervals, which costs these two nothing.

@@ -212,7 +212,9 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
     fn coordinate(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         let names = self.groups.iter().take(PARTS_MAX);
-        let were_queues: Vec<_> = names.map(|name| is_queue(&shared, name)).collect();
+        let were_queues: Vec<_> = names
+            .map(|name| is_queue(&shared.cluster, &shared.coordinators, name))
+            .collect();
         let deleting = carry_out(&shared, call.peer, self);
         call.later(async move {
             let response = deleting?.await?;
@@ -222,7 +224,7 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
                     queues.push(one.group_id.clone());
                 }
             }
-            reminders::remind_all(&shared, &queues).await;
+            reminders::remind_all(&shared.cluster, &shared.coordinators, &queues).await;
             Ok(response)
         })
     }

@@ -85,7 +85,8 @@ fn greet(
         return Answer::Last(reply.error(shared, ErrorCode::MalformedRequest, message));
     }
     if request.node_id.is_some()
-        && let Err(refusal) = super::nodes::check_claim(shared, peer, request.node_id)
+        && let Err(refusal) =
+            super::nodes::check_claim(&shared.metrics, &shared.security, peer, request.node_id)
     {
         peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
         return Answer::Last(reply.refuse(shared, refusal));
@@ -112,7 +113,9 @@ fn greet(
     }
     if peer.is_beyond_limits && request.node_id.is_none() {
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
-        if let Err(refusal) = super::nodes::check_not_removed(shared, &peer.caller.principal) {
+        if let Err(refusal) =
+            super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
+        {
             peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
             return Answer::Last(reply.refuse(shared, refusal));
         }
@@ -146,8 +149,8 @@ fn greet(
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,
         // A client that need not log in is offered no mechanism.
-        auth_mechanisms: match login::is_required(shared, peer) {
-            true => login::mechanism_names(shared, peer),
+        auth_mechanisms: match login::is_required(&shared.security, peer) {
+            true => login::mechanism_names(&shared.config, &shared.security, peer),
             false => Vec::new(),
         },
     };

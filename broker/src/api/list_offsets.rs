@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Answer, Call, Handle};
 use crate::service::fetch::pause;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Maximum number of different offsets of one partition that a request may look up. Clients need
 /// the ends and a few timestamps; every timestamp is a look-up on the disk.
@@ -205,7 +206,7 @@ fn one(
 ) -> ListOffsetsPartitionResult {
     let found = shared.replicas.leader(*key, *epoch).and_then(|partition| {
         let epoch = partition.leader_epoch();
-        let found = find(shared, &partition, *spec, *asker)?;
+        let found = find(&shared.replicas, &partition, *spec, *asker)?;
         // Checked after the look-up, so that a broker that was paused in between returns nothing
         // stale.
         if partition.leads_in() != Some(epoch) || !shared.cluster.lease.is_valid() {
@@ -246,7 +247,7 @@ fn age_ms(timestamp: Timestamp, now: Timestamp) -> u64 {
 type Found = (Option<Offset>, Option<Timestamp>);
 
 fn find(
-    shared: &Shared,
+    replicas: &Replicas,
     partition: &Arc<Partition>,
     spec: OffsetSpec,
     asker: Asker,
@@ -281,24 +282,23 @@ fn find(
             trimmed.map_err(|error| storage_error::storage_refusal(partition, &error))?;
         }
         let from = from.max(start);
-        let stored = match shared.replicas.tier.look_up(
-            partition,
-            wanted,
-            from..local_start,
-            asker.connection,
-        ) {
-            Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
-            Ok(stored) => stored,
-            // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
-            Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
-                let manifest = shared.replicas.tier.manifests.cached(partition);
-                return Ok((
-                    Some(from),
-                    manifest.and_then(|manifest| manifest.entry_at(from)?.newest),
-                ));
-            }
-            Err(miss) => return Err(miss.into()),
-        };
+        let stored =
+            match replicas
+                .tier
+                .look_up(partition, wanted, from..local_start, asker.connection)
+            {
+                Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
+                Ok(stored) => stored,
+                // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
+                Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
+                    let manifest = replicas.tier.manifests.cached(partition);
+                    return Ok((
+                        Some(from),
+                        manifest.and_then(|manifest| manifest.entry_at(from)?.newest),
+                    ));
+                }
+                Err(miss) => return Err(miss.into()),
+            };
         let found = wanted
             .finish_in_log(partition, from, stored)
             .map_err(|error| storage_error::read_refusal(partition, &error))?;

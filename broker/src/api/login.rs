@@ -16,7 +16,7 @@ pub(crate) mod tests;
 
 use std::sync::Arc;
 
-use highwater_config::{SecurityMode, Switch};
+use highwater_config::{BrokerConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::masked::Masked;
@@ -32,6 +32,7 @@ use self::judge::Attempt;
 use crate::api::Peer;
 use crate::auth::caller::Caller;
 use crate::shared::Shared;
+use crate::shared::security::Security;
 
 /// Size limit of frames until a client that has to log in has done so.
 pub(crate) const FRAME_BYTES_MAX: u32 = 16 << 10;
@@ -79,34 +80,42 @@ enum Proof {
 }
 
 /// Whether the client gets nothing until it has logged in.
-pub(crate) fn is_required(shared: &Shared, peer: &Peer) -> bool {
-    peer.caller.principal == Principal::Anonymous && shared.security.mode == SecurityMode::On
+pub(crate) fn is_required(security: &Security, peer: &Peer) -> bool {
+    peer.caller.principal == Principal::Anonymous && security.mode == SecurityMode::On
 }
 
 /// The mechanisms that this client may use. Those that send the secret itself need TLS.
-pub(crate) fn mechanisms(shared: &Shared, peer: &Peer) -> Vec<Mechanism> {
+pub(crate) fn mechanisms(
+    config: &BrokerConfig,
+    security: &Security,
+    peer: &Peer,
+) -> Vec<Mechanism> {
     let is_offered = |mechanism: &Mechanism| match mechanism {
         Mechanism::Scram(_) => true,
-        Mechanism::Plain => peer.is_encrypted && shared.config.login.plain == Switch::On,
-        Mechanism::OAuthBearer => peer.is_encrypted && shared.security.logins.provider.is_some(),
+        Mechanism::Plain => peer.is_encrypted && config.login.plain == Switch::On,
+        Mechanism::OAuthBearer => peer.is_encrypted && security.logins.provider.is_some(),
     };
     Mechanism::ALL.into_iter().filter(is_offered).collect()
 }
 
 /// The names of [`mechanisms`].
-pub(crate) fn mechanism_names(shared: &Shared, peer: &Peer) -> Vec<String> {
-    let offered = mechanisms(shared, peer).into_iter();
+pub(crate) fn mechanism_names(
+    config: &BrokerConfig,
+    security: &Security,
+    peer: &Peer,
+) -> Vec<String> {
+    let offered = mechanisms(config, security, peer).into_iter();
     offered.map(|one| one.name().to_owned()).collect()
 }
 
 /// The mechanism of this name, if the client may use it.
 pub(crate) fn choose(shared: &Shared, peer: &Peer, name: &str) -> Result<Mechanism, Refusal> {
-    let mut offered = mechanisms(shared, peer).into_iter();
+    let mut offered = mechanisms(&shared.config, &shared.security, peer).into_iter();
     offered.find(|one| one.name() == name).ok_or_else(|| Refusal {
         code: ErrorCode::AuthenticationFailed,
         message: format!(
             "this connection offers {}; PLAIN needs TLS and security.plain, OAUTHBEARER needs TLS and oidc.issuer",
-            mechanism_names(shared, peer).join(", ")
+            mechanism_names(&shared.config, &shared.security, peer).join(", ")
         ),
     })
 }

@@ -16,6 +16,7 @@ use highwater_replica::partitions::Hosted;
 use super::{Answer, Call, Handle, Peer};
 use crate::resources::spawn::is_on_worker_pool;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 impl Handle for MetadataRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -48,7 +49,7 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
             .collect(),
     };
     let mut controller = shared.cluster.quorum.leader();
-    if !knows_leaders(shared) {
+    if !knows_leaders(&shared.cluster) {
         // The rest stays: clients need the other brokers, and operators the replicas, above all when the quorum is lost.
         for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             (partition.error, partition.leader) = (ErrorCode::NotLeader, None);
@@ -65,8 +66,8 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
 
 /// Whether this broker may tell clients who leads. One that is behind or cut off would keep them from the new leaders, unless
 /// it is the only broker: then nobody knows better.
-pub(crate) fn knows_leaders(shared: &Shared) -> bool {
-    shared.cluster.stance().guides_clients || shared.cluster.metadata.image().brokers().len() <= 1
+pub(crate) fn knows_leaders(cluster: &Cluster) -> bool {
+    cluster.stance().guides_clients || cluster.metadata.image().brokers().len() <= 1
 }
 
 /// The addresses of all active brokers.
@@ -80,7 +81,7 @@ fn endpoints(
         .filter(|(_, broker)| broker.registration.is_some() && !broker.fenced)
         .map(|(node_id, broker)| {
             let mut endpoint = broker.endpoint(node_id);
-            endpoint.host = reachable_host(shared, peer.local, node_id, &endpoint.host);
+            endpoint.host = reachable_host(&shared.cluster, peer.local, node_id, &endpoint.host);
             endpoint
         })
 }
@@ -88,14 +89,14 @@ fn endpoints(
 /// The address at which a client reaches a broker. If this broker listens on a wildcard address and
 /// advertises no other, that is the address to which the client has just connected.
 pub(crate) fn reachable_host(
-    shared: &Shared,
+    cluster: &Cluster,
     local: Option<SocketAddr>,
     node_id: NodeId,
     host: &str,
 ) -> String {
     let is_wildcard = || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
     match local {
-        Some(local) if node_id == shared.cluster.node_id && is_wildcard() => {
+        Some(local) if node_id == cluster.node_id && is_wildcard() => {
             local.ip().to_canonical().to_string()
         }
         _ => host.to_owned(),

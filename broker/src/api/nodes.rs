@@ -10,15 +10,18 @@ use highwater_replica::refusal::Refusal;
 
 use super::Peer;
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::security::Security;
+use crate::telemetry::metrics::Metrics;
 
 /// Checks that a peer is the node that it names, in Hello or to join the cluster. `None` asks for any id.
 pub(super) fn check_claim(
-    shared: &Shared,
+    metrics: &Metrics,
+    security: &Security,
     peer: &Peer,
     named: Option<NodeId>,
 ) -> Result<(), Refusal> {
-    match (&peer.caller.principal, shared.security.mode) {
+    match (&peer.caller.principal, security.mode) {
         (Principal::Node(own), _) if named == Some(*own) => Ok(()),
         (Principal::Node(own), _) => Err(Refusal {
             code: ErrorCode::NotAuthorized,
@@ -26,7 +29,7 @@ pub(super) fn check_claim(
         }),
         (_, SecurityMode::On) => Err(not_a_broker()),
         (_, SecurityMode::Permissive) => {
-            shared.metrics.tls().unverified_brokers.inc();
+            metrics.tls().unverified_brokers.inc();
             Ok(())
         }
         _ => Ok(()),
@@ -37,11 +40,16 @@ pub(super) fn check_claim(
 ///
 /// Raft does not ask whether a sender is a member, so a removed node could lead the metadata with its certificate. It gets
 /// only as far as its registration, whose refusal tells its operator what has happened.
-pub(super) fn check_request(shared: &Shared, peer: &Peer, api: Api) -> Result<(), Refusal> {
+pub(super) fn check_request(
+    cluster: &Cluster,
+    security: &Security,
+    peer: &Peer,
+    api: Api,
+) -> Result<(), Refusal> {
     match (&peer.caller.principal, api) {
         (Principal::Node(_), Api::Hello | Api::Discover | Api::RegisterBroker) => Ok(()),
-        (Principal::Node(_), _) => check_not_removed(shared, &peer.caller.principal),
-        (_, Api::Discover | Api::JoinCluster) if shared.security.mode == SecurityMode::On => {
+        (Principal::Node(_), _) => check_not_removed(cluster, &peer.caller.principal),
+        (_, Api::Discover | Api::JoinCluster) if security.mode == SecurityMode::On => {
             Err(not_a_broker())
         }
         _ => Ok(()),
@@ -49,9 +57,9 @@ pub(super) fn check_request(shared: &Shared, peer: &Peer, api: Api) -> Result<()
 }
 
 /// Refuses the certificate of a node that was removed from the cluster.
-pub(super) fn check_not_removed(shared: &Shared, principal: &Principal) -> Result<(), Refusal> {
+pub(super) fn check_not_removed(cluster: &Cluster, principal: &Principal) -> Result<(), Refusal> {
     match principal {
-        Principal::Node(node) if is_removed(shared, principal) => Err(Refusal {
+        Principal::Node(node) if is_removed(cluster, principal) => Err(Refusal {
             code: ErrorCode::NodeRefused,
             message: format!(
                 "node {node} was removed from the cluster, and its id cannot be used again"
@@ -62,8 +70,8 @@ pub(super) fn check_not_removed(shared: &Shared, principal: &Principal) -> Resul
 }
 
 /// Whether a certificate is that of a node that was removed from the cluster.
-pub(crate) fn is_removed(shared: &Shared, principal: &Principal) -> bool {
-    matches!(principal, Principal::Node(node) if shared.cluster.addresses.was_removed(*node))
+pub(crate) fn is_removed(cluster: &Cluster, principal: &Principal) -> bool {
+    matches!(principal, Principal::Node(node) if cluster.addresses.was_removed(*node))
 }
 
 fn not_a_broker() -> Refusal {

@@ -14,7 +14,8 @@ use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle};
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// Maximum number of transactions of a partition in a response.
 const OF_PARTITION_MAX: usize = OpenInPartitions::OF_PARTITION_MAX;
@@ -23,7 +24,9 @@ const IN_RESPONSE_MAX: usize = 100_000;
 
 impl Handle for OpenTransactionsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        match list(&self.topics, |key| open(call.shared, key)) {
+        match list(&self.topics, |key| {
+            open(&call.shared.cluster, &call.shared.replicas, key)
+        }) {
             Ok(topics) => call.now(OpenTransactionsResponse { topics }),
             Err(refusal) => call.refuse(refusal),
         }
@@ -81,11 +84,11 @@ fn full() -> Refusal {
     refusal(ErrorCode::Busy, message)
 }
 
-fn open(shared: &Shared, key: Key) -> Result<Vec<OpenTransaction>, Refusal> {
-    let partition = shared.replicas.leader(key, None)?;
+fn open(cluster: &Cluster, replicas: &Replicas, key: Key) -> Result<Vec<OpenTransaction>, Refusal> {
+    let partition = replicas.leader(key, None)?;
     let open = partition.log().open_transactions(OF_PARTITION_MAX);
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
-    if partition.leads_in().is_none() || !shared.cluster.lease.is_valid() {
+    if partition.leads_in().is_none() || !cluster.lease.is_valid() {
         return Err(not_leader(&partition));
     }
     let described = open.into_iter().map(|one| OpenTransaction {

@@ -24,6 +24,7 @@ use super::{Answer, Call, Handle, Peer};
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
 
 mod errands;
@@ -61,9 +62,9 @@ fn part(request: QueueRequest) -> (String, GroupRequest) {
 }
 
 /// Whether this broker coordinates a queue with this name.
-pub(super) fn is_queue(shared: &Shared, name: &str) -> bool {
-    let image = shared.cluster.metadata.image();
-    let shard = shared.coordinators.groups().of_id(name, &image);
+pub(super) fn is_queue(cluster: &Cluster, coordinators: &Coordinators, name: &str) -> bool {
+    let image = cluster.metadata.image();
+    let shard = coordinators.groups().of_id(name, &image);
     shard.is_ok_and(|shard| shard.look(|groups| groups.queues().exists(name)) == Some(true))
 }
 
@@ -120,7 +121,8 @@ impl CoordinatorRequest for m::AlterQueueRequest {
             let response = altering?.await?;
             // No leader can have loaded a name that only has settings.
             if response.definition.kind != m::QueueKind::Reserved {
-                reminders::remind_all(&shared, changed.as_slice()).await;
+                reminders::remind_all(&shared.cluster, &shared.coordinators, changed.as_slice())
+                    .await;
             }
             Ok(response)
         })

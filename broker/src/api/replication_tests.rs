@@ -250,7 +250,8 @@ async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorC
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     for _ in 0..100 {
         shared.cluster.lease.lapse();
-        let mut waiting = std::pin::pin!(acknowledged(shared, vec![wait.clone()], deadline));
+        let mut waiting =
+            std::pin::pin!(acknowledged(&shared.cluster, vec![wait.clone()], deadline));
         if let Some(failed) = waiting.as_mut().now_or_never() {
             assert!(failed.is_empty(), "only a heartbeat ends the wait at once");
             continue;

@@ -48,7 +48,10 @@ impl Handle for RestoreBatchesRequest {
         // The batches are in the log, and are not kept while the request waits.
         call.held = WAIT_BYTES;
         call.later(async move {
-            if let Some(((), error)) = acknowledged(&shared, vec![wait], deadline).await.pop() {
+            if let Some(((), error)) = acknowledged(&shared.cluster, vec![wait], deadline)
+                .await
+                .pop()
+            {
                 return Err(error.into());
             }
             let mut stored = shared
@@ -71,12 +74,12 @@ fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>,
         .replicas
         .leader((request.topic_id, request.partition), None)?;
     check_restoring(&partition, request.restore_id)?;
-    check_lease(shared)?;
+    check_lease(&shared.cluster)?;
     // `max.message.bytes` may have been higher when the batches were written.
     let first = verify(&request.records, shared.config.network.batch_bytes_max())?;
     if first.is_some() {
-        check_disk(shared)?;
-        check_storage(shared, &partition)?;
+        check_disk(&shared.config, &shared.replicas)?;
+        check_storage(&shared.cluster, &partition)?;
     }
     let (appended, end) = partition
         .append_at(first, &request.records, shared.clock.stamp())

@@ -19,6 +19,7 @@ use super::{Answer, Peer};
 use crate::resources::spawn::RequestClass;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// A request up to this size names few enough topics to be answered at once, without a wait for the surveys of others.
 pub(crate) const FEW_NAMES_BYTES: usize = 2 << 10;
@@ -53,14 +54,14 @@ pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
     let code = frame.first_chunk::<2>().copied().map(u16::from_be_bytes);
     match code.and_then(Api::from_code) {
         Some(Api::Metadata) => {
-            frame.len() > FEW_NAMES_BYTES || asks_for_many(shared, frame) == Some(true)
+            frame.len() > FEW_NAMES_BYTES || asks_for_many(&shared.cluster, frame) == Some(true)
         }
         Some(Api::Fetch) => frame.len() > SMALL_FETCH_BYTES,
         Some(Api::DescribeConfigs) => frame.len() > FEW_NAMES_BYTES,
         Some(Api::DeleteRecords | Api::EndOfEpoch | Api::Lease | Api::ListOffsets) => {
             frame.len() > FEW_PARTITIONS_BYTES
         }
-        Some(Api::OffsetFetch) => may_fetch_many_offsets(shared, frame),
+        Some(Api::OffsetFetch) => may_fetch_many_offsets(&shared.cluster, frame),
         // Markers need no order: the fence and the epochs refuse those that come late.
         Some(Api::WriteMarkers) => frame.len() > FEW_MARKERS_BYTES,
         Some(
@@ -82,17 +83,16 @@ pub(super) fn is_survey(shared: &Shared, frame: &Bytes) -> bool {
 }
 
 /// A small request can ask for all offsets of a group, which can have one for each partition of the cluster.
-pub(crate) fn may_fetch_many_offsets(shared: &Shared, frame: &Bytes) -> bool {
-    frame.len() > FEW_PARTITIONS_BYTES
-        || have_many_partitions(shared.cluster.metadata.image().topics())
+pub(crate) fn may_fetch_many_offsets(cluster: &Cluster, frame: &Bytes) -> bool {
+    frame.len() > FEW_PARTITIONS_BYTES || have_many_partitions(cluster.metadata.image().topics())
 }
 
 /// `None` if the request for metadata is malformed.
-fn asks_for_many(shared: &Shared, frame: &Bytes) -> Option<bool> {
+fn asks_for_many(cluster: &Cluster, frame: &Bytes) -> Option<bool> {
     let mut input = Decoder::new(frame.clone()).limit_elements(FEW_NAMES_BYTES);
     let header = decode_request_header(&mut input).ok()?;
     let request: MetadataRequest = decode_body(input, header.version).ok()?;
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     let Some(names) = request.topics else {
         return Some(have_many_partitions(image.topics()));
     };

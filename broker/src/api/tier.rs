@@ -17,6 +17,7 @@ use crate::cluster::lease;
 use crate::resources::spawn;
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 use crate::telemetry::metrics::TierScrape;
 
@@ -43,7 +44,7 @@ pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierR
     let counts = store.counts();
     DescribeTierResponse {
         store: store.url.clone(),
-        store_problem: store_problem(shared, !keepers.is_empty()),
+        store_problem: store_problem(&shared.replicas, !keepers.is_empty()),
         is_owner: !tier.owner.is_owned_elsewhere(),
         catalog_time: tier.owner.catalog_time(),
         puts: counts.puts,
@@ -57,12 +58,12 @@ pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierR
     }
 }
 
-fn store_problem(shared: &Shared, is_needed: bool) -> Option<String> {
-    match shared.replicas.tier.host() {
+fn store_problem(replicas: &Replicas, is_needed: bool) -> Option<String> {
+    match replicas.tier.host() {
         Some(host) => host
             .store
             .problem()
-            .or_else(|| shared.replicas.tier.owner.problem()),
+            .or_else(|| replicas.tier.owner.problem()),
         None => is_needed.then(|| NO_STORE.to_owned()),
     }
 }
@@ -77,7 +78,7 @@ pub(super) fn scrape(shared: &Shared) -> TierScrape {
     let recovering = image.topics().filter(|topic| topic.is_being_recovered());
     let mut scrape = TierScrape {
         counts: tier.any_host.store.counts(),
-        is_failing: store_problem(shared, !keepers.is_empty()).is_some(),
+        is_failing: store_problem(&shared.replicas, !keepers.is_empty()).is_some(),
         is_owned_elsewhere: tier.owner.is_owned_elsewhere(),
         recovering_topics: recovering.count() as u64,
         cache_bytes: tier.reads.cache.bytes(),

@@ -26,6 +26,7 @@ use crate::service::coordinators::{check_not_internal, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Time limit for markers to be committed. The coordinator sends the others again. Short, because the transactions whose
 /// markers are committed wait for the response too.
@@ -77,7 +78,7 @@ pub(crate) fn write(
     let shared = Arc::clone(shared);
     async move {
         let deadline = Instant::now() + timeout;
-        for (place, refusal) in not_committed(&shared, waits, of_groups, deadline).await {
+        for (place, refusal) in not_committed(&shared.cluster, waits, of_groups, deadline).await {
             markers::fail(&mut response, place, refusal);
         }
         if !shared.cluster.lease.is_valid() {
@@ -90,7 +91,7 @@ pub(crate) fn write(
 
 /// Waits for the commits of markers until the deadline, or until [`COMMIT_TIMEOUT`] after the first. Returns what has failed.
 async fn not_committed(
-    shared: &Shared,
+    cluster: &Cluster,
     waits: Vec<Wait<Place>>,
     of_groups: Vec<(Place, Accepted<Groups>)>,
     mut deadline: Instant,
@@ -101,7 +102,7 @@ async fn not_committed(
         let place = wait.place;
         open.insert(place);
         commits.push(Either::Left(async move {
-            let failed = acknowledged(shared, vec![wait], deadline).await.pop();
+            let failed = acknowledged(cluster, vec![wait], deadline).await.pop();
             (place, failed.map(|(_, error)| error.into()))
         }));
     }

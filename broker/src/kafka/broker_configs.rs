@@ -28,6 +28,7 @@ use crate::access::CLUSTER;
 use crate::api::reachable_host;
 use crate::cluster::addresses::address;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Types of values.
 const BOOLEAN: i8 = 1;
@@ -124,7 +125,7 @@ pub(super) fn describe(
         );
         return Err((INVALID_REQUEST, message));
     }
-    let mut configs = throttles(shared, node_id);
+    let mut configs = throttles(&shared.cluster, node_id);
     // An empty list reveals nothing.
     if node_id.is_some() || !configs.is_empty() {
         check(handlers, AclOperation::DescribeConfigs)?;
@@ -176,8 +177,8 @@ fn read_only(config_type: i8, own: DescribeConfigsSynonym) -> DescribeConfigsRes
 }
 
 /// The throttles that are in force for a node, or that are set for every broker.
-fn throttles(shared: &Shared, node_id: Option<NodeId>) -> Vec<DescribeConfigsResourceResult> {
-    let image = shared.cluster.metadata.image();
+fn throttles(cluster: &Cluster, node_id: Option<NodeId>) -> Vec<DescribeConfigsResourceResult> {
+    let image = cluster.metadata.image();
     let described = THROTTLES.into_iter().filter_map(|(name, kind)| {
         let stored = |of: Option<NodeId>, source: i8| {
             let rate = image.throttles().stored(of, kind)?;
@@ -270,7 +271,7 @@ fn facts(handlers: &Handlers) -> Vec<DescribeConfigsResourceResult> {
             .iter()
             .find(|told| told.name == name)?;
         let host = reachable_host(
-            shared,
+            &shared.cluster,
             handlers.peer.local,
             shared.cluster.node_id,
             &told.host,

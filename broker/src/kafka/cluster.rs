@@ -21,6 +21,7 @@ use crate::access::CLUSTER;
 use crate::api::{Answer, Peer, reachable_host};
 use crate::cluster::identity::kafka_cluster_id;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// A broker with its address on the listener through which the client came.
 #[derive(Debug, Clone)]
@@ -52,26 +53,26 @@ impl Entrance {
 
 /// All active brokers that have the client's listener.
 pub(super) fn endpoints(shared: &Shared, entrance: &Entrance) -> Vec<Endpoint> {
-    endpoints_with_failed(shared, entrance, Duration::ZERO)
+    endpoints_with_failed(&shared.cluster, entrance, Duration::ZERO)
 }
 
 /// The same, and the brokers that have failed less than this time ago.
 pub(super) fn endpoints_with_failed(
-    shared: &Shared,
+    cluster: &Cluster,
     entrance: &Entrance,
     within: Duration,
 ) -> Vec<Endpoint> {
-    let has_failed = |node_id| shared.cluster.metadata.has_failed_within(node_id, within);
-    endpoints_with(shared, entrance, has_failed)
+    let has_failed = |node_id| cluster.metadata.has_failed_within(node_id, within);
+    endpoints_with(cluster, entrance, has_failed)
 }
 
 /// The active brokers that have the client's listener, and the other ones that `is_listed` selects.
 fn endpoints_with(
-    shared: &Shared,
+    cluster: &Cluster,
     entrance: &Entrance,
     is_listed: impl Fn(NodeId) -> bool,
 ) -> Vec<Endpoint> {
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     let brokers = image.brokers();
     let brokers = brokers.filter(|(node_id, broker)| broker.is_active() || is_listed(*node_id));
     let endpoints = brokers.filter_map(|(node_id, broker)| {
@@ -80,7 +81,7 @@ fn endpoints_with(
             listeners.find(|listener| Some(&*listener.name) == entrance.listener.as_deref())?;
         Some(Endpoint {
             node_id: node_number(node_id),
-            host: reachable_host(shared, entrance.local, node_id, &listener.host),
+            host: reachable_host(cluster, entrance.local, node_id, &listener.host),
             port: listener.port.into(),
             rack: broker.rack().map(str::to_owned),
             is_active: broker.is_active(),
@@ -120,8 +121,10 @@ impl Translate for DescribeClusterRequest {
             });
         }
         let entrance = call.entrance();
-        let brokers =
-            endpoints_with(call.shared, &entrance, |_| self.include_fenced_brokers).into_iter();
+        let brokers = endpoints_with(&call.shared.cluster, &entrance, |_| {
+            self.include_fenced_brokers
+        })
+        .into_iter();
         let brokers = brokers.map(|broker| DescribeClusterBroker {
             broker_id: broker.node_id,
             host: broker.host,

@@ -21,6 +21,7 @@ use super::topics::Refused;
 use super::{Deferred, Handlers, broker_configs, group_configs};
 use crate::api::configs::config_description;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// The cluster stores the default of this setting with each topic.
 const STORED_DEFAULT: &str = "durability";
@@ -155,11 +156,11 @@ fn described(
 }
 
 fn of_existing(
-    shared: &Shared,
+    cluster: &Cluster,
     name: &str,
     natives: &[m::ConfigDescription],
 ) -> Vec<DescribeConfigsResourceResult> {
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     match image.topic(name) {
         Some(topic) => described(natives, &topic.configs, topic.isr_min),
         None => described(natives, &BTreeMap::new(), 1),
@@ -229,7 +230,7 @@ pub(super) async fn describe(
     let configs = match resource.resource_type {
         TOPIC => topic_configs(handlers, name, resource.configuration_keys.as_deref())
             .await
-            .map(|natives| of_existing(shared, name, &natives)),
+            .map(|natives| of_existing(&shared.cluster, name, &natives)),
         BROKER => broker_configs::describe(handlers, name),
         BROKER_LOGGER => broker_loggers::describe(handlers, name),
         GROUP => {
@@ -486,7 +487,7 @@ async fn increments(
                     return Err((INVALID_CONFIG, format!("{name} is not a list")));
                 };
                 let natives = topic_configs(handlers, topic, None).await?;
-                let all = of_existing(&handlers.shared, topic, &natives);
+                let all = of_existing(&handlers.shared.cluster, topic, &natives);
                 let current = all.into_iter().find(|current| current.name == name);
                 let current = current.and_then(|current| current.value);
                 let operand = config.value.as_deref().unwrap_or_default();

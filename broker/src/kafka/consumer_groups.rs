@@ -25,7 +25,7 @@ use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Clients of this protocol leave the session timeout to the broker.
 const SESSION_TIMEOUT_MS: u32 = 45_000;
@@ -66,10 +66,10 @@ pub(super) fn assignment(topics: &[m::PartitionsOfTopic]) -> Assignment {
 }
 
 pub(super) fn described_assignment(
-    shared: &Shared,
+    cluster: &Cluster,
     topics: &[m::PartitionsOfTopic],
 ) -> DescribedAssignment {
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     let topics = topics.iter().filter_map(|topic| {
         Some(DescribedPartitions {
             topic_id: uuid(topic.topic_id),
@@ -211,7 +211,7 @@ impl Deferred for ConsumerGroupDescribeRequest {
             let error = match group.error {
                 // Clients then describe it as a classic group.
                 ErrorCode::None if is_other => ErrorCode::GroupNotFound,
-                ErrorCode::None => return described_group(&handlers.shared, group),
+                ErrorCode::None => return described_group(&handlers.shared.cluster, group),
                 ErrorCode::GroupNotFound if group.group_id.is_empty() => ErrorCode::InvalidGroupId,
                 error => error,
             };
@@ -302,7 +302,7 @@ fn failed(group_id: String, error_code: i16, error_message: Option<String>) -> D
     }
 }
 
-fn described_group(shared: &Shared, group: m::GroupDescription) -> DescribedGroup {
+fn described_group(cluster: &Cluster, group: m::GroupDescription) -> DescribedGroup {
     let members = group.members.into_iter().map(|member| {
         let names = member.subscription.topics.iter();
         Member {
@@ -314,8 +314,8 @@ fn described_group(shared: &Shared, group: m::GroupDescription) -> DescribedGrou
             client_host: member.client_host,
             subscribed_topic_names: names.map(|name| name.as_str().to_owned()).collect(),
             subscribed_topic_regex: Some(member.subscription.pattern.unwrap_or_default()),
-            assignment: described_assignment(shared, &member.assigned),
-            target_assignment: described_assignment(shared, &member.target),
+            assignment: described_assignment(cluster, &member.assigned),
+            target_assignment: described_assignment(cluster, &member.target),
             member_type: UNKNOWN_TYPE,
         }
     });

@@ -28,6 +28,7 @@ use crate::service::fetch::{
 };
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::consumer_sessions::SessionError;
 use crate::shared::topic_ref::TopicRef;
 
@@ -212,7 +213,7 @@ fn respond(
         throttle_time_ms: throttle_time(fetched.throttle_ms),
         session_id: fetched.session_id.unwrap_or(0),
         responses: topics
-            .map(|topic| encode_topic(shared, to, isolation, &preferred, topic))
+            .map(|topic| encode_topic(&shared.cluster, to, isolation, &preferred, topic))
             .collect(),
         ..FetchResponse::default()
     };
@@ -238,7 +239,7 @@ const fn session_error_code(error: SessionError) -> i16 {
 }
 
 fn encode_topic(
-    shared: &Shared,
+    cluster: &Cluster,
     to: Recipient,
     isolation: m::Isolation,
     preferred: &HashMap<Key, NodeId>,
@@ -247,7 +248,7 @@ fn encode_topic(
     let partitions = topic.partitions.into_iter().map(|result| {
         // A deletion ends the leadership, and so wakes waiting fetches, before the metadata that requests see has changed.
         // Clients must not look for another leader then.
-        let was_deleted = |id| shared.cluster.quorum.applied().image.was_deleted(id);
+        let was_deleted = |id| cluster.quorum.applied().image.was_deleted(id);
         if result.error == ErrorCode::NotLeader && topic.id.is_some_and(was_deleted) {
             return encode_error(to, result.partition, ErrorCode::UnknownTopicId);
         }

@@ -33,7 +33,7 @@ pub(super) fn name_leaders<'a>(
     partitions: impl Iterator<Item = Moved<'a>>,
 ) -> Vec<NodeEndpoint> {
     let mut partitions = partitions.peekable();
-    if partitions.peek().is_none() || !knows_leaders(shared) {
+    if partitions.peek().is_none() || !knows_leaders(&shared.cluster) {
         return Vec::new();
     }
     let image = shared.cluster.metadata.image();

@@ -15,7 +15,7 @@ use highwater_replica::partitions::Hosted;
 
 use super::{Call, Translate};
 use crate::api::Answer;
-use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 impl Translate for AlterReplicaLogDirsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
@@ -25,25 +25,24 @@ impl Translate for AlterReplicaLogDirsRequest {
             if path != own {
                 return LOG_DIR_NOT_FOUND;
             }
-            replica_code(call.shared, &image, topic, index).unwrap_or(UNKNOWN_TOPIC_OR_PARTITION)
+            replica_code(&call.shared.replicas, &image, topic, index)
+                .unwrap_or(UNKNOWN_TOPIC_OR_PARTITION)
         });
         call.now::<Self>(&response)
     }
 }
 
 /// The state of this broker's replica as an error code, if the partition exists.
-fn replica_code(shared: &Shared, image: &ClusterImage, topic: &str, index: i32) -> Option<i16> {
+fn replica_code(replicas: &Replicas, image: &ClusterImage, topic: &str, index: i32) -> Option<i16> {
     let topic = image.topic(topic)?;
     let partition = PartitionId::new(u32::try_from(index).ok()?);
     topic.partition(partition)?;
-    Some(
-        match shared.replicas.partitions.get((topic.id, partition)) {
-            Some(Hosted::Online(replica)) if replica.offline_reason().is_none() => NONE,
-            Some(Hosted::Online(_) | Hosted::Offline(_)) => KAFKA_STORAGE_ERROR,
-            // kafka-reassign-partitions retries this code until the new replica exists.
-            Some(Hosted::Waiting(_)) | None => REPLICA_NOT_AVAILABLE,
-        },
-    )
+    Some(match replicas.partitions.get((topic.id, partition)) {
+        Some(Hosted::Online(replica)) if replica.offline_reason().is_none() => NONE,
+        Some(Hosted::Online(_) | Hosted::Offline(_)) => KAFKA_STORAGE_ERROR,
+        // kafka-reassign-partitions retries this code until the new replica exists.
+        Some(Hosted::Waiting(_)) | None => REPLICA_NOT_AVAILABLE,
+    })
 }
 
 /// The response with the code for each directory, topic and partition. Of repeated partitions, the last one counts.

@@ -26,7 +26,7 @@ use super::{Call, Handlers, Translate};
 use crate::access::{CLUSTER, Rights};
 use crate::api::Answer;
 use crate::cluster::identity::kafka_cluster_id;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 impl Translate for MetadataRequest {
     fn answer(mut self, call: Call<'_>) -> Answer {
@@ -100,7 +100,7 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         names.collect::<Vec<_>>()
     });
     if let Some(names) = &names {
-        wait_for_new_topics(shared, names).await;
+        wait_for_new_topics(&shared.cluster, names).await;
     }
     let not_allowed = match &names {
         Some(names) if request.allow_auto_topic_creation => create_missing(handlers, names).await,
@@ -109,7 +109,7 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
     let entrance = handlers.entrance.clone();
     let active = endpoints(shared, &entrance);
     let nodes: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
-    let failed_ones = endpoints_with_failed(shared, &entrance, FAILED_LISTED).into_iter();
+    let failed_ones = endpoints_with_failed(&shared.cluster, &entrance, FAILED_LISTED).into_iter();
     let failed_ones = failed_ones.filter(|broker| !nodes.contains(&broker.node_id));
     let brokers: Vec<_> = active.into_iter().chain(failed_ones).collect();
     let found = handlers.ask(m::MetadataRequest { topics: names }).await;
@@ -149,15 +149,12 @@ const LOGS_MAX: Duration = Duration::from_secs(10);
 
 /// Waits for topics that are in the metadata log, but not in the published image yet. A client may know them from another
 /// broker. If it leads a classic group and hears that they are unknown, it assigns nothing until its next refresh, minutes later.
-pub(super) async fn wait_for_new_topics(shared: &Shared, names: &[String]) {
-    let (published, applied) = (
-        shared.cluster.metadata.image(),
-        shared.cluster.quorum.applied(),
-    );
+pub(super) async fn wait_for_new_topics(cluster: &Cluster, names: &[String]) {
+    let (published, applied) = (cluster.metadata.image(), cluster.quorum.applied());
     let is_new =
         |name: &String| published.topic(name).is_none() && applied.image.topic(name).is_some();
     if names.iter().any(is_new) {
-        let (mut index, wanted) = (shared.cluster.metadata.watch(), applied.index);
+        let (mut index, wanted) = (cluster.metadata.watch(), applied.index);
         let _ = timeout(LOGS_MAX, index.wait_for(|index| *index >= wanted)).await;
     }
 }
@@ -336,7 +333,7 @@ mod tests {
             next.apply(&changed).unwrap();
             shared.cluster.metadata.publish(index, Arc::new(next));
             [Duration::ZERO, Duration::MAX]
-                .map(|within| endpoints_with_failed(shared, &entrance, within).len())
+                .map(|within| endpoints_with_failed(&shared.cluster, &entrance, within).len())
         };
         assert_eq!(change(false, true), [0, 0]);
         assert_eq!(change(true, false), [0, 0], "after a controlled shutdown");

@@ -27,6 +27,8 @@ use crate::service::produce::{
 use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 use crate::shared::topic_ref::TopicRef;
 
 /// The first version whose clients leave it to the broker to add partitions to a transaction (KIP-890).
@@ -200,7 +202,7 @@ fn encode_error(
     }
     PartitionProduceResponse {
         record_errors: record_errors(error),
-        log_start_offset: log_start(shared, topic, partition, code),
+        log_start_offset: log_start(&shared.cluster, &shared.replicas, topic, partition, code),
         ..failed(index, to.code::<ProduceRequest>(code), message())
     }
 }
@@ -221,7 +223,13 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
 }
 
 /// Kafka tells the log start with the errors that its log finds in a batch.
-fn log_start(shared: &Shared, topic: &TopicRef, partition: PartitionId, error: ErrorCode) -> i64 {
+fn log_start(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    topic: &TopicRef,
+    partition: PartitionId,
+    error: ErrorCode,
+) -> i64 {
     match error {
         ErrorCode::InvalidBatch
         | ErrorCode::KeyRequired
@@ -232,10 +240,8 @@ fn log_start(shared: &Shared, topic: &TopicRef, partition: PartitionId, error: E
         | ErrorCode::InvalidProducerEpoch
         | ErrorCode::InvalidTransactionState
         | ErrorCode::Internal => {
-            let id = topic
-                .find(&shared.cluster.metadata.image())
-                .map(|topic| topic.id);
-            let led = id.and_then(|id| shared.replicas.leader((id, partition), None).ok());
+            let id = topic.find(&cluster.metadata.image()).map(|topic| topic.id);
+            let led = id.and_then(|id| replicas.leader((id, partition), None).ok());
             led.map_or(-1, |led| offset_number(led.log().log_start()))
         }
         _ => -1,

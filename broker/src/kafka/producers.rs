@@ -16,17 +16,14 @@ use super::partitions::{Topic, Use, by_topic};
 use super::transactions::id_number;
 use super::{Call, Translate, epoch_number, offset_number};
 use crate::api::Answer;
-use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// The result of a look-up, and its topic.
 type Found = (TopicId, m::OpenTransactionsPartition);
 
 /// Highwater's own response has neither sequence numbers nor coordinators, so those come from the log.
-fn described(shared: &Shared, (topic_id, found): &Found) -> Vec<ProducerState> {
-    let here = shared
-        .replicas
-        .partitions
-        .online_one((*topic_id, found.partition));
+fn described(replicas: &Replicas, (topic_id, found): &Found) -> Vec<ProducerState> {
+    let here = replicas.partitions.online_one((*topic_id, found.partition));
     let here = here.filter(|_| !found.transactions.is_empty());
     let logged = here.map(|here| here.log().open_transactions(found.transactions.len()));
     let logged = logged.unwrap_or_default();
@@ -79,7 +76,7 @@ impl Translate for DescribeProducersRequest {
                     Ok(found) if found.1.error == ErrorCode::None => PartitionResponse {
                         partition_index,
                         error_code: NONE,
-                        active_producers: described(&shared, &found),
+                        active_producers: described(&shared.replicas, &found),
                         ..PartitionResponse::default()
                     },
                     Ok((_, found)) => failed(partition_index, found.error, found.message),

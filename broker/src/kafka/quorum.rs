@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::cluster::node_number;
 use super::{Deferred, Handlers};
-use crate::shared::Shared;
+use crate::resources::clock::Clock;
+use crate::shared::cluster::Cluster;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -31,7 +32,7 @@ impl Deferred for DescribeQuorumRequest {
         }
         let request = m::DescribeQuorumRequest { reserved: false };
         match handlers.ask(request).await {
-            Ok(quorum) => described(&handlers.shared, &quorum),
+            Ok(quorum) => described(&handlers.shared.clock, &handlers.shared.cluster, &quorum),
             Err(refusal) => DescribeQuorumResponse {
                 error_code: handlers.to.code::<Self>(refusal.code),
                 error_message: Some(refusal.message),
@@ -53,11 +54,12 @@ fn unknown(topic: QuorumTopic) -> TopicData {
     }
 }
 
-fn described(shared: &Shared, quorum: &m::DescribeQuorumResponse) -> DescribeQuorumResponse {
-    let (image, now) = (
-        shared.cluster.metadata.image(),
-        shared.clock.of_machine().millis(),
-    );
+fn described(
+    clock: &Clock,
+    cluster: &Cluster,
+    quorum: &m::DescribeQuorumResponse,
+) -> DescribeQuorumResponse {
+    let (image, now) = (cluster.metadata.image(), clock.of_machine().millis());
     // The leader keeps no times for its followers. It knows only who has the whole log now.
     let now_if = |is_so: bool| if is_so { now } else { -1 };
     let state = |member: &m::QuorumMember| ReplicaState {

@@ -26,7 +26,7 @@ use crate::shared::Shared;
 pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
     match api {
         ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => true,
-        _ if login::is_required(shared, peer) => {
+        _ if login::is_required(&shared.security, peer) => {
             if let Some(remote) = peer.remote {
                 let reason = "it has not logged in; it needs SASL in security.protocol and a user, or a certificate";
                 shared.telemetry.foreign.note(remote, &reason);
@@ -58,7 +58,11 @@ impl Translate for SaslHandshakeRequest {
         };
         let response = SaslHandshakeResponse {
             error_code,
-            mechanisms: login::mechanism_names(call.shared, call.peer),
+            mechanisms: login::mechanism_names(
+                &call.shared.config,
+                &call.shared.security,
+                call.peer,
+            ),
         };
         let response = call.to.respond::<Self>(call.shared, &response);
         Answer::Now(match error_code {

@@ -16,7 +16,7 @@ use super::consumer_groups::{JOIN, LEAVE, assignment, described_assignment, vali
 use super::groups::{RESPONSE_BYTES_MAX, distinct, state_of_queue};
 use super::{Deferred, Handlers, epoch_number, known};
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 impl Handlers {
     /// A queue that this broker coordinates. `bytes` estimates the response so far, which must not grow without bounds.
@@ -97,7 +97,7 @@ impl Deferred for ShareGroupDescribeRequest {
         let (mut response, mut bytes) = (ShareGroupDescribeResponse::default(), 0);
         for group_id in distinct(self.group_ids) {
             let mut group = match handlers.describe_queue(&group_id, &mut bytes).await {
-                Ok(queue) => described(&handlers.shared, queue.members),
+                Ok(queue) => described(&handlers.shared.cluster, queue.members),
                 Err(refusal) => DescribedGroup {
                     error_code: handlers.to.code::<Self>(refusal.code),
                     error_message: Some(refusal.message),
@@ -114,7 +114,7 @@ impl Deferred for ShareGroupDescribeRequest {
     }
 }
 
-fn described(shared: &Shared, members: Vec<m::QueueMember>) -> DescribedGroup {
+fn described(cluster: &Cluster, members: Vec<m::QueueMember>) -> DescribedGroup {
     // Only members have epochs.
     let epoch = members.iter().map(|member| member.epoch).max();
     let group_state = state_of_queue(members.is_empty());
@@ -125,7 +125,7 @@ fn described(shared: &Shared, members: Vec<m::QueueMember>) -> DescribedGroup {
         client_id: member.client_name,
         client_host: format!("/{}", member.client_host),
         subscribed_topic_names: member.topics.iter().map(ToString::to_string).collect(),
-        assignment: described_assignment(shared, &member.assigned),
+        assignment: described_assignment(cluster, &member.assigned),
     });
     DescribedGroup {
         group_state,

@@ -12,6 +12,7 @@ use crate::api::surveys::{
 };
 use crate::resources::spawn::RequestClass;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
 const FEW_OFFSETS_BYTES: usize = 64 << 10;
@@ -38,7 +39,8 @@ pub(super) const fn class(api: ApiKey) -> RequestClass {
 pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes) -> bool {
     match api {
         ApiKey::Metadata => {
-            rest.len() > FEW_NAMES_BYTES || asks_for_many(shared, version, rest) == Some(true)
+            rest.len() > FEW_NAMES_BYTES
+                || asks_for_many(&shared.cluster, version, rest) == Some(true)
         }
         ApiKey::Fetch => rest.len() > SMALL_FETCH_BYTES && fetches_many(version, rest),
         ApiKey::DescribeConfigs => rest.len() > FEW_NAMES_BYTES,
@@ -49,7 +51,7 @@ pub(super) fn is_survey(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes
         | ApiKey::ListOffsets
         | ApiKey::OffsetDelete
         | ApiKey::OffsetForLeaderEpoch => rest.len() > FEW_PARTITIONS_BYTES,
-        ApiKey::OffsetFetch => may_fetch_many_offsets(shared, rest),
+        ApiKey::OffsetFetch => may_fetch_many_offsets(&shared.cluster, rest),
         ApiKey::ConsumerGroupDescribe
         | ApiKey::DescribeAcls
         | ApiKey::DescribeClientQuotas
@@ -77,10 +79,10 @@ fn fetches_many(version: i16, rest: &Bytes) -> bool {
 }
 
 /// `None` if the request for metadata is malformed.
-fn asks_for_many(shared: &Shared, version: i16, rest: &Bytes) -> Option<bool> {
+fn asks_for_many(cluster: &Cluster, version: i16, rest: &Bytes) -> Option<bool> {
     let body = skip_client(ApiKey::Metadata, version, rest.clone(), FEW_NAMES_BYTES).ok()?;
     let request: MetadataRequest = read_body(body).ok()?;
-    let image = shared.cluster.metadata.image();
+    let image = cluster.metadata.image();
     // In version 0, no topics means all topics.
     let Some(asked) = request
         .topics

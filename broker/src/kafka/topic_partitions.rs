@@ -40,7 +40,7 @@ impl Deferred for DescribeTopicPartitionsRequest {
                 ..DescribeTopicPartitionsResponse::default()
             };
         }
-        wait_for_new_topics(&handlers.shared, &names).await;
+        wait_for_new_topics(&handlers.shared.cluster, &names).await;
         let limit = usize::try_from(self.response_partition_limit).unwrap_or(0);
         let start = self.cursor.unwrap_or_default();
         page(handlers, &names, &start, limit.clamp(1, PARTITIONS_MAX))

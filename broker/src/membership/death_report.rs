@@ -8,6 +8,9 @@ use highwater_protocol::messages::ReportDeathRequest;
 use tracing::{debug, info};
 
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
+use crate::shared::replicas::Replicas;
 
 /// Time limit for one attempt to find a controller that answers.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -17,21 +20,24 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tells the voters and the controller.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    tokio::join!(shared.cluster.quorum.resign(), report(&shared));
+    tokio::join!(
+        shared.cluster.quorum.resign(),
+        report(&shared.cluster, &shared.membership, &shared.replicas)
+    );
 }
 
-async fn report(shared: &Shared) {
-    let Some(broker_epoch) = shared.replicas.engine.ended_incarnation() else {
+async fn report(cluster: &Cluster, membership: &Membership, replicas: &Replicas) {
+    let Some(broker_epoch) = replicas.engine.ended_incarnation() else {
         return;
     };
     let request = ReportDeathRequest {
-        node_id: shared.cluster.node_id,
-        directory: shared.membership.directory,
+        node_id: cluster.node_id,
+        directory: membership.directory,
         broker_epoch,
     };
     // The registration of this start ends the last incarnation, too.
-    while shared.membership.broker_epoch() <= broker_epoch {
-        let client = &shared.cluster.controller_client;
+    while membership.broker_epoch() <= broker_epoch {
+        let client = &cluster.controller_client;
         match client.call(request.clone(), REPORT_TIMEOUT).await {
             Ok(answer) => {
                 info!(

@@ -18,6 +18,8 @@ use crate::cluster::identity::Identity;
 use crate::membership::formation::Newcomer;
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::readiness::Readiness;
 
 /// Longest time for which a silent broker delays the start. One that is missed gets no connection later.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -80,7 +82,7 @@ pub(crate) async fn reach(shared: Arc<Shared>) {
     };
     tokio::select! {
         () = is_reached => {}
-        () = keep_asking(&shared) => {}
+        () = keep_asking(&shared.readiness, &shared.cluster) => {}
     }
     let after = Arc::clone(&shared.cluster.quorum.applied().image);
     info!(version = %after.metadata_version(), "the raised metadata.version is in force");
@@ -95,11 +97,11 @@ pub(crate) async fn reach(shared: Arc<Shared>) {
 }
 
 /// Never returns.
-async fn keep_asking(shared: &Shared) {
+async fn keep_asking(readiness: &Readiness, cluster: &Cluster) {
     // A controller with security on, also one of release 0.4.0, takes this request only from an administrator.
     let origin = Origin {
         caller: Arc::new(Caller {
-            principal: Principal::Node(shared.cluster.node_id),
+            principal: Principal::Node(cluster.node_id),
             is_local_administrator: true,
             ..Caller::default()
         }),
@@ -109,11 +111,11 @@ async fn keep_asking(shared: &Shared) {
     loop {
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
-        let client = &shared.cluster.controller_client;
+        let client = &cluster.controller_client;
         if let Err(refusal) = client.call_for(Some(&origin), request, RAISE_TIMEOUT).await {
             let reason = format!("waiting for metadata.version {FLOOR}: {}", refusal.message);
             if reason != reported {
-                shared.readiness.waits_for(&reason);
+                readiness.waits_for(&reason);
                 warn!("{reason}");
                 reported = reason;
             }

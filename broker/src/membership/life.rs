@@ -25,7 +25,9 @@ use crate::controller::millis;
 use crate::membership::stale_copy;
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::heartbeats::Wish;
+use crate::shared::membership::Membership;
 
 /// Longest time for one attempt to register.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -98,12 +100,9 @@ pub(crate) async fn register(
 }
 
 /// Joins the cluster again under the same id. Returns whether the cluster takes this node.
-pub(crate) async fn join_again(shared: &Shared) -> bool {
-    let request = shared.membership.join_request();
-    let joined = shared
-        .cluster
-        .controller_client
-        .call(request, REGISTER_TIMEOUT);
+pub(crate) async fn join_again(cluster: &Cluster, membership: &Membership) -> bool {
+    let request = membership.join_request();
+    let joined = cluster.controller_client.call(request, REGISTER_TIMEOUT);
     let Err(refusal) = joined.await else {
         return true;
     };
@@ -138,8 +137,8 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
     let mut was_fenced = None;
     let mut reported: Option<Instant> = None;
     while !standing.borrow().is_over {
-        if is_silent(&shared) {
-            stay_silent(&shared).await;
+        if is_silent(&shared.cluster, &shared.membership) {
+            stay_silent(&shared.cluster, &shared.membership).await;
             continue;
         }
         let (sent, term) = (BootTime::now(), shared.cluster.quorum.term());
@@ -188,41 +187,41 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = heartbeats.nudged() => {}
-            () = until_new_controller(&shared, term) => {}
+            () = until_new_controller(&shared.cluster, term) => {}
         }
     }
 }
 
 /// A broker that is behind still asks to shut down.
-fn is_silent(shared: &Shared) -> bool {
-    let heartbeats = &shared.membership.heartbeats;
-    !shared.cluster.stance().sends_heartbeats
+fn is_silent(cluster: &Cluster, membership: &Membership) -> bool {
+    let heartbeats = &membership.heartbeats;
+    !cluster.stance().sends_heartbeats
         && heartbeats.wished() != Wish::Stop
         && !heartbeats.has_ended()
 }
 
 /// Waits until this broker has caught up with the metadata. Meanwhile the controller fences it.
-async fn stay_silent(shared: &Shared) {
+async fn stay_silent(cluster: &Cluster, membership: &Membership) {
     warn!(
         "this broker does not get the changes of the metadata, or cannot store them; it sends no heartbeats until it \
          has caught up, so that other brokers take over"
     );
-    let mut given_up = shared.cluster.metadata.watch_leaderships_given_up();
-    while is_silent(shared) {
+    let mut given_up = cluster.metadata.watch_leaderships_given_up();
+    while is_silent(cluster, membership) {
         tokio::select! {
             // Never fails: `shared` has the sender.
             _ = given_up.changed() => {}
-            () = shared.membership.heartbeats.nudged() => {}
+            () = membership.heartbeats.nudged() => {}
         }
     }
     info!("this broker sends heartbeats again");
 }
 
 /// Waits until an entry of a later term is applied. A new controller defers fencings and expiry until it has heard every broker.
-async fn until_new_controller(shared: &Shared, term: u64) {
-    let mut applied = shared.cluster.quorum.watch_applied();
+async fn until_new_controller(cluster: &Cluster, term: u64) {
+    let mut applied = cluster.quorum.watch_applied();
     while applied.changed().await.is_ok() {
-        if shared.cluster.quorum.term() != term {
+        if cluster.quorum.term() != term {
             return;
         }
     }

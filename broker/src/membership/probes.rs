@@ -9,6 +9,7 @@ use highwater_cluster::liveness::health::{
 };
 use highwater_cluster::liveness::timers::STUCK_PATIENCES;
 use highwater_cluster::moment::Moment;
+use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{Probe, ProbeLinkRequest};
 use highwater_storage::{DiskStats, Work};
@@ -21,11 +22,15 @@ use crate::controller::millis;
 use crate::resources::disk_probe::DiskProbe;
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Starts the thread that probes the disk.
-pub(crate) fn start_disk_probe(shared: &Shared) -> std::io::Result<DiskProbe> {
-    let health = Arc::clone(&shared.cluster.health);
-    DiskProbe::start(shared.config.data_dir.clone(), move |took| {
+pub(crate) fn start_disk_probe(
+    config: &BrokerConfig,
+    cluster: &Cluster,
+) -> std::io::Result<DiskProbe> {
+    let health = Arc::clone(&cluster.health);
+    DiskProbe::start(config.data_dir.clone(), move |took| {
         health.monitor().on_synced(millis(took));
     })
 }
@@ -60,14 +65,16 @@ pub(crate) async fn run(
         }
         for (node, probe) in round.probes {
             let (shared, peers) = (Arc::clone(&shared), Arc::clone(&peers));
-            spawn::here(async move { call(&shared, &peers, node, probe, due, patience).await });
+            spawn::here(
+                async move { call(&shared.cluster, &peers, node, probe, due, patience).await },
+            );
         }
         if logged != view {
             log_changes(shared.cluster.node_id, &logged, &view);
             logged.clone_from(&view);
         }
         if *has_joined.borrow() {
-            act(&shared, view);
+            act(&shared.cluster, view);
         }
         // No interval, which would catch up: a stall of this broker must count as one round.
         due = pause(pause_ms).await;
@@ -95,36 +102,31 @@ fn completed(stats: &DiskStats) -> Completed {
 }
 
 async fn call(
-    shared: &Shared,
+    cluster: &Cluster,
     peers: &Peers,
     node: NodeId,
     probe: Probe,
     due: Moment,
     within: Duration,
 ) {
-    let from = shared.cluster.node_id;
+    let from = cluster.node_id;
     let request = ProbeLinkRequest { from, probe };
     let answer = peers.call(node, &request, within).await;
-    let mut monitor = shared.cluster.health.monitor();
+    let mut monitor = cluster.health.monitor();
     match answer.ok().map(|answer| answer.probe) {
         Some(answer) => monitor.on_answer(node, answer, due, now()),
         None => monitor.on_failure(node),
     }
 }
 
-fn act(shared: &Shared, view: HealthView) {
-    let (me, (voters, _)) = (shared.cluster.node_id, shared.cluster.quorum.members());
-    let outlook = Arc::new(Outlook::of(
-        view,
-        me,
-        shared.cluster.quorum.leader(),
-        &voters,
-    ));
-    let before = shared.cluster.health.publish(Arc::clone(&outlook));
-    shared.cluster.quorum.set_fitness(outlook.fitness);
-    shared.cluster.controller.on_health(&outlook);
+fn act(cluster: &Cluster, view: HealthView) {
+    let (me, (voters, _)) = (cluster.node_id, cluster.quorum.members());
+    let outlook = Arc::new(Outlook::of(view, me, cluster.quorum.leader(), &voters));
+    let before = cluster.health.publish(Arc::clone(&outlook));
+    cluster.quorum.set_fitness(outlook.fitness);
+    cluster.controller.on_health(&outlook);
     if before.view != outlook.view {
-        shared.cluster.controller.upkeep_soon();
+        cluster.controller.upkeep_soon();
     }
 }
 

@@ -26,6 +26,8 @@ use crate::membership::formation::Newcomer;
 use crate::membership::{seeds, stale_copy};
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
 use crate::shared::readiness::Readiness;
 
 /// The addresses of all nodes before this one moved, one a line. The metadata forgets them when the nodes register.
@@ -168,12 +170,20 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
     };
     let former = remembered(&config.data_dir);
     if !former.is_empty() {
-        if let Some(reason) = watch(shared, &asker, &former).await {
+        if let Some(reason) = watch(
+            &shared.config,
+            &shared.cluster,
+            &shared.membership,
+            &asker,
+            &former,
+        )
+        .await
+        {
             return reason;
         }
     } else if config.advertised_listen.is_some()
         && !config.seeds.is_empty()
-        && let Some(reason) = watch_own_address(shared, &asker).await
+        && let Some(reason) = watch_own_address(&shared.cluster, &shared.membership, &asker).await
     {
         return reason;
     }
@@ -182,14 +192,16 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
 
 /// A copy that has kept `advertised.listen` does not seem to have moved, but that address leads to the original. Asks there
 /// until this process or an original answers. Some brokers can never reach their own address, so the pauses grow.
-async fn watch_own_address(shared: &Shared, asker: &Asker<'_>) -> Option<String> {
-    let (me, mut pause) = (shared.cluster.node_id, PAUSE);
+async fn watch_own_address(
+    cluster: &Cluster,
+    membership: &Membership,
+    asker: &Asker<'_>,
+) -> Option<String> {
+    let (me, mut pause) = (cluster.node_id, PAUSE);
     loop {
-        let advertised = asker
-            .places(&shared.cluster.quorum.applied().image)
-            .remove(&me)?;
+        let advertised = asker.places(&cluster.quorum.applied().image).remove(&me)?;
         let answers = asker.ask(&BTreeSet::from([advertised])).await;
-        match twin(&answers, me, shared.membership.incarnation) {
+        match twin(&answers, me, membership.incarnation) {
             Some(at) if answers[at].controller.is_some() => return Some(copy_of(me, at)),
             None if !answers.is_empty() => return None,
             _ => tokio::time::sleep(pause).await,
@@ -199,17 +211,23 @@ async fn watch_own_address(shared: &Shared, asker: &Asker<'_>) -> Option<String>
 }
 
 /// Asks the former addresses until they expose this broker, or its move is complete.
-async fn watch(shared: &Shared, asker: &Asker<'_>, former: &BTreeSet<String>) -> Option<String> {
-    let me = shared.cluster.node_id;
+async fn watch(
+    config: &BrokerConfig,
+    cluster: &Cluster,
+    membership: &Membership,
+    asker: &Asker<'_>,
+    former: &BTreeSet<String>,
+) -> Option<String> {
+    let me = cluster.node_id;
     loop {
-        let places = asker.places(&shared.cluster.quorum.applied().image);
+        let places = asker.places(&cluster.quorum.applied().image);
         let all: BTreeSet<String> = former.iter().chain(places.values()).cloned().collect();
         let answers = asker.ask(&all).await;
-        if let Some((node, at)) = original(&answers, &places, me, shared.membership.incarnation) {
+        if let Some((node, at)) = original(&answers, &places, me, membership.incarnation) {
             return Some(copy_of(node, at));
         }
         if is_complete(&answers, &places, me) {
-            let path = shared.config.data_dir.join(FILE);
+            let path = config.data_dir.join(FILE);
             // If this fails, the next start asks again.
             let _ = spawn::blocking(move || fs::remove_file(reach(path))).await;
             return None;

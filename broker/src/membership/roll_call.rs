@@ -14,6 +14,8 @@ use highwater_transport::{ConnectError, RequestError};
 use crate::membership::formation::NOT_A_MEMBER;
 use crate::membership::self_repair::WAS_REPLACED;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
 
 /// Time limit for an answer: up to three round trips of a slow link.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,7 +46,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             let image = Arc::clone(&shared.cluster.quorum.applied().image);
             for (node, broker) in image.brokers() {
                 if node != shared.cluster.node_id {
-                    asked.push(who_is_at(&shared, node, broker.directory));
+                    asked.push(who_is_at(
+                        &shared.cluster,
+                        &shared.membership,
+                        node,
+                        broker.directory,
+                    ));
                 }
             }
         }
@@ -80,9 +87,14 @@ enum Found {
     Other,
 }
 
-async fn who_is_at(shared: &Shared, node: NodeId, expected: DirectoryId) -> Found {
-    let incarnation = shared.membership.incarnation;
-    let (request, peers) = (DiscoverRequest { incarnation }, &shared.cluster.peers);
+async fn who_is_at(
+    cluster: &Cluster,
+    membership: &Membership,
+    node: NodeId,
+    expected: DirectoryId,
+) -> Found {
+    let incarnation = membership.incarnation;
+    let (request, peers) = (DiscoverRequest { incarnation }, &cluster.peers);
     let timeout = peers.stretched(ASK_TIMEOUT);
     match peers.call(node, &request, timeout).await {
         Ok(answer) if answer.directory != expected => Found::Stranger(format!(

@@ -17,6 +17,7 @@ use highwater_transport::names;
 use tracing::debug;
 
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Time limit for the response of a seed: up to three round trips of a slow link.
 const DISCOVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -157,23 +158,20 @@ pub(crate) async fn search(shared: Arc<Shared>) {
                 answers.push((address, answer));
                 // A seed that hangs must not delay the news.
                 if names_controller {
-                    take_answers(&shared, &answers);
+                    take_answers(&shared.cluster, &answers);
                 }
             }
-            take_answers(&shared, &answers);
+            take_answers(&shared.cluster, &answers);
         }
         let pause = if is_led { LED_PAUSE } else { SEARCH_PAUSE };
         tokio::time::sleep(pause).await;
     }
 }
 
-fn take_answers(shared: &Shared, answers: &[(String, DiscoverResponse)]) {
+fn take_answers(cluster: &Cluster, answers: &[(String, DiscoverResponse)]) {
     let answers = answers.iter().map(|(at, answer)| (at, answer.clone()));
     let answers: Vec<_> = answers.collect();
-    shared
-        .cluster
-        .addresses
-        .take_answers(&answers, shared.cluster.node_id);
+    cluster.addresses.take_answers(&answers, cluster.node_id);
 }
 
 #[cfg(test)]

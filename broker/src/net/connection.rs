@@ -144,7 +144,8 @@ pub(crate) async fn serve(
     };
     let caller = wire.caller();
     let principal = &caller.principal;
-    let is_node = matches!(principal, Principal::Node(_)) && !is_removed(&shared, principal);
+    let is_node =
+        matches!(principal, Principal::Node(_)) && !is_removed(&shared.cluster, principal);
     if let Some(pending) = slot.pending().filter(|_| is_node) {
         pending.release();
     }
@@ -510,8 +511,8 @@ impl Connection<'_> {
     /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
     /// required, the first request can be a large one.
     fn admit(&mut self) {
-        if login::is_required(self.shared, &self.peer)
-            || is_removed(self.shared, &self.peer.caller.principal)
+        if login::is_required(&self.shared.security, &self.peer)
+            || is_removed(&self.shared.cluster, &self.peer.caller.principal)
         {
             self.inbox.accept(login::FRAME_BYTES_MAX);
         } else if self.peer.client.is_some() || !self.protocol.has_hello() {

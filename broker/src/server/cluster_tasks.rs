@@ -34,7 +34,10 @@ use crate::resources::spawn::{self, Threads};
 use crate::server::opening::{open_partitions, storage_error};
 use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::heartbeats::Wish;
+use crate::shared::membership::Membership;
+use crate::shared::readiness::Readiness;
 
 /// Number of threads: Raft must not wait while an image is applied.
 const THREADS: usize = 2;
@@ -176,7 +179,8 @@ impl ClusterTasks {
             warn!(%doubt, "there is no proof that the logs have everything that the last incarnation acknowledged");
         }
         // Only now, because those syncs would make the disk look slow.
-        let disk_probe = probes::start_disk_probe(shared).map_err(StartError::Thread)?;
+        let disk_probe = probes::start_disk_probe(&shared.config, &shared.cluster)
+            .map_err(StartError::Thread)?;
         self.spawn(probes::run(Arc::clone(shared), disk_probe, has_joined));
         let request = RegisterBrokerRequest {
             node_id: shared.cluster.node_id,
@@ -250,7 +254,7 @@ async fn register_and_apply(
     // It was removed as a node that never registered, unless there is another reason.
     if matches!(&registered, Err(refusal) if refusal.code == ErrorCode::NodeRefused)
         && shared.cluster.identity.stage == Stage::Joined
-        && life::join_again(&shared).await
+        && life::join_again(&shared.cluster, &shared.membership).await
     {
         registered = life::register(&shared, request).await;
     }
@@ -310,7 +314,7 @@ async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
                 reason = reason.as_deref(),
                 "the metadata log failed, and this broker has stopped serving until its restart"
             );
-            end(&shared, "its metadata log failed; see the broker's log");
+            end(&shared.readiness, &shared.cluster, &shared.membership, "its metadata log failed; see the broker's log");
             log_failed.cancel();
             return;
         }
@@ -324,7 +328,12 @@ async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
                  it to join the new quorum"
             );
             let reason = "its quorum was replaced by a newer one; restart the broker to join it";
-            end(&shared, reason);
+            end(
+                &shared.readiness,
+                &shared.cluster,
+                &shared.membership,
+                reason,
+            );
             // Nothing can end this task before the next `await`.
             let noted = Identity::amend(&shared.config.data_dir, |identity| {
                 identity.successor = Some(newer.quorum);
@@ -336,7 +345,12 @@ async fn watch_quorum(shared: Arc<Shared>, log_failed: CancellationToken) {
         GivenUp::Contested(error) => {
             error!(%error, "this broker has stopped serving");
             let reason = "its quorum was recovered on two nodes; see the broker's log";
-            end(&shared, reason);
+            end(
+                &shared.readiness,
+                &shared.cluster,
+                &shared.membership,
+                reason,
+            );
         }
     }
     shared.cluster.quorum.shutdown().await;
@@ -359,12 +373,17 @@ async fn end_if_second_cluster(shared: Arc<Shared>) {
 
 async fn withdraw(shared: &Shared, reason: &str) {
     error!("this broker has stopped serving, because {reason}");
-    end(shared, reason);
+    end(
+        &shared.readiness,
+        &shared.cluster,
+        &shared.membership,
+        reason,
+    );
     shared.replicas.tier.stop().await;
     shared.cluster.quorum.shutdown().await;
 }
 
-fn end(shared: &Shared, reason: &str) {
-    shared.membership.heartbeats.end(&shared.cluster.lease);
-    shared.readiness.waits_for(reason);
+fn end(readiness: &Readiness, cluster: &Cluster, membership: &Membership, reason: &str) {
+    membership.heartbeats.end(&cluster.lease);
+    readiness.waits_for(reason);
 }

@@ -4,19 +4,20 @@
 use std::time::Duration;
 
 use highwater_cluster::controller::identities::lacks_first_user;
-use highwater_config::SecurityMode;
+use highwater_config::{BrokerConfig, SecurityMode};
 use tracing::warn;
 
 use crate::controller::identities::read_password;
 use crate::server::StartError;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// How long a start waits. A controller that has the setting needs one tick.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Waits for the first user, and warns if a closed cluster has no administrator.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
-    wait_for_user(shared).await?;
+    wait_for_user(&shared.config, &shared.cluster).await?;
     let image = shared.cluster.metadata.image();
     let mut users = image.security().identities().users();
     if shared.security.mode == SecurityMode::On && !users.any(|(_, user)| user.administrator) {
@@ -29,15 +30,15 @@ pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
 }
 
 /// Waits until the cluster has had a user, if this broker is set to give it one. From then on the file is not needed.
-async fn wait_for_user(shared: &Shared) -> Result<(), StartError> {
-    let file = shared.config.login.first_user_password_file.as_ref();
-    let Some(file) = file.filter(|_| lacks_first_user(&shared.cluster.metadata.image())) else {
+async fn wait_for_user(config: &BrokerConfig, cluster: &Cluster) -> Result<(), StartError> {
+    let file = config.login.first_user_password_file.as_ref();
+    let Some(file) = file.filter(|_| lacks_first_user(&cluster.metadata.image())) else {
         return Ok(());
     };
     let password = read_password(file.clone()).await;
     password.map_err(StartError::FirstUser)?;
     let has_user = |image: &_| !lacks_first_user(image);
-    if !shared.cluster.metadata.wait_for(has_user, WAIT_MAX).await {
+    if !cluster.metadata.wait_for(has_user, WAIT_MAX).await {
         warn!(
             "the cluster has no user yet: the broker that is the controller needs security.first.user.password.file, too"
         );

@@ -84,7 +84,7 @@ pub(super) async fn follow_state(shared: Arc<Shared>, ports: Vec<Bound>) {
             () = shared.draining.cancelled() => break,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        let can_serve = shared.readiness.serves_clients() && knows_leaders(&shared);
+        let can_serve = shared.readiness.serves_clients() && knows_leaders(&shared.cluster);
         if could_serve && !can_serve {
             info!(
                 "closing the ports for applications: this broker is behind, cut off or out of its cluster"

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::refusal;
 use crate::cluster::lease::Lease;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Wait this much longer than the lease, whose end is counted in whole milliseconds.
 const LEASE_STEP: Duration = Duration::from_millis(2);
@@ -91,11 +91,11 @@ struct Ended<P> {
 /// A short lapse of the lease is waited out. The broker mostly goes on leading and keeps the records, so the retry of a
 /// producer without idempotence would store them twice.
 pub(crate) async fn acknowledged<P: Copy>(
-    shared: &Shared,
+    cluster: &Cluster,
     mut waits: Vec<Wait<P>>,
     deadline: Instant,
 ) -> Vec<(P, AckError)> {
-    let lease = &shared.cluster.lease;
+    let lease = &cluster.lease;
     if let Some(last) = watched_first(&waits) {
         let marks = Arc::<DirtyKeys>::default();
         let _watch = last.partition.mark_acknowledgement(&marks, last.when);

@@ -23,6 +23,8 @@ use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
 use crate::controller::{IsAllowed, Mandate};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::readiness::Readiness;
 
 /// Time limit for the controller and its quorum to make a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -93,7 +95,7 @@ where
     if let Some(is_visible) = is_visible {
         let is_applied = |image: &ClusterImage| is_visible(&response, image);
         let catches_up = R::CATCHES_UP && asker == Asker::Client;
-        until_applied(&shared, catches_up, &is_applied).await;
+        until_applied(&shared.readiness, &shared.cluster, catches_up, &is_applied).await;
     }
     Ok(response)
 }
@@ -113,20 +115,21 @@ fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Re
 }
 
 async fn until_applied(
-    shared: &Shared,
+    readiness: &Readiness,
+    cluster: &Cluster,
     catches_up: bool,
     is_visible: &(dyn Fn(&ClusterImage) -> bool + Sync),
 ) {
     // A broker that does not serve clients yet does not wait for the change.
-    if shared.readiness.check_serves_clients().is_err() {
+    if readiness.check_serves_clients().is_err() {
         return;
     }
-    let metadata = &shared.cluster.metadata;
-    let within = shared.cluster.peers.stretched(APPLY_TIMEOUT);
+    let metadata = &cluster.metadata;
+    let within = cluster.peers.stretched(APPLY_TIMEOUT);
     let mut is_applied = metadata.wait_for(is_visible, within).await;
     if is_applied
         && catches_up
-        && let Some(index) = commit_index(shared).await
+        && let Some(index) = commit_index(cluster).await
     {
         is_applied = metadata
             .wait_for(|_| metadata.index() >= index, within)
@@ -140,14 +143,9 @@ async fn until_applied(
 
 /// An index in the metadata log that covers every change that a controller has confirmed to this broker. A heartbeat
 /// names one too, but its answer may wait for the quorum's next round.
-async fn commit_index(shared: &Shared) -> Option<u64> {
+async fn commit_index(cluster: &Cluster) -> Option<u64> {
     let request = DescribeQuorumRequest { reserved: false };
-    match shared
-        .cluster
-        .controller_client
-        .call(request, INDEX_TIMEOUT)
-        .await
-    {
+    match cluster.controller_client.call(request, INDEX_TIMEOUT).await {
         Ok(quorum) => Some(quorum.commit_index),
         Err(refused) => {
             tracing::warn!(

@@ -12,6 +12,8 @@ use highwater_replica::refusal::Refusal;
 
 use crate::cluster::lease;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::security::Security;
 
 /// The circumstances of decisions: one time and one image of the cluster.
 pub(crate) struct Now {
@@ -64,7 +66,7 @@ pub(crate) fn ask<M: Machine>(
         return Err(not_coordinator());
     }
     shared.coordinators.note_request();
-    lend_id::<M, _>(shared, |id| {
+    lend_id::<M, _>(&shared.cluster, &shared.security, |id| {
         let accepted = shard.request(request, &now.at(id));
         let took_id = accepted
             .as_ref()
@@ -75,16 +77,16 @@ pub(crate) fn ask<M: Machine>(
 
 /// Lends a producer id to a decision, if decisions of these coordinators need any. `decide` returns whether it took the id.
 pub(crate) fn lend_id<M: Machine, T>(
-    shared: &Shared,
+    cluster: &Cluster,
+    security: &Security,
     decide: impl FnOnce(Option<ProducerId>) -> (T, bool),
 ) -> T {
     if M::NEEDS_IDS {
-        let owned = |serial: ProducerId| match shared.security.mode {
+        let owned = |serial: ProducerId| match security.mode {
             SecurityMode::Off => serial,
             _ => serial.owned_by(ProducerOwner::TransactionalId),
         };
-        shared
-            .cluster
+        cluster
             .producer_ids
             .lend(|serial| decide(serial.map(owned)))
     } else {

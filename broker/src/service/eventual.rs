@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::resources::spawn::{RequestClass, is_on_worker_pool};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// A result that is there, or will be.
 pub(crate) enum Eventual<T> {
@@ -142,7 +143,7 @@ impl<T: Send + 'static> Eventual<T> {
         let Some(mut outlook) = outlook.filter(|_| !is_on_worker_pool()) else {
             return call(shared);
         };
-        if is_busy(shared, &mut outlook) {
+        if is_busy(&shared.cluster, &mut outlook) {
             let held_bytes = outlook.partitions() * super::fetch::PARTITION_BYTES;
             return Self::offloaded(shared, class, held_bytes, call);
         }
@@ -247,10 +248,13 @@ impl<T: Send + 'static> Pending<T> {
 impl Offload {
     async fn drive<T: Send + 'static>(self, mut work: BoxFuture<'static, T>) -> Option<T> {
         if let Some(mut outlook) = self.outlook {
-            let while_quiet = poll_fn(|context| match is_busy(&self.shared, &mut outlook) {
-                true => Poll::Ready(None),
-                false => work.as_mut().poll(context).map(Some),
-            });
+            let while_quiet =
+                poll_fn(
+                    |context| match is_busy(&self.shared.cluster, &mut outlook) {
+                        true => Poll::Ready(None),
+                        false => work.as_mut().poll(context).map(Some),
+                    },
+                );
             if let Some(result) = while_quiet.await {
                 return Some(result);
             }
@@ -265,8 +269,8 @@ impl Offload {
 }
 
 /// Without the lease, each partition of a consumer gets an error.
-fn is_busy(shared: &Shared, outlook: &mut Outlook) -> bool {
-    outlook.is_busy() || !shared.cluster.lease.is_valid()
+fn is_busy(cluster: &Cluster, outlook: &mut Outlook) -> bool {
+    outlook.is_busy() || !cluster.lease.is_valid()
 }
 
 #[cfg(test)]

@@ -189,7 +189,7 @@ fn read(
     let mut consumer = completion::Consumer::new(&reader, &rights, session);
     let mut topics = Vec::with_capacity(params.topics.len());
     for TopicPartitions { topic, partitions } in params.topics {
-        match authorize(shared, &rights, AclOperation::Read, &topic) {
+        match authorize(&shared.cluster, &rights, AclOperation::Read, &topic) {
             Ok(topic_id) => {
                 consumer.add_readable(topic, topic_id, if has_rack { &partitions } else { &[] });
                 topics.push(FetchTopic {

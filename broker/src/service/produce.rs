@@ -251,8 +251,10 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
             (Err(error), _) => Err(ProduceError::TransactionalIdNotAuthorized(Arc::new(
                 refused.add(error.clone()),
             ))),
-            (Ok(()), Some(rights)) => authorize(shared, rights, AclOperation::Write, &topic)
-                .map_err(|error| ProduceError::Topic(Arc::new(refused.add(error)))),
+            (Ok(()), Some(rights)) => {
+                authorize(&shared.cluster, rights, AclOperation::Write, &topic)
+                    .map_err(|error| ProduceError::Topic(Arc::new(refused.add(error))))
+            }
             (Ok(()), None) => Ok(topic.clone().into_parts().1),
         };
         producing.results.add_topic(topic, partitions.len());
@@ -329,7 +331,7 @@ impl Producing {
         let partition = shared.replicas.leader(key, batches.leader_epoch)?;
         let config = partition.config();
         check_writable(&partition, &config)?;
-        check_lease(shared)?;
+        check_lease(&shared.cluster)?;
         let rules = Rules::of(shared, self, &config, now);
         let quick_check = rules.quick_check(shared, &partition);
         let open = |header: &BatchHeader, batch| {
@@ -345,8 +347,8 @@ impl Producing {
             in_transaction::check(self.transaction.as_mut(), &header)?;
             check_owner(shared, &self.producer.origin, &header)?;
         }
-        check_disk(shared)?;
-        check_storage(shared, &partition)?;
+        check_disk(&shared.config, &shared.replicas)?;
+        check_storage(&shared.cluster, &partition)?;
         Ok(Checked {
             partition,
             rules,

@@ -10,7 +10,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::refusal;
 use crate::access::{MESSAGES_MAX, Rights};
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
 
 /// Partitions of one topic, in the parameters or the result of a call.
@@ -22,7 +22,7 @@ pub(crate) struct TopicPartitions<P> {
 
 /// The id of a topic that the caller may use in this way. The decision is counted and audited.
 pub(super) fn authorize(
-    shared: &Shared,
+    cluster: &Cluster,
     rights: &Rights<'_>,
     operation: AclOperation,
     topic: &TopicRef,
@@ -31,8 +31,7 @@ pub(super) fn authorize(
         TopicRef::Id(id) => rights.check_topic(operation, *id).map(|()| *id),
         TopicRef::Name(name) => {
             rights.check(operation, (ResourceKind::Topic, name))?;
-            let found = shared
-                .cluster
+            let found = cluster
                 .metadata
                 .published()
                 .load()

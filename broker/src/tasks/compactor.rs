@@ -23,8 +23,11 @@ use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use self::passes::{Needs, Passes, Permit};
+use crate::resources::clock::Clock;
 use crate::resources::disk_space::Writers;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
+use crate::telemetry::metrics::Metrics;
 
 mod passes;
 
@@ -310,7 +313,15 @@ impl Worker {
         }
         let began = Instant::now();
         // The same records are compacted everywhere. If they caused a panic that ended the process, no broker would stay up.
-        let report = contain(|| pass(shared, &self.passes, job));
+        let report = contain(|| {
+            pass(
+                &shared.clock,
+                &shared.metrics,
+                &shared.replicas,
+                &self.passes,
+                job,
+            )
+        });
         let report = report.map_err(|Panicked| "the work panicked".to_owned());
         let report = report.and_then(|done| done.map_err(|error| error.to_string()));
         let mut report = match report {
@@ -384,7 +395,9 @@ fn measure(partition: &Partition, now: ExpiryTime) -> Result<Option<Dirt>, Stora
 /// Makes a pass over a log. `None` if there was nothing to do, or if the pass ended early: then the log has what was
 /// compacted until then.
 fn pass(
-    shared: &Shared,
+    clock: &Clock,
+    metrics: &Metrics,
+    replicas: &Replicas,
     passes: &Passes,
     job: &Job<'_>,
 ) -> Result<Option<CompactionReport>, StorageError> {
@@ -392,9 +405,9 @@ fn pass(
     let step_bytes = (passes.rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
     let memory_bytes = job.permit.needs.memory_bytes;
     let begun = if reclaims {
-        partition.log().begin_reclaim(shared.clock.stamp())?
+        partition.log().begin_reclaim(clock.stamp())?
     } else {
-        partition.begin_compaction(shared.clock.expiry(), memory_bytes)?
+        partition.begin_compaction(clock.expiry(), memory_bytes)?
     };
     let Some(mut compaction) = begun else {
         return Ok(None);
@@ -402,13 +415,13 @@ fn pass(
     let mut before = CompactionReport::default();
     loop {
         let began = Instant::now();
-        let step = compaction.step(step_bytes, shared.clock.stamp())?;
+        let step = compaction.step(step_bytes, clock.stamp())?;
         let (CompactionStep::Working(report) | CompactionStep::Done(report)) = step else {
             return Ok(None);
         };
         let read = report.read_bytes - before.read_bytes;
         let written = report.written_bytes - before.written_bytes;
-        shared.metrics.compaction().worked(read, written);
+        metrics.compaction().worked(read, written);
         if let CompactionStep::Done(report) = step {
             return Ok(Some(report));
         }
@@ -416,7 +429,7 @@ fn pass(
         let next_step = passes.charge(read + written, began);
         let is_pointless = !reclaims
             && (!partition.config().cleanup_policy.compacts()
-                || shared.replicas.disk.writers() == Writers::Nobody);
+                || replicas.disk.writers() == Writers::Nobody);
         if passes.is_stopped_before(next_step) || is_pointless {
             return Ok(None);
         }

@@ -169,7 +169,9 @@ fn tick<M: Machine>(shared: &Shared, shards: &[Arc<Shard<M>>]) {
         if shared.cluster.lease.is_valid() && shard.set_retentions(retentions) {
             // For each shard anew: one that has decided with newer metadata in the meantime would ignore deletions of topics.
             let now = Now::of(shared);
-            lend_id::<M, _>(shared, |id| ((), shard.tick(&now.at(id))));
+            lend_id::<M, _>(&shared.cluster, &shared.security, |id| {
+                ((), shard.tick(&now.at(id)))
+            });
         } else if shared.cluster.lease.loss().is_some() {
             shard.pause();
         }

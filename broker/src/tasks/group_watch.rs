@@ -14,8 +14,12 @@ use highwater_replica::key::Key;
 use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::resources::clock::Clock;
 use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
+use crate::shared::replicas::Replicas;
 use crate::telemetry::lag::{
     Commit, GroupLag, GroupLags, KnownRecords, LAGS_MAX, Lag, committed, uncommitted,
 };
@@ -93,16 +97,16 @@ struct Chosen {
     left_out: u64,
 }
 
-fn choose(shared: &Shared) -> Chosen {
-    let shards = shared.coordinators.groups().all();
+fn choose(clock: &Clock, cluster: &Cluster, coordinators: &Coordinators) -> Chosen {
+    let shards = coordinators.groups().all();
     let mut uses: Vec<(_, GroupUse)> = Vec::new();
     for shard in &shards {
         shard.look(|groups| uses.extend(groups.uses().map(|group| (shard, group))));
     }
     uses.sort_by_key(|(_, group)| rank(group));
     let (mut chosen, mut room) = (Chosen::default(), LAGS_MAX);
-    let now = shared.clock.stamp().millis();
-    let image = shared.cluster.metadata.image();
+    let now = clock.stamp().millis();
+    let image = cluster.metadata.image();
     let mut measured = Vec::new();
     for (shard, group) in uses {
         let id = group.group_id;
@@ -144,10 +148,10 @@ fn choose(shared: &Shared) -> Chosen {
 
 /// Whether a look-up in a topic can find something else although its partition has the same start and leader: compaction removes
 /// records, and while the store is down, the age of a record in the tier is an estimate.
-fn may_change(shared: &Shared, topic: TopicId) -> bool {
-    let image = shared.cluster.metadata.image();
+fn may_change(cluster: &Cluster, replicas: &Replicas, topic: TopicId) -> bool {
+    let image = cluster.metadata.image();
     image.topic_by_id(topic).is_none_or(|topic| {
-        let config = shared.replicas.topic_settings().in_force(&topic.configs);
+        let config = replicas.topic_settings().in_force(&topic.configs);
         config.cleanup_policy.compacts() || topic.was_tiered()
     })
 }
@@ -162,7 +166,7 @@ async fn measure(
     let starts = client.list_offsets(&asked).await;
     let starts = asked.iter().map(|(key, _)| *key).zip(starts);
     known.review(starts, shared.clock.stamp(), |topic| {
-        may_change(shared, topic)
+        may_change(&shared.cluster, &shared.replicas, topic)
     });
     client.lags_knowing(origins, known).await
 }
@@ -172,7 +176,7 @@ async fn look(shared: &Shared, client: &ClusterClient, known: &mut KnownRecords)
     if !shared.cluster.lease.is_valid() {
         return GroupLags::default();
     }
-    let chosen = choose(shared);
+    let chosen = choose(&shared.clock, &shared.cluster, &shared.coordinators);
     let measuring = measure(shared, client, &chosen.origins, known);
     let (found, (queues, queues_left_out)) = tokio::join!(measuring, queues::look(shared, client));
     let image = client.image();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use highwater_cluster::cluster_time::PAUSE_MS;
-use highwater_config::Tiered;
+use highwater_config::{BrokerConfig, Tiered};
 use highwater_protocol::ids::Offset;
 use highwater_replica::partition::Partition;
 use highwater_storage::data_dir::ballast;
@@ -17,13 +17,16 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use tracing::{error, info, warn};
 
 use crate::cluster::lease;
+use crate::resources::clock::Clock;
 use crate::resources::disk_space::{Writers, usable_blocks};
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 use crate::tasks::disk_reports::DiskReports;
 use crate::tasks::retention_holds;
 use crate::tasks::setting_differences::Differences;
-use crate::telemetry::metrics::FetchSessionUsage;
+use crate::telemetry::metrics::{FetchSessionUsage, Metrics};
 
 /// Interval at which free disk space is measured.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,11 +54,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     error!(%error, "the free space was not measured");
                 }
                 reports.on_measured(&shared).await;
-                expire_fetch_sessions(&shared);
+                expire_fetch_sessions(&shared.metrics, &shared.replicas);
                 differences.log_changes(&shared);
                 if !has_judged_clock && shared.cluster.lease.is_valid() {
                     has_judged_clock = true;
-                    warn_if_logs_have_expired(&shared);
+                    warn_if_logs_have_expired(&shared.clock, &shared.replicas);
                 }
                 // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
                 // appends get the freed pages, before a virtual machine gives them back to its host.
@@ -85,8 +88,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// A clock that is wrong from the start makes no step. This is all that shows it, while there is still time to correct it.
-fn warn_if_logs_have_expired(shared: &Shared) {
-    let now = shared.clock.stamp();
+fn warn_if_logs_have_expired(clock: &Clock, replicas: &Replicas) {
+    let now = clock.stamp();
     let has_expired = |partition: &&Arc<Partition>| {
         let log = partition.log();
         // A shorter retention has run out before anybody could act.
@@ -98,8 +101,7 @@ fn warn_if_logs_have_expired(shared: &Shared) {
         let times = newest_ms.zip(kept_ms);
         times.is_some_and(|(newest, kept)| now.millis().saturating_sub(newest) > kept)
     };
-    let partitions = shared
-        .replicas
+    let partitions = replicas
         .partitions
         .online()
         .iter()
@@ -125,17 +127,14 @@ async fn retain_all(shared: &Arc<Shared>) {
 }
 
 /// Ends the idle fetch sessions of consumers, and updates their gauges.
-fn expire_fetch_sessions(shared: &Shared) {
-    shared.replicas.consumer_sessions.expire(lease::now());
-    let (count, size) = shared.replicas.consumer_sessions.usage();
-    shared
-        .metrics
-        .kafka()
-        .set_fetch_sessions(FetchSessionUsage {
-            sessions: count as u64,
-            partitions: size.partitions as u64,
-            bytes: size.bytes as u64,
-        });
+fn expire_fetch_sessions(metrics: &Metrics, replicas: &Replicas) {
+    replicas.consumer_sessions.expire(lease::now());
+    let (count, size) = replicas.consumer_sessions.usage();
+    metrics.kafka().set_fetch_sessions(FetchSessionUsage {
+        sessions: count as u64,
+        partitions: size.partitions as u64,
+        bytes: size.bytes as u64,
+    });
 }
 
 /// Applies a retention to all partitions, on a thread that may block.
@@ -144,36 +143,35 @@ async fn retain(
     apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError> + Send + 'static,
 ) {
     let shared = Arc::clone(shared);
-    if let Err(error) = spawn::blocking(move || apply_retention(&shared, apply)).await {
+    if let Err(error) =
+        spawn::blocking(move || apply_retention(&shared.cluster, &shared.replicas, apply)).await
+    {
         error!(%error, "retention failed");
     }
 }
 
 /// The log of a compacted topic replaces its copy in the store, so a restored, shorter retention must not cut it. The keepers
 /// hold back the retention of other tiered topics.
-fn retention_waits(shared: &Shared, partition: &Partition) -> bool {
+fn retention_waits(replicas: &Replicas, partition: &Partition) -> bool {
     let config = partition.config();
     config.tiered != Tiered::Off
         && config.cleanup_policy.compacts()
         && config.cleanup_policy.deletes()
-        && !shared
-            .replicas
-            .tier
-            .any_host
-            .may_expire(partition.topic_id())
+        && !replicas.tier.any_host.may_expire(partition.topic_id())
 }
 
 /// Deletes records that are past their retention. Not without a lease: a broker without contact to
 /// the controller may not know that the retention was extended. It appends no new records either.
 fn apply_retention(
-    shared: &Shared,
+    cluster: &Cluster,
+    replicas: &Replicas,
     apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError>,
 ) {
-    if !shared.cluster.lease.is_valid() {
+    if !cluster.lease.is_valid() {
         return;
     }
-    for partition in shared.replicas.partitions.online() {
-        if retention_waits(shared, &partition) {
+    for partition in replicas.partitions.online() {
+        if retention_waits(replicas, &partition) {
             continue;
         }
         let start = partition.log().log_start();
@@ -196,8 +194,8 @@ fn apply_retention(
 }
 
 /// The free and the total bytes of the disk.
-fn measure_space(shared: &Shared) -> rustix::io::Result<[u64; 2]> {
-    let space = rustix::fs::statvfs(&*reach(&shared.config.data_dir))?;
+fn measure_space(config: &BrokerConfig) -> rustix::io::Result<[u64; 2]> {
+    let space = rustix::fs::statvfs(&*reach(&config.data_dir))?;
     let usable = usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail);
     Ok([space.f_bavail, usable].map(|count| count.saturating_mul(space.f_frsize)))
 }
@@ -205,14 +203,14 @@ fn measure_space(shared: &Shared) -> rustix::io::Result<[u64; 2]> {
 /// Measures the free disk space, and stops appends if it is low even without the space that was allocated ahead.
 pub(crate) fn check_space(shared: &Shared) {
     let limit = shared.config.storage.min_free_bytes;
-    let mut space = measure_space(shared);
+    let mut space = measure_space(&shared.config);
     if let Ok([free, _]) = space
         && shared
             .replicas
             .engine
             .fit_to_room(free.saturating_sub(limit))
     {
-        space = measure_space(shared);
+        space = measure_space(&shared.config);
     }
     let [free, total] = match space {
         Ok(space) => space,

@@ -21,6 +21,8 @@ use crate::api::queues::{ask_broker, reminders};
 use crate::service::cluster_client::ClusterClient;
 use crate::service::decisions::Now;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
 
 /// Pause between two rounds.
 const EVERY: Duration = Duration::from_secs(5);
@@ -88,7 +90,7 @@ impl Rounds {
     async fn go_on(&mut self, shared: &Shared, client: &ClusterClient) -> bool {
         if self.after.is_none() {
             // Taken before the look at the queues, so that no change is missed.
-            let settled = settled(shared);
+            let settled = settled(&shared.cluster, &shared.coordinators);
             if let Some(calm) = &mut self.calm
                 && settled.as_ref() == Some(&calm.settled)
                 && !calm.finds_expired(client).await
@@ -105,7 +107,7 @@ impl Rounds {
         let last_of_full_round = chosen.get(PARTITIONS_MAX - 1);
         self.after = last_of_full_round.map(|(queue, one)| (queue.clone(), one.at));
         self.calm = self.calm.take().and_then(|calm| calm.with(&chosen));
-        load_where_needed(shared, client, chosen).await;
+        load_where_needed(&shared.coordinators, client, chosen).await;
         true
     }
 }
@@ -123,14 +125,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// `None` while a queue is in use.
-fn settled(shared: &Shared) -> Option<Settled> {
+fn settled(cluster: &Cluster, coordinators: &Coordinators) -> Option<Settled> {
     let mut numbers = Vec::new();
-    for shard in shared.coordinators.groups().all() {
+    for shard in coordinators.groups().all() {
         if let Some(number) = shard.look(|groups| groups.queues().settled()) {
             numbers.push((shard.partition().key(), shard.epoch(), number?));
         }
     }
-    Some((shared.cluster.metadata.index(), numbers))
+    Some((cluster.metadata.index(), numbers))
 }
 
 /// The partitions of the next round, each with the name of its queue.
@@ -165,7 +167,7 @@ fn choose(shared: &Shared, after: Option<&Cursor>) -> Vec<(String, QueuePartitio
 }
 
 async fn load_where_needed(
-    shared: &Shared,
+    coordinators: &Coordinators,
     client: &ClusterClient,
     chosen: Vec<(String, QueuePartitionDescription)>,
 ) {
@@ -188,17 +190,17 @@ async fn load_where_needed(
     }
     let mut asking = Vec::new();
     for (leader, loads) in by_leader {
-        asking.push(ask_to_load(shared, leader, loads));
+        asking.push(ask_to_load(coordinators, leader, loads));
     }
     join_all(asking).await;
 }
 
 /// Sends one request at a time, and none after a failure. It uses the network even for this broker: a queue's errands stay on
 /// the thread that has opened it, which must not be that of the coordinators.
-async fn ask_to_load(shared: &Shared, leader: NodeId, loads: Loads) {
+async fn ask_to_load(coordinators: &Coordinators, leader: NodeId, loads: Loads) {
     for (queue, partitions) in loads {
         let request = reminders::request(&queue, partitions);
-        if let Err(refusal) = ask_broker(shared, leader, &request).await {
+        if let Err(refusal) = ask_broker(coordinators, leader, &request).await {
             debug!(%leader, reason = refusal.message, "a queue without workers was not loaded");
             return;
         }

@@ -19,6 +19,8 @@ use crate::api::write_markers;
 use crate::cluster::lease;
 use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
 
 /// Time limit for a response, above the time for which a leader waits until markers are committed.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
@@ -74,12 +76,12 @@ async fn deliver(shared: Arc<Shared>, delivery: Delivery) -> (Delivery, Delivere
         let response = write_markers(&shared, &delivery.request).await;
         return (delivery, Delivered::Answered(response));
     }
-    let delivered = send(&shared, &delivery).await;
+    let delivered = send(&shared.cluster, &shared.coordinators, &delivery).await;
     (delivery, delivered)
 }
 
-async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
-    let Ok(peers) = shared.coordinators.peers() else {
+async fn send(cluster: &Cluster, coordinators: &Coordinators, delivery: &Delivery) -> Delivered {
+    let Ok(peers) = coordinators.peers() else {
         return Delivered::Refused;
     };
     let timeout = peers.stretched(ANSWER_MAX);
@@ -87,7 +89,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
     let connection = tokio::select! {
         biased;
         connection = peers.connection(delivery.to, Api::WriteMarkers, timeout) => connection,
-        () = shared.cluster.metadata.until(leads_none) => return Delivered::Refused,
+        () = cluster.metadata.until(leads_none) => return Delivered::Refused,
     };
     let Ok(connection) = connection else {
         return Delivered::Refused;
@@ -96,7 +98,7 @@ async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
         biased;
         answer = connection.call(&delivery.request, timeout) => answer,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
-        () = shared.cluster.metadata.until(leads_none) => return Delivered::Unknown,
+        () = cluster.metadata.until(leads_none) => return Delivered::Unknown,
     };
     match answer {
         Ok(response) => Delivered::Answered(response),

@@ -10,6 +10,7 @@ use crate::cluster::queue_holds::gather;
 use crate::resources::disk_space::Writers;
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Asks the coordinators, unless no partition has a use for their answers.
 pub(super) async fn refresh(shared: Arc<Shared>) {
@@ -30,15 +31,15 @@ pub(super) async fn refresh(shared: Arc<Shared>) {
             ),
         }
     }
-    if let Err(error) = spawn::blocking(move || apply(&shared, holds.as_ref())).await {
+    if let Err(error) = spawn::blocking(move || apply(&shared.replicas, holds.as_ref())).await {
         error!(%error, "retention was not told what queues need");
     }
 }
 
 /// Without `holds`, queues may need everything.
-fn apply(shared: &Shared, holds: Option<&Holds>) {
-    let is_disk_full = shared.replicas.disk.writers() < Writers::All;
-    for partition in shared.replicas.partitions.online() {
+fn apply(replicas: &Replicas, holds: Option<&Holds>) {
+    let is_disk_full = replicas.disk.writers() < Writers::All;
+    for partition in replicas.partitions.online() {
         let first = match holds {
             // A tiered log makes room by eviction.
             _ if is_disk_full && !partition.uses_tier() => Offset::MAX,

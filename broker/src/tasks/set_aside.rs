@@ -19,6 +19,8 @@ use crate::cluster::identity::BEFORE_REJOIN;
 use crate::resources::spawn;
 use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// Time for a person to look at the files that a rejoin has replaced. They have the keys of passwords, and can have records.
 const REJOIN_FILES_KEPT_S: i64 = 24 * 3600;
@@ -60,11 +62,13 @@ async fn expire_logs(shared: &Arc<Shared>, starts: HashMap<Key, Offset>) -> Vec<
     let work = move || {
         let moved = RefCell::new(Vec::new());
         let start_of = |topic, partition| {
-            deleted_before(&shared, topic, partition).unwrap_or_else(|| {
-                let key = (topic, partition);
-                moved.borrow_mut().push(key);
-                starts.get(&key).copied().unwrap_or(Offset::ZERO)
-            })
+            deleted_before(&shared.cluster, &shared.replicas, topic, partition).unwrap_or_else(
+                || {
+                    let key = (topic, partition);
+                    moved.borrow_mut().push(key);
+                    starts.get(&key).copied().unwrap_or(Offset::ZERO)
+                },
+            )
         };
         if let Err(error) = shared.replicas.engine.expire_set_aside(&start_of) {
             warn!(%error, "a log that was set aside keeps deleted records; the next check of retention tries again");
@@ -82,19 +86,24 @@ async fn expire_logs(shared: &Arc<Shared>, starts: HashMap<Key, Offset>) -> Vec<
 
 /// The offset before which a partition is known to have deleted its records. Those in the tier are not deleted.
 /// `None` if only other brokers have the partition.
-fn deleted_before(shared: &Shared, topic: TopicId, partition: PartitionId) -> Option<Offset> {
-    let image = shared.cluster.metadata.image();
+fn deleted_before(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    topic: TopicId,
+    partition: PartitionId,
+) -> Option<Offset> {
+    let image = cluster.metadata.image();
     if image.was_deleted(topic) {
         return Some(Offset::MAX);
     }
     let placed = image
         .topic_by_id(topic)
         .and_then(|one| one.partition(partition));
-    if placed.is_some_and(|placed| !placed.replicas.contains(&shared.cluster.node_id)) {
+    if placed.is_some_and(|placed| !placed.replicas.contains(&cluster.node_id)) {
         return None;
     }
     // A suspect log may start late only because the disk has lost its first segments.
-    let held = shared.replicas.partitions.online_one((topic, partition));
+    let held = replicas.partitions.online_one((topic, partition));
     let held = held.filter(|held| !held.is_offline() && !held.log().is_suspect());
     Some(held.map_or(Offset::ZERO, |held| held.log_start()))
 }

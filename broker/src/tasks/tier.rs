@@ -25,6 +25,9 @@ use tracing::{error, info, warn};
 
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
+use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 
 /// Time limit for the controller's response.
@@ -44,8 +47,10 @@ pub(crate) async fn save_before_stop(shared: &Shared) {
         return;
     }
     let both = async {
-        let (topics, registry) =
-            tokio::join!(catalog::save_changes(shared), tier.schemas_demand.ask());
+        let (topics, registry) = tokio::join!(
+            catalog::save_changes(&shared.cluster, &shared.replicas),
+            tier.schemas_demand.ask()
+        );
         topics.and(registry)
     };
     let reason = match tokio::time::timeout(LAST_SAVE_MAX.min(config.shutdown_timeout), both).await
@@ -59,7 +64,10 @@ pub(crate) async fn save_before_stop(shared: &Shared) {
 
 /// Runs until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    tokio::join!(start_when_needed(&shared), send_commits(&shared));
+    tokio::join!(
+        start_when_needed(&shared),
+        send_commits(&shared.cluster, &shared.membership, &shared.replicas)
+    );
 }
 
 /// Visits only the topics that have changed since the last call. Otherwise creating topics would be quadratic.
@@ -107,11 +115,11 @@ async fn start_when_needed(shared: &Arc<Shared>) {
     info!(store, "tiered storage started");
 }
 
-async fn send_commits(shared: &Shared) {
+async fn send_commits(cluster: &Cluster, membership: &Membership, replicas: &Replicas) {
     loop {
-        let batch = shared.replicas.tier.any_host.commits.next_batch().await;
+        let batch = replicas.tier.any_host.commits.next_batch().await;
         let commits = batch.iter().map(|one| one.commit.clone()).collect();
-        let response = tell_controller(shared, commits, Vec::new()).await;
+        let response = tell_controller(cluster, membership, commits, Vec::new()).await;
         for (index, waiting) in batch.into_iter().enumerate() {
             let outcome = match response
                 .as_ref()
@@ -135,21 +143,18 @@ async fn send_commits(shared: &Shared) {
 }
 
 async fn tell_controller(
-    shared: &Shared,
+    cluster: &Cluster,
+    membership: &Membership,
     commits: Vec<TierCommit>,
     purged: Vec<TopicId>,
 ) -> Result<CommitTierResponse, Refusal> {
     let request = CommitTierRequest {
-        node_id: shared.cluster.node_id,
-        broker_epoch: shared.membership.broker_epoch(),
+        node_id: cluster.node_id,
+        broker_epoch: membership.broker_epoch(),
         commits,
         purged,
     };
-    shared
-        .cluster
-        .controller_client
-        .call(request, ANSWER_MAX)
-        .await
+    cluster.controller_client.call(request, ANSWER_MAX).await
 }
 
 #[cfg(test)]

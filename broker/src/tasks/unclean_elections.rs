@@ -19,9 +19,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use crate::resources::clock::Clock;
 use crate::service::cluster_client::ClusterClient;
 use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 
 /// Consumers wait for new leaders and coordinators too, so these are tried often for some time after a change of the metadata.
 const SOON: Duration = Duration::from_millis(20);
@@ -37,28 +39,29 @@ type Elections = BTreeMap<TopicPartition, UncleanElection>;
 pub(crate) async fn run(shared: Arc<Shared>, last_known: Arc<ClusterImage>) {
     let (seen, changed) = (Mutex::new(Elections::new()), Notify::new());
     tokio::join!(
-        watch(&shared, last_known, &seen, &changed),
+        watch(&shared.clock, &shared.cluster, last_known, &seen, &changed),
         lower_all(&shared, &seen, &changed)
     );
 }
 
 /// Waits for nothing but the metadata, which shows an election only for a short time.
 async fn watch(
-    shared: &Shared,
+    clock: &Clock,
+    cluster: &Cluster,
     last_known: Arc<ClusterImage>,
     seen: &Mutex<Elections>,
     changed: &Notify,
 ) {
-    let mut published = shared.cluster.metadata.watch();
-    let mut before = shared.cluster.metadata.image();
+    let mut published = cluster.metadata.watch();
+    let mut before = cluster.metadata.image();
     // The recoveries that go on, and the elections while this broker was away. Its groups may have had no coordinator since.
     for earlier in [Arc::default(), last_known] {
-        let found = UncleanElection::between(&earlier, &before, shared.clock.stamp(), false);
+        let found = UncleanElection::between(&earlier, &before, clock.stamp(), false);
         seen.lock().extend(found);
     }
     loop {
-        let image = shared.cluster.metadata.image();
-        let (now, is_recent) = (shared.clock.stamp(), shared.cluster.lease.is_valid());
+        let image = cluster.metadata.image();
+        let (now, is_recent) = (clock.stamp(), cluster.lease.is_valid());
         let found = UncleanElection::between(&before, &image, now, is_recent);
         seen.lock().extend(found);
         changed.notify_one();

@@ -280,7 +280,8 @@ async fn describe_queue_on_an_inter_broker_connection_requires_the_broker_princi
     let answer = dispatch(world.shared(), &mut link, frame(&describe), Instant::now());
     let refused = decoded::<m::DescribeQueueRequest>(awaited(answer).await);
     assert_eq!(refused.unwrap_err().0, ErrorCode::NotAuthorized);
-    let described = crate::api::queues::ask_broker(world.shared(), me, &describe).await;
+    let described =
+        crate::api::queues::ask_broker(&world.shared().coordinators, me, &describe).await;
     assert_eq!(described.unwrap().topics.len(), 1);
     world.broker.shutdown().await.unwrap();
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::{BodyDataStream, HttpBody};
 use futures_util::StreamExt;
+use highwater_config::BrokerConfig;
 use highwater_protocol::messages::QuotaLimit;
 use highwater_schemas::rest::Failure;
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ use crate::net::pace::{Direction, Pace};
 use crate::resources::admission::{Budget, FREE_BYTES, Reservation};
 use crate::resources::quotas::Payers;
 use crate::shared::Shared;
+use crate::telemetry::metrics::Metrics;
 
 /// The client name under which quotas know these connections.
 const CLIENT_NAME: &str = "http";
@@ -73,12 +75,12 @@ impl Session {
         wait_max: Duration,
     ) -> Result<(String, Reservation), Failure> {
         let announced = HttpBody::size_hint(body).lower();
-        check_size(shared, announced)?;
+        check_size(&shared.config, announced)?;
         let announced = announced as usize;
         let (budget, share) = self.gateway.memory(shared);
         let mut memory = Reservation::empty(share);
         let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
-        wait_for_turn(shared, &payers, announced, wait_as_new, wait_max).await?;
+        wait_for_turn(&shared.metrics, &payers, announced, wait_as_new, wait_max).await?;
         let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
         let mut pace = Pace::new(Direction::Sending);
         loop {
@@ -95,7 +97,7 @@ impl Session {
                 payers.charge(QuotaLimit::ProduceBytes, part.len());
             }
             let size = bytes.len() + part.len();
-            check_size(shared, size as u64)?;
+            check_size(&shared.config, size as u64)?;
             let arrived = Instant::now();
             // Only what has arrived counts, so that idle uploads keep nobody out.
             budget.reserve(&mut memory, memory_for(size)).await;
@@ -157,7 +159,7 @@ fn check_pace(
 
 /// Charges a request, and holds it back. One that would outwait its client is refused, and costs nothing.
 async fn wait_for_turn(
-    shared: &Shared,
+    metrics: &Metrics,
     payers: &Payers,
     bytes: usize,
     wait_as_new: Duration,
@@ -173,7 +175,7 @@ async fn wait_for_turn(
         );
         payers.refund(QuotaLimit::Requests, 1);
         payers.refund(QuotaLimit::ProduceBytes, bytes);
-        shared.metrics.access().quota_refused();
+        metrics.access().quota_refused();
         let message = format!(
             "a quota allows the next request in {} s; `highwater quota list` shows the quotas",
             wait.as_secs() + 1
@@ -181,19 +183,16 @@ async fn wait_for_turn(
         return Err(Failure::new(codes::OVER_QUOTA, message));
     }
     if !wait.is_zero() {
-        shared.metrics.access().quota_delayed();
+        metrics.access().quota_delayed();
         tokio::time::sleep(wait).await;
     }
     Ok(())
 }
 
 /// The records must also fit into a frame to their leader.
-fn check_size(shared: &Shared, bytes: u64) -> Result<(), Failure> {
-    let own = (
-        shared.config.http.request_bytes_max,
-        "http.request.bytes.max",
-    );
-    let of_frame = u64::from(shared.config.network.batch_bytes_max());
+fn check_size(config: &BrokerConfig, bytes: u64) -> Result<(), Failure> {
+    let own = (config.http.request_bytes_max, "http.request.bytes.max");
+    let of_frame = u64::from(config.network.batch_bytes_max());
     let (limit, setting) = own.min((of_frame, "network.frame.bytes.max"));
     if bytes <= limit {
         return Ok(());

@@ -11,6 +11,7 @@ use highwater_protocol::messages::{
 
 use super::{inspect, scrape};
 use crate::shared::Shared;
+use crate::shared::security::Security;
 use crate::telemetry::load::Sources;
 use crate::telemetry::metrics::{Scrape, process};
 
@@ -41,10 +42,9 @@ fn sources(shared: &Shared) -> Sources<'_> {
 }
 
 pub(crate) fn step(shared: &Shared, end: Timestamp) {
-    shared
-        .telemetry
-        .load
-        .step(sources(shared), end, || scrape::counters(shared));
+    shared.telemetry.load.step(sources(shared), end, || {
+        scrape::counters(&shared.cluster, &shared.replicas)
+    });
 }
 
 /// Answers a request, with all topics that it asks for: the caller removes those that the client may not see.
@@ -63,7 +63,7 @@ pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> Descri
         security_mode: shared.security.mode.as_str().to_owned(),
         listeners: shared.membership.listeners.clone(),
         is_loopback: load.is_loopback,
-        certificates: certificates(shared),
+        certificates: certificates(&shared.security),
         disk_total_bytes: shared.replicas.disk.total_bytes(),
         disk_free_bytes_min: shared.config.storage.min_free_bytes,
         open_files: process::open_fds(),
@@ -84,8 +84,8 @@ pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> Descri
     }
 }
 
-fn certificates(shared: &Shared) -> Vec<CertificateExpiry> {
-    let Some(certificates) = &shared.security.certificates else {
+fn certificates(security: &Security) -> Vec<CertificateExpiry> {
+    let Some(certificates) = &security.certificates else {
         return Vec::new();
     };
     let set = certificates.in_force();

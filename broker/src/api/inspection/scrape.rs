@@ -13,7 +13,12 @@ use highwater_coordinator::transactions::Transactions;
 use highwater_replica::partition::Partition;
 use highwater_storage::SYNC_LATENCY_BOUNDS_US;
 
+use crate::resources::clock::Clock;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
+use crate::shared::membership::Membership;
+use crate::shared::replicas::Replicas;
 use crate::telemetry::metrics::{
     ClusterScrape, CompactionScrape, CoordinatorScrape, DurationBuckets, GroupScrape, HealthScrape,
     PartitionScrape, PeerScrape, Scrape, StorageScrape, TierScrape, TransactionScrape,
@@ -21,11 +26,11 @@ use crate::telemetry::metrics::{
 };
 
 /// Only the part of the state that has counters.
-pub(crate) fn counters(shared: &Shared) -> Scrape {
+pub(crate) fn counters(cluster: &Cluster, replicas: &Replicas) -> Scrape {
     Scrape {
-        storage: Some(storage(shared)),
+        storage: Some(storage(cluster, replicas)),
         tier: TierScrape {
-            counts: shared.replicas.tier.any_host.store.counts(),
+            counts: replicas.tier.any_host.store.counts(),
             ..TierScrape::default()
         },
         ..Scrape::default()
@@ -54,7 +59,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
             durable_end: log.durable_end().get(),
             size_bytes: log.size_bytes(),
             segments: log.segment_count() as u64,
-            unstable: unstable(shared, partition),
+            unstable: unstable(&shared.clock, partition),
         }
     });
     Scrape {
@@ -79,39 +84,39 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         log_level_is_temporary: crate::telemetry::log_level::temporary().is_some(),
         clock_seconds: shared.clock.of_machine().millis() as f64 / 1000.0,
         expiry_is_suspended: shared.clock.expiry().is_suspended(),
-        storage: Some(storage(shared)),
-        cluster: Some(cluster(shared, &online)),
+        storage: Some(storage(&shared.cluster, &shared.replicas)),
+        cluster: Some(cluster(&shared.cluster, &shared.membership, &online)),
         coordinators: vec![
             coordinators("group", shared.coordinators.groups()),
             coordinators("transaction", shared.coordinators.transactions()),
             coordinators("schema", shared.coordinators.schemas()),
         ],
-        groups: groups(shared),
-        compaction: compaction(shared, &online),
-        transactions: transactions(shared),
-        schemas: schemas(shared).unwrap_or_default(),
+        groups: groups(&shared.coordinators),
+        compaction: compaction(&shared.clock, &online),
+        transactions: transactions(&shared.clock, &shared.coordinators),
+        schemas: schemas(&shared.coordinators).unwrap_or_default(),
     }
 }
 
-fn schemas(shared: &Shared) -> Option<[u64; 3]> {
-    let shards = shared.coordinators.schemas().all();
+fn schemas(coordinators: &Coordinators) -> Option<[u64; 3]> {
+    let shards = coordinators.schemas().all();
     let counts = shards.first()?.look(Schemas::counts)?;
     Some([counts.subjects, counts.schemas, counts.bytes].map(|count| count as u64))
 }
 
-fn groups(shared: &Shared) -> GroupScrape {
-    let shards = shared.coordinators.groups().all();
+fn groups(coordinators: &Coordinators) -> GroupScrape {
+    let shards = coordinators.groups().all();
     let gauges = shards.iter().filter_map(|shard| shard.look(Groups::gauges));
     GroupScrape {
         groups: gauges.flat_map(|gauges| gauges.groups).collect(),
-        lags: shared.coordinators.lags.get().unwrap_or_default(),
+        lags: coordinators.lags.get().unwrap_or_default(),
     }
 }
 
-fn transactions(shared: &Shared) -> TransactionScrape {
+fn transactions(clock: &Clock, coordinators: &Coordinators) -> TransactionScrape {
     let mut scrape = TransactionScrape::default();
-    let now = shared.clock.stamp().millis();
-    for shard in shared.coordinators.transactions().all() {
+    let now = clock.stamp().millis();
+    for shard in coordinators.transactions().all() {
         let Some(gauges) = shard.look(Transactions::gauges) else {
             continue;
         };
@@ -124,9 +129,9 @@ fn transactions(shared: &Shared) -> TransactionScrape {
     scrape
 }
 
-fn unstable(shared: &Shared, partition: &Partition) -> Option<UnstableScrape> {
+fn unstable(clock: &Clock, partition: &Partition) -> Option<UnstableScrape> {
     let began = partition.log().oldest_transaction()?;
-    let age_ms = shared.clock.stamp().millis().saturating_sub(began.millis());
+    let age_ms = clock.stamp().millis().saturating_sub(began.millis());
     let last_stable = partition.last_stable();
     Some(UnstableScrape {
         records: partition.high_watermark().records_since(last_stable),
@@ -134,12 +139,12 @@ fn unstable(shared: &Shared, partition: &Partition) -> Option<UnstableScrape> {
     })
 }
 
-fn compaction(shared: &Shared, online: &[Arc<Partition>]) -> Vec<CompactionScrape> {
+fn compaction(clock: &Clock, online: &[Arc<Partition>]) -> Vec<CompactionScrape> {
     // Measuring a log dates those of its segments whose time is not known.
-    if !shared.clock.is_checked() {
+    if !clock.is_checked() {
         return Vec::new();
     }
-    let now = shared.clock.expiry();
+    let now = clock.expiry();
     let mut topics: BTreeMap<_, CompactionScrape> = BTreeMap::new();
     for partition in online {
         let Some(dirt) = partition.dirt(now) else {
@@ -184,10 +189,10 @@ fn coordinators<M: Machine>(kind: &'static str, shards: &Shards<M>) -> Coordinat
     scrape
 }
 
-fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
-    let me = shared.cluster.node_id;
-    let image = shared.cluster.metadata.image();
-    let (voters, _) = shared.cluster.quorum.members();
+fn cluster(cluster: &Cluster, membership: &Membership, online: &[Arc<Partition>]) -> ClusterScrape {
+    let me = cluster.node_id;
+    let image = cluster.metadata.image();
+    let (voters, _) = cluster.quorum.members();
     let mut lags: BTreeMap<_, u64> = BTreeMap::new();
     for (node, lag) in online
         .iter()
@@ -197,41 +202,34 @@ fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
         *most = lag.max(*most);
     }
     ClusterScrape {
-        controller: shared.cluster.controller.scrape(),
-        metadata_applied: shared.cluster.quorum.applied().index,
-        metadata_published: shared.cluster.metadata.index(),
-        metadata_version: shared
-            .cluster
-            .quorum
-            .applied()
-            .image
-            .metadata_version()
-            .get(),
-        quorum_term: shared.cluster.quorum.term(),
-        quorum_has_leader: shared.cluster.quorum.leader().is_some(),
+        controller: cluster.controller.scrape(),
+        metadata_applied: cluster.quorum.applied().index,
+        metadata_published: cluster.metadata.index(),
+        metadata_version: cluster.quorum.applied().image.metadata_version().get(),
+        quorum_term: cluster.quorum.term(),
+        quorum_has_leader: cluster.quorum.leader().is_some(),
         is_voter: voters.contains(&me),
-        is_forming: shared.cluster.controller.lacks_founders(&image)
-            || shared.cluster.controller.lacks_voters(),
+        is_forming: cluster.controller.lacks_founders(&image) || cluster.controller.lacks_voters(),
         is_fenced: image.broker(me).is_none_or(|own| own.fenced),
-        lease: shared.cluster.lease.left(),
-        heartbeat_age: shared.membership.heartbeats.age(),
+        lease: cluster.lease.left(),
+        heartbeat_age: membership.heartbeats.age(),
         replicas: replicas_on(&image, me).into(),
         led: PartitionHealth::of_leader(&image, me),
         leaderless: PartitionHealth::of_cluster(&image).leaderless,
         follower_lags: lags.into_iter().collect(),
-        health: health(shared),
+        health: health(cluster),
     }
 }
 
 /// Takes the monitor's view, not that of the last round: a broker that has just started again is cleared by its first probe.
-fn health(shared: &Shared) -> HealthScrape {
+fn health(cluster: &Cluster) -> HealthScrape {
     // The published image falls behind while the disk hangs.
-    let image = Arc::clone(&shared.cluster.quorum.applied().image);
+    let image = Arc::clone(&cluster.quorum.applied().image);
     let (view, peers) = {
-        let monitor = shared.cluster.health.monitor();
-        let others = image.brokers().filter(|(node, broker)| {
-            *node != shared.cluster.node_id && broker.registration.is_some()
-        });
+        let monitor = cluster.health.monitor();
+        let others = image
+            .brokers()
+            .filter(|(node, broker)| *node != cluster.node_id && broker.registration.is_some());
         let peers = others.map(|(node, broker)| PeerScrape {
             node,
             is_out: broker.fenced || broker.shutting_down,
@@ -240,12 +238,12 @@ fn health(shared: &Shared) -> HealthScrape {
         let peers: Vec<PeerScrape> = peers.collect();
         (monitor.view(), peers)
     };
-    HealthScrape::new(shared.cluster.node_id, &view, peers)
+    HealthScrape::new(cluster.node_id, &view, peers)
 }
 
-fn storage(shared: &Shared) -> StorageScrape {
-    let stats = shared.replicas.engine.stats();
-    let busy_ms = shared.cluster.health.monitor().disk_busy_ms();
+fn storage(cluster: &Cluster, replicas: &Replicas) -> StorageScrape {
+    let stats = replicas.engine.stats();
+    let busy_ms = cluster.health.monitor().disk_busy_ms();
     let bounds = SYNC_LATENCY_BOUNDS_US
         .iter()
         .map(|us| *us as f64 / 1e6)
@@ -259,13 +257,13 @@ fn storage(shared: &Shared) -> StorageScrape {
         segments_prepared: stats.segments_prepared,
         segments_late: stats.segments_created_inline + stats.inline_growths,
         disk_full: stats.disk_full_refusals,
-        producer_refusals: shared.replicas.engine.producer_refusals(),
-        producers_forgotten_early: shared.replicas.engine.producers_forgotten_early(),
+        producer_refusals: replicas.engine.producer_refusals(),
+        producers_forgotten_early: replicas.engine.producers_forgotten_early(),
         journal_commits: stats.journal_commits,
         journal_bytes: stats.journal_bytes,
         journal_overflows: stats.journal_overflows,
         journal_is_running: stats.journal_is_running,
-        disk: shared.replicas.engine.disk_stats(),
+        disk: replicas.engine.disk_stats(),
         disk_busy_seconds: busy_ms as f64 / 1000.0,
     }
 }

@@ -30,6 +30,7 @@ use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Pro
 use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
 use crate::shared::topic_ref::TopicRef;
 
 /// Leases and waits end at most this much late.
@@ -326,18 +327,18 @@ where
     }
     tokio::select! {
         biased;
-        answer = ask_broker(shared, node, &request) => answer,
+        answer = ask_broker(&shared.coordinators, node, &request) => answer,
         () = shared.cluster.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed")),
     }
 }
 
 /// Asks over the link between brokers.
 pub(crate) async fn ask_broker<R: Request + Sync>(
-    shared: &Shared,
+    coordinators: &Coordinators,
     node: NodeId,
     request: &R,
 ) -> Result<R::Response, Refusal> {
-    let links = shared.coordinators.peers()?;
+    let links = coordinators.peers()?;
     let answer = links.call(node, request, links.stretched(TIMEOUT)).await;
     answer.map_err(|error| match error {
         RequestError::Refused { code, message } => Refusal { code, message },

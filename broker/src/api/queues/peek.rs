@@ -17,7 +17,9 @@ use super::work::no_lease;
 use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::draining::Draining;
+use crate::shared::replicas::Replicas;
 
 /// Time limit for the partition to be loaded.
 const LOAD_WAIT: Duration = Duration::from_secs(3);
@@ -36,34 +38,36 @@ impl Handle for PeekQueueRequest {
         asked.states.retain(|state| seen.insert(*state));
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            let peeked = look(&shared, &queue, &asked).await?;
+            let peeked = look(
+                &shared.draining,
+                &shared.cluster,
+                &shared.replicas,
+                &queue,
+                &asked,
+            )
+            .await?;
             Ok(PeekQueueResponse::new(peeked))
         })
     }
 }
 
 async fn look(
-    shared: &Shared,
+    draining: &Draining,
+    cluster: &Cluster,
+    replicas: &Replicas,
     queue: &LedQueue,
     asked: &QueuePeek,
 ) -> Result<PeekedPartition, Refusal> {
-    let check_lease = || {
-        shared
-            .cluster
-            .lease
-            .is_valid()
-            .then_some(())
-            .ok_or_else(no_lease)
-    };
+    let check_lease = || cluster.lease.is_valid().then_some(()).ok_or_else(no_lease);
     let deadline = Instant::now() + LOAD_WAIT;
     let mut loading = None;
     loop {
         check_lease()?;
-        let peeked = queue.peek(shared.replicas.leaders(), asked, &mut loading, lease::now())?;
+        let peeked = queue.peek(replicas.leaders(), asked, &mut loading, lease::now())?;
         if let Some(peeked) = peeked {
             return check_lease().map(|()| peeked);
         }
-        if Instant::now() >= deadline || shared.draining.is_cancelled() {
+        if Instant::now() >= deadline || draining.is_cancelled() {
             return Err(refusal(
                 ErrorCode::Busy,
                 "the leader has not loaded the queue from its coordinator yet",

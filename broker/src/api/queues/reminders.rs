@@ -22,6 +22,8 @@ use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::service::cluster_client::REMINDER_WAIT_MAX;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
 
 /// Pause before a reminder is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -43,17 +45,22 @@ pub(super) fn are_needed_for(change: &m::AlterQueueRequest) -> bool {
 }
 
 /// Returns when no broker can lease from these queues without asking the coordinator first. Call it after the commit.
-pub(crate) async fn remind_all(shared: &Shared, queues: &[String]) {
+pub(crate) async fn remind_all(cluster: &Cluster, coordinators: &Coordinators, queues: &[String]) {
     if queues.is_empty() {
         return;
     }
     for queue in queues {
-        shared.coordinators.queues.expire_settings(queue);
+        coordinators.queues.expire_settings(queue);
     }
     let mut waits = Vec::new();
-    for (node, _) in shared.cluster.metadata.image().brokers() {
-        if node != shared.cluster.node_id {
-            waits.push(until_reminded_or_fenced(shared, node, queues));
+    for (node, _) in cluster.metadata.image().brokers() {
+        if node != cluster.node_id {
+            waits.push(until_reminded_or_fenced(
+                cluster,
+                coordinators,
+                node,
+                queues,
+            ));
         }
     }
     if timeout(REMINDER_WAIT_MAX, join_all(waits)).await.is_err() {
@@ -61,28 +68,38 @@ pub(crate) async fn remind_all(shared: &Shared, queues: &[String]) {
     }
 }
 
-async fn until_reminded_or_fenced(shared: &Shared, node: NodeId, queues: &[String]) {
+async fn until_reminded_or_fenced(
+    cluster: &Cluster,
+    coordinators: &Coordinators,
+    node: NodeId,
+    queues: &[String],
+) {
     let is_fenced = |image: &ClusterImage| {
         let broker = image.broker(node);
         broker.is_none_or(|broker| broker.fenced || broker.registration.is_none())
     };
     let reminded = async {
         for queue in queues {
-            while !remind(shared, node, queue).await {
+            while !remind(cluster, coordinators, node, queue).await {
                 sleep(PAUSE).await;
             }
         }
     };
     tokio::select! {
         biased;
-        () = shared.cluster.metadata.until(is_fenced) => {}
+        () = cluster.metadata.until(is_fenced) => {}
         () = reminded => {}
     }
 }
 
 /// Sends one reminder. Returns whether the broker has answered it, or has stopped cleanly.
-pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
-    let Ok(links) = shared.coordinators.peers() else {
+pub(super) async fn remind(
+    cluster: &Cluster,
+    coordinators: &Coordinators,
+    node: NodeId,
+    queue: &str,
+) -> bool {
+    let Ok(links) = coordinators.peers() else {
         return false;
     };
     let reminder = request(queue, Vec::new());
@@ -91,7 +108,7 @@ pub(super) async fn remind(shared: &Shared, node: NodeId, queue: &str) -> bool {
         // A broker that has shut down stays unfenced until its session ends. Neither sign proves the stop alone: a broker
         // still leases while it shuts down, and a firewall can refuse connections to one that runs.
         Err(RequestError::Connect(ConnectError::Io { source, .. })) => {
-            let image = shared.cluster.metadata.image();
+            let image = cluster.metadata.image();
             source.kind() == ErrorKind::ConnectionRefused
                 && image.broker(node).is_some_and(|one| one.shutting_down)
         }

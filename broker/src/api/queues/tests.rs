@@ -77,7 +77,13 @@ async fn a_reminder_succeeds_for_a_running_or_cleanly_stopped_broker_but_not_for
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
     let nodes = [0, 1, 2].map(|index| cluster.broker(index).running().shared().cluster.node_id);
     let remind = async |cluster: &EmbeddedCluster, index: usize| {
-        reminders::remind(cluster.broker(0).running().shared(), nodes[index], "jobs").await
+        reminders::remind(
+            &cluster.broker(0).running().shared().cluster,
+            &cluster.broker(0).running().shared().coordinators,
+            nodes[index],
+            "jobs",
+        )
+        .await
     };
     eventually("it is applied", async || remind(&cluster, 1).await).await;
     cluster.stop(1).await.unwrap();

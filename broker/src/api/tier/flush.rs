@@ -18,7 +18,8 @@ use super::store_problem;
 use crate::api::{Answer, Call, Handle};
 use crate::resources::spawn;
 use crate::service::refusal;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 
 /// A request outlives its connection.
@@ -26,7 +27,12 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 
 impl Handle for FlushTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        match partition(call.shared, (self.topic_id, self.partition), self.end) {
+        match partition(
+            &call.shared.cluster,
+            &call.shared.replicas,
+            (self.topic_id, self.partition),
+            self.end,
+        ) {
             Ok(progress) => call.now(FlushTierResponse::new(progress)),
             Err(refusal) => call.refuse(refusal),
         }
@@ -39,7 +45,7 @@ impl Handle for SaveCatalogRequest {
         let wait = Duration::from_millis(self.wait_ms_max.into());
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;
-            let saving = async move { metadata(&shared, wait).await };
+            let saving = async move { metadata(&shared.cluster, &shared.replicas, wait).await };
             let saved = spawn::returning(&runtime, saving).await;
             saved.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
         })
@@ -47,9 +53,9 @@ impl Handle for SaveCatalogRequest {
 }
 
 /// Fails if this broker cannot write to a store until an operator acts.
-fn check_store(shared: &Shared) -> Result<(), Refusal> {
-    let problem = match shared.replicas.tier.owner.standing() {
-        _ if shared.replicas.tier.host().is_none() => NO_STORE.to_owned(),
+fn check_store(replicas: &Replicas) -> Result<(), Refusal> {
+    let problem = match replicas.tier.owner.standing() {
+        _ if replicas.tier.host().is_none() => NO_STORE.to_owned(),
         Some(Standing::Foreign(claim)) => claim.exclusion(),
         _ => return Ok(()),
     };
@@ -57,46 +63,55 @@ fn check_store(shared: &Shared) -> Result<(), Refusal> {
 }
 
 /// Hastens the upload of a partition, and reports how far it is.
-fn partition(shared: &Shared, key: Key, end: Option<Offset>) -> Result<FlushProgress, Refusal> {
-    shared.replicas.leader(key, None)?;
-    check_store(shared)?;
-    if !shared.cluster.lease.is_valid() {
+fn partition(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    key: Key,
+    end: Option<Offset>,
+) -> Result<FlushProgress, Refusal> {
+    replicas.leader(key, None)?;
+    check_store(replicas)?;
+    if !cluster.lease.is_valid() {
         // Another leader may have committed more.
         let message = "this broker has lost touch with the controller";
         return Err(refusal(ErrorCode::NotLeader, message));
     }
-    let mut progress = match shared.replicas.tier.keeper(key) {
+    let mut progress = match replicas.tier.keeper(key) {
         Some(keeper) => keeper.flush(end)?,
         None => FlushProgress {
             end,
             obstacle: Some("its leader does not know it as tiered".to_owned()),
         },
     };
-    if progress.obstacle.is_some() && !shared.replicas.tier.owner.is_owner() {
-        progress.obstacle = store_problem(shared, true).or(progress.obstacle);
+    if progress.obstacle.is_some() && !replicas.tier.owner.is_owner() {
+        progress.obstacle = store_problem(replicas, true).or(progress.obstacle);
     }
     Ok(progress)
 }
 
 /// Has the catalog and the schemas written.
-async fn metadata(shared: &Shared, wait: Duration) -> Result<SaveCatalogResponse, Refusal> {
-    check_store(shared)?;
+async fn metadata(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    wait: Duration,
+) -> Result<SaveCatalogResponse, Refusal> {
+    check_store(replicas)?;
     let busy = |_| refusal(ErrorCode::Busy, "too many requests wait for the store");
-    let _turn = shared.replicas.tier.checks.try_acquire().map_err(busy)?;
-    let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(shared)).await {
+    let _turn = replicas.tier.checks.try_acquire().map_err(busy)?;
+    let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(cluster, replicas)).await {
         Ok(Ok(written)) => return Ok(SaveCatalogResponse::new(written)),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the catalog is still being written".to_owned(),
     };
-    let message = match store_problem(shared, true) {
+    let message = match store_problem(replicas, true) {
         Some(cause) if cause != problem => format!("{problem}; {cause}"),
         _ => problem,
     };
     Err(refusal(ErrorCode::TierUnavailable, message))
 }
 
-async fn save(shared: &Shared) -> Result<Timestamp, TierError> {
-    let (tier, host) = (&shared.replicas.tier, &*shared.replicas.tier.any_host);
+async fn save(cluster: &Cluster, replicas: &Replicas) -> Result<Timestamp, TierError> {
+    let (tier, host) = (&replicas.tier, &*replicas.tier.any_host);
     // While the schemas fail, each attempt would otherwise leave a catalog behind.
     tier.schemas_demand.ask().await.map_err(TierError::Store)?;
     let before = catalog::list(host).await?.pop();
@@ -107,7 +122,7 @@ async fn save(shared: &Shared) -> Result<Timestamp, TierError> {
     // The writer leaves out what it cannot get, so the result is read as a recovery would read it.
     let newest = catalog::list(host).await?.pop();
     let Some(listed) =
-        newest.filter(|one| Some(*one) > before && one.cluster == shared.cluster.cluster_id)
+        newest.filter(|one| Some(*one) > before && one.cluster == cluster.cluster_id)
     else {
         let message = "the store shows no new catalog; none is written during a recovery";
         return Err(TierError::Store(message.to_owned()));

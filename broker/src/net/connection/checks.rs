@@ -61,7 +61,7 @@ impl Connection<'_> {
     }
 
     pub(super) fn distrust(&mut self) -> Option<End> {
-        if is_removed(self.shared, &self.peer.caller.principal) {
+        if is_removed(&self.shared.cluster, &self.peer.caller.principal) {
             let reason = "its node was removed from the cluster";
             return Some(End::Distrusted(reason.to_owned()));
         }

@@ -23,7 +23,7 @@ pub(crate) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
     if !is_closed && quotas.is_empty() {
         return Vec::new();
     }
-    let shares = holders(shared, &image, peer).into_iter();
+    let shares = holders(&shared.security, &image, peer).into_iter();
     let shares = shares.filter_map(|holder| {
         let default = (is_closed && holder.0 == QuotaEntity::User)
             .then_some(shared.resources.limits.in_flight_bytes_max / USER_PART);

@@ -22,7 +22,9 @@ use super::protocol::Protocol;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
 use crate::resources::quotas::{Payers, Seat};
-use crate::shared::Shared;
+use crate::shared::security::Security;
+use crate::shared::{Resources, Shared};
+use crate::telemetry::metrics::Metrics;
 
 /// A notice announces at most this much of a hold, and is repeated at each tick of the connection. So a client soon notices
 /// a broker that dies during a long hold.
@@ -49,7 +51,7 @@ pub(crate) struct Throttle {
 /// The entities whose quotas apply to a connection, the narrowest first. Brokers have none, and neither have administrators, who
 /// must be able to change them.
 pub(super) fn holders(
-    shared: &Shared,
+    security: &Security,
     image: &ClusterImage,
     peer: &Peer,
 ) -> Vec<(QuotaEntity, String)> {
@@ -62,7 +64,7 @@ pub(super) fn holders(
         Principal::User(name) if image.security().is_administrator(name) => return Vec::new(),
         Principal::User(name) => Some((QuotaEntity::User, name.to_string())),
         // It can only log in, and may turn out to be an administrator.
-        Principal::Anonymous if shared.security.mode == SecurityMode::On => {
+        Principal::Anonymous if security.mode == SecurityMode::On => {
             return Vec::new();
         }
         // A broker of an open cluster has nothing but its word.
@@ -111,9 +113,9 @@ fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), Refusal> {
 }
 
 /// Counts a request that is held back, and now and then names its client.
-fn report_hold(shared: &Shared, peer: &Peer, wait: Duration) {
-    shared.metrics.access().quota_delayed();
-    if shared.resources.accounts.hold_line.is_due() {
+fn report_hold(metrics: &Metrics, resources: &Resources, peer: &Peer, wait: Duration) {
+    metrics.access().quota_delayed();
+    if resources.accounts.hold_line.is_due() {
         let client = peer.client.as_ref().map(|client| client.name.as_str());
         let address = peer.remote.map(tracing::field::display);
         info!(client, principal = %peer.caller.principal, address, ?wait, "a quota slows a client down");
@@ -175,7 +177,7 @@ impl Throttle {
         if wait.is_zero() {
             return Ok(Some(frame));
         }
-        report_hold(shared, peer, wait);
+        report_hold(&shared.metrics, &shared.resources, peer, wait);
         let appended = if appends { frame.len() } else { 0 };
         self.charged = vec![
             (QuotaLimit::Requests, 1),
@@ -197,7 +199,7 @@ impl Throttle {
         if is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas)) {
             return Ok(Duration::ZERO);
         }
-        let holders = holders(shared, &image, peer);
+        let holders = holders(&shared.security, &image, peer);
         let seats = holders.into_iter().filter_map(|holder| {
             let limits = quotas.limits(holder.0, &holder.1);
             let holder = account_of(holder, peer);
@@ -247,7 +249,11 @@ impl Throttle {
         let has_changed = |(entity, name): &(QuotaEntity, String)| {
             known.limits(*entity, name) != image.security().quotas().limits(*entity, name)
         };
-        if until <= Instant::now() || holders(shared, &image, peer).iter().any(has_changed) {
+        if until <= Instant::now()
+            || holders(&shared.security, &image, peer)
+                .iter()
+                .any(has_changed)
+        {
             self.until = None;
         }
     }

@@ -20,9 +20,10 @@ use crate::cluster::lease;
 use crate::resources::quotas::Payers;
 use crate::service::topics::RefusedTopics;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::consumer_sessions::Session;
 use crate::shared::topic_ref::TopicRef;
-use crate::telemetry::metrics::Delivery;
+use crate::telemetry::metrics::{Delivery, Metrics};
 
 /// What a fetch keeps for its result while it reads.
 pub(super) enum Completion {
@@ -61,14 +62,14 @@ impl Completion {
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
         let answer = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
-            Self::Follower(payers) => for_follower(shared, answer, &payers),
+            Self::Follower(payers) => for_follower(&shared.metrics, answer, &payers),
             Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
         }
     }
 }
 
-fn for_follower(shared: &Shared, answer: Answer, payers: &Payers) -> Fetched {
-    shared.metrics.replication().sent(answer.bytes);
+fn for_follower(metrics: &Metrics, answer: Answer, payers: &Payers) -> Fetched {
+    metrics.replication().sent(answer.bytes);
     payers.charge(QuotaLimit::FetchBytes, answer.bytes);
     let topics = answer.topics.into_iter().map(|topic| FetchedTopic {
         topic: TopicRef::Id(topic.topic_id),
@@ -149,7 +150,8 @@ impl Consumer {
         shared.metrics.delivered(delivery);
         self.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
         self.authorize_again(shared, &mut answer);
-        let returns_to_leader = returns_to_leader(shared, &answer.topics, &self.named_epochs);
+        let returns_to_leader =
+            returns_to_leader(&shared.cluster, &answer.topics, &self.named_epochs);
         let read = self.topics.iter_mut().filter(|topic| topic.id.is_some());
         for (topic, found) in read.zip(answer.topics) {
             topic.partitions = found.partitions;
@@ -220,7 +222,7 @@ fn fence(answer: &mut Answer) {
 
 /// See [`Fetched::returns_to_leader`]. `named_epochs` has an element for each result, or none.
 fn returns_to_leader(
-    shared: &Shared,
+    cluster: &Cluster,
     topics: &[FetchTopicResult],
     named_epochs: &[Option<LeaderEpoch>],
 ) -> Vec<FetchRedirect> {
@@ -234,11 +236,9 @@ fn returns_to_leader(
         .zip(named_epochs)
         .filter(|((_, result), _)| result.error == ErrorCode::NotLeader);
     let returns = refused.filter_map(|((topic_id, result), named)| {
-        let image = shared.cluster.metadata.image();
+        let image = cluster.metadata.image();
         let known = image.topic_by_id(topic_id)?.partition(result.partition)?;
-        let node_id = known
-            .leader
-            .filter(|leader| *leader != shared.cluster.node_id)?;
+        let node_id = known.leader.filter(|leader| *leader != cluster.node_id)?;
         let redirect = FetchRedirect {
             topic_id,
             partition: result.partition,

@@ -24,6 +24,7 @@ use crate::service::refusal;
 use crate::service::topics::{TopicPartitions, readable};
 use crate::shared::Shared;
 use crate::shared::consumer_sessions::{Circumstances, Claim, Session, SessionError, Size};
+use crate::shared::replicas::Replicas;
 use crate::shared::topic_ref::TopicRef;
 
 /// Begins or continues a session. A request that is refused a new session is answered without one.
@@ -34,7 +35,7 @@ pub(super) fn fetch(
     named: SessionParams,
 ) -> Eventual<Result<Fetched, FetchError>> {
     let now = lease::now();
-    let session = match take(shared, &reader, &params, &named, now) {
+    let session = match take(&shared.replicas, &reader, &params, &named, now) {
         Ok(Some(session)) => session,
         Ok(None) => return read(shared, reader, params, None).fetched,
         Err(error) => return Eventual::Ready(Err(FetchError::Session(error))),
@@ -58,13 +59,13 @@ pub(super) fn fetch(
 }
 
 fn take(
-    shared: &Shared,
+    replicas: &Replicas,
     reader: &Reader,
     params: &FetchParams,
     named: &SessionParams,
     now: Moment,
 ) -> Result<Option<Box<Session>>, SessionError> {
-    let sessions = &shared.replicas.consumer_sessions;
+    let sessions = &replicas.consumer_sessions;
     let claim = Claim {
         principal: &reader.origin.caller.principal,
         uses_topic_ids: named.uses_topic_ids,

@@ -169,7 +169,9 @@ impl Unwritten {
     fn append(&mut self, shared: &Shared, results: &mut Results) {
         let now = shared.clock.stamp();
         for (position, mut write) in std::mem::take(&mut self.writes) {
-            if let Err(refusal) = check_lease(shared).and_then(|()| check_disk(shared)) {
+            if let Err(refusal) = check_lease(&shared.cluster)
+                .and_then(|()| check_disk(&shared.config, &shared.replicas))
+            {
                 results.refuse(shared, position, refusal);
                 continue;
             }

@@ -20,6 +20,7 @@ use crate::resources::spawn;
 use crate::service::eventual::Eventual;
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
 
 /// The batches for one partition.
 pub(super) struct Postponed {
@@ -59,10 +60,10 @@ pub(super) fn append(
 
 /// Runs work on a thread that may block. Few run at once, which bounds their memory.
 pub(super) async fn on_own_thread<T: Send + 'static>(
-    shared: &Shared,
+    coordinators: &Coordinators,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Refusal> {
-    let threads = Arc::clone(&shared.coordinators.demanded_schemas.threads);
+    let threads = Arc::clone(&coordinators.demanded_schemas.threads);
     let turn = threads.acquire_owned().await;
     let done = spawn::blocking(move || {
         let _turn = turn;
@@ -89,7 +90,7 @@ impl Postponed {
         } else {
             Decompression::of_bytes(records.len(), &shared.resources.limits.memory)
         };
-        let done = on_own_thread(shared, move || {
+        let done = on_own_thread(&shared.coordinators, move || {
             lent.begin_partition();
             let open = |header: &BatchHeader, batch| {
                 let opened = lent.open(header, batch, rules.decompression_base);
@@ -128,8 +129,8 @@ impl Postponed {
         let partition = shared
             .replicas
             .leader(partition.key(), self.batches.leader_epoch)?;
-        check_lease(shared)?;
-        check_disk(shared)?;
+        check_lease(&shared.cluster)?;
+        check_disk(&shared.config, &shared.replicas)?;
         match validated {
             // The producer of a batch that is in the log must not hear that it was refused, whatever has changed since.
             Err(refused) if !partition.log().has_appended(records) => {

@@ -1,6 +1,6 @@
 //! What must hold of the broker, the topic and the caller before batches are appended.
 
-use highwater_config::TopicConfig;
+use highwater_config::{BrokerConfig, TopicConfig};
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::principal::Principal;
@@ -14,6 +14,8 @@ use crate::auth::caller::Origin;
 use crate::service::coordinators::check_not_internal;
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// Refuses the topics that a coordinator, a restore or a mirror writes.
 pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Result<(), Refusal> {
@@ -29,28 +31,28 @@ pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Res
 
 /// The lease is checked again before the response. This first check avoids appending records that the next leader would not
 /// have.
-pub(crate) fn check_lease(shared: &Shared) -> Result<(), Refusal> {
-    if shared.cluster.lease.is_valid() {
+pub(crate) fn check_lease(cluster: &Cluster) -> Result<(), Refusal> {
+    if cluster.lease.is_valid() {
         return Ok(());
     }
     let message = "this broker's lease has expired; nothing was appended";
     Err(refusal(ErrorCode::NotLeader, message))
 }
 
-pub(crate) fn check_disk(shared: &Shared) -> Result<(), Refusal> {
-    if !shared.replicas.is_disk_low() {
+pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(), Refusal> {
+    if !replicas.is_disk_low() {
         return Ok(());
     }
     let message = format!(
         "the disk of {} has less free space than storage.min.free.bytes; \
              free space on it; appends resume automatically",
-        shared.config.data_dir.display()
+        config.data_dir.display()
     );
     Err(refusal(ErrorCode::DiskFull, message))
 }
 
-pub(crate) fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
-    let image = shared.cluster.metadata.published().load();
+pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<(), Refusal> {
+    let image = cluster.metadata.published().load();
     let Some(prefix) = image
         .security()
         .quotas()

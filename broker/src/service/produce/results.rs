@@ -211,7 +211,7 @@ impl Results {
 
     pub(super) async fn await_acknowledgements(&mut self, shared: &Shared, deadline: Instant) {
         let waits = std::mem::take(&mut self.waits);
-        for (position, error) in acknowledged(shared, waits, deadline).await {
+        for (position, error) in acknowledged(&shared.cluster, waits, deadline).await {
             self.set(position, Err(ProduceError::Unacknowledged(error)));
         }
     }

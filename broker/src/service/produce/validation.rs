@@ -32,6 +32,8 @@ use super::preconditions::batch_bytes_max;
 use crate::service::produce::decompression::Decompression;
 use crate::service::refusal;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
 use crate::shared::demanded_schemas::{DemandingTopic, Subjects};
 
 /// The first pass over the records can miss a version, and the second one its parsed schema.
@@ -70,7 +72,10 @@ impl QuickCheck {
         partition: &Partition,
         demand: Demand,
     ) -> Option<Self> {
-        let subjects = look_up::usable(shared, &topic_of(shared, partition))?;
+        let subjects = look_up::usable(
+            shared,
+            &topic_of(&shared.cluster, &shared.coordinators, partition),
+        )?;
         let needs_content = [demand.key, demand.value].contains(&SchemaValidation::Full);
         (!needs_content).then_some(Self { demand, subjects })
     }
@@ -80,10 +85,14 @@ impl QuickCheck {
     }
 }
 
-fn topic_of(shared: &Shared, partition: &Partition) -> Arc<DemandingTopic> {
+fn topic_of(
+    cluster: &Cluster,
+    coordinators: &Coordinators,
+    partition: &Partition,
+) -> Arc<DemandingTopic> {
     let (topic_id, _) = partition.key();
-    let exists = |id| shared.cluster.metadata.image().topic_by_id(id).is_some();
-    let demanded = &shared.coordinators.demanded_schemas;
+    let exists = |id| cluster.metadata.image().topic_by_id(id).is_some();
+    let demanded = &coordinators.demanded_schemas;
     demanded.topic(topic_id, partition.topic(), exists)
 }
 
@@ -115,7 +124,7 @@ impl Validation {
         demand: Demand,
         records: &Bytes,
     ) -> Result<(), ProduceError> {
-        let topic = topic_of(shared, partition);
+        let topic = topic_of(&shared.cluster, &shared.coordinators, partition);
         if look_up::usable(shared, &topic).is_none() {
             // Without an answer, what is known stays in force.
             let deadline = self.deadline();
@@ -195,7 +204,7 @@ impl Validation {
     /// Runs a pass on a thread that may block.
     async fn run(&mut self, mut pass: Pass) -> Result<Findings, Refusal> {
         let shared = Arc::clone(&pass.shared);
-        let done = on_own_thread(&shared, move || {
+        let done = on_own_thread(&shared.coordinators, move || {
             // A validator that panics must not end the broker.
             let findings = contain(|| pass.run());
             (findings, pass.decompression)

@@ -8,6 +8,8 @@ use crate::api::inspection::queues::measure;
 use crate::cluster::lease;
 use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 use crate::telemetry::lag::{LAGS_MAX, QueueBacklog};
 
 /// A queue takes at least the room of so many partitions, which limits the series to those of 1,000 queues.
@@ -17,7 +19,9 @@ const ROOM_MIN: usize = LAGS_MAX / 1000;
 pub(super) async fn look(shared: &Shared, client: &ClusterClient) -> (Vec<QueueBacklog>, u64) {
     let (chosen, left_out) = choose(shared);
     let views = measure(client, &chosen, shared.clock.stamp()).await;
-    let backlogs = views.into_iter().map(|view| backlog(shared, view));
+    let backlogs = views
+        .into_iter()
+        .map(|view| backlog(&shared.cluster, &shared.replicas, view));
     (backlogs.collect(), left_out)
 }
 
@@ -64,11 +68,8 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
     (chosen, left_out)
 }
 
-fn backlog(shared: &Shared, view: QueueView) -> QueueBacklog {
-    let (image, settings) = (
-        shared.cluster.metadata.image(),
-        shared.replicas.topic_settings(),
-    );
+fn backlog(cluster: &Cluster, replicas: &Replicas, view: QueueView) -> QueueBacklog {
+    let (image, settings) = (cluster.metadata.image(), replicas.topic_settings());
     let topics = view.partitions.chunk_by(|a, b| a.topic == b.topic);
     let ratios = topics.filter_map(|of_topic| {
         let own = &image.topic(&of_topic[0].topic)?.configs;

@@ -25,6 +25,9 @@ use tracing::warn;
 use crate::api::queues::ask_broker;
 use crate::service::cluster_client::ClusterClient;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::coordinators::Coordinators;
+use crate::shared::replicas::Replicas;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -52,18 +55,18 @@ fn digest(image: &ClusterImage) -> u64 {
 }
 
 /// Waits for a new catalog, unless the last one has the topics as they are.
-pub(super) async fn save_changes(shared: &Shared) -> Result<(), String> {
-    let saved = *shared.replicas.tier.saved_topics.lock();
-    if saved == Some(digest(&shared.cluster.controller.image())) {
+pub(super) async fn save_changes(cluster: &Cluster, replicas: &Replicas) -> Result<(), String> {
+    let saved = *replicas.tier.saved_topics.lock();
+    if saved == Some(digest(&cluster.controller.image())) {
         return Ok(());
     }
-    shared.replicas.tier.catalog_demand.ask().await
+    replicas.tier.catalog_demand.ask().await
 }
 
 /// Whether a catalog would get all groups and queues.
-async fn coordinators_answer(shared: &Shared, client: &ClusterClient) -> bool {
+async fn coordinators_answer(coordinators: &Coordinators, client: &ClusterClient) -> bool {
     let (_, has_all_groups) = groups(client).await;
-    let (_, _, has_all_queues) = queues(shared, client).await;
+    let (_, _, has_all_queues) = queues(coordinators, client).await;
     has_all_groups && has_all_queues
 }
 
@@ -105,7 +108,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             continue;
         }
         // A flush asks until it gets a complete catalog, and must not fill the store with others.
-        if !is_due && !coordinators_answer(&shared, &client).await {
+        if !is_due && !coordinators_answer(&shared.coordinators, &client).await {
             let message = "a coordinator of groups or queues is offline or loading";
             askers.answer(&Err(message.to_owned()));
             continue;
@@ -136,7 +139,7 @@ async fn write(
     let host = &*shared.replicas.tier.any_host;
     let earlier = catalog::list(host).await?;
     let owner = &shared.replicas.tier.owner;
-    let follows = may_follow(shared, &earlier).await?;
+    let follows = may_follow(&shared.cluster, &shared.replicas, &earlier).await?;
     let before = catalog::newest(host, &earlier).await?;
     let mut inherited = BTreeSet::new();
     // A lost cluster without topics has left nothing to recover but its deletions.
@@ -153,7 +156,7 @@ async fn write(
         return Ok(None);
     }
     let (groups, has_all_groups) = groups(client).await;
-    let (queues, handled, has_all_queues) = queues(shared, client).await;
+    let (queues, handled, has_all_queues) = queues(&shared.coordinators, client).await;
     let (config, now, image) = (
         &shared.replicas.agreed().config,
         shared.clock.stamp(),
@@ -218,9 +221,13 @@ async fn add_ends(client: &ClusterClient, image: &ClusterImage, catalog: &mut Ca
 }
 
 /// Whether this cluster's catalog may become the newest. It must not hide the topics of a cluster that it has not recovered.
-async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierError> {
-    let image = shared.cluster.metadata.image();
-    let is_own = |one: &Listed| one.cluster == shared.cluster.cluster_id;
+async fn may_follow(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    earlier: &[Listed],
+) -> Result<bool, TierError> {
+    let image = cluster.metadata.image();
+    let is_own = |one: &Listed| one.cluster == cluster.cluster_id;
     if earlier.last().is_none_or(is_own) {
         return Ok(true);
     }
@@ -229,7 +236,7 @@ async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierErr
         return Ok(false);
     }
     for listed in earlier.iter().rev() {
-        let topics = match catalog::load(&*shared.replicas.tier.any_host, listed).await {
+        let topics = match catalog::load(&*replicas.tier.any_host, listed).await {
             Err(error) if error.is_damage() => continue,
             loaded => loaded?.topics,
         };
@@ -250,7 +257,7 @@ async fn may_follow(shared: &Shared, earlier: &[Listed]) -> Result<bool, TierErr
 }
 
 /// The leader of each partition of the groups' topic.
-fn coordinators(image: &ClusterImage) -> Vec<Option<NodeId>> {
+fn coordinator_nodes(image: &ClusterImage) -> Vec<Option<NodeId>> {
     let topic = image.topic(m::CoordinatorKind::Group.topic());
     topic.map_or_else(Vec::new, |topic| {
         topic.partitions.iter().map(|one| one.leader).collect()
@@ -259,14 +266,14 @@ fn coordinators(image: &ClusterImage) -> Vec<Option<NodeId>> {
 
 /// The groups with offsets, and whether these are all.
 async fn groups(client: &ClusterClient) -> (Vec<m::OffsetFetchGroupResult>, bool) {
-    let leaders = coordinators(&client.image());
+    let leaders = coordinator_nodes(&client.image());
     let mut asking = BTreeMap::new();
     for &node in leaders.iter().flatten() {
         asking.insert(node, groups_of(client, node));
     }
     let answers = join_all(asking.into_values()).await;
     // A group that has moved may be in two answers, or in none.
-    let is_stable = !leaders.contains(&None) && leaders == coordinators(&client.image());
+    let is_stable = !leaders.contains(&None) && leaders == coordinator_nodes(&client.image());
     let is_complete = is_stable && answers.iter().all(|(_, is_complete)| *is_complete);
     let groups = answers.into_iter().flat_map(|(groups, _)| groups);
     let groups: BTreeMap<_, _> = groups
@@ -320,10 +327,10 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
 
 /// The queues, their handled dead letters, and whether these are all queues.
 async fn queues(
-    shared: &Shared,
+    coordinators: &Coordinators,
     client: &ClusterClient,
 ) -> (Vec<SavedQueue>, Vec<SavedLetters>, bool) {
-    let leaders = coordinators(&client.image());
+    let leaders = coordinator_nodes(&client.image());
     let nodes: BTreeSet<_> = leaders.iter().flatten().copied().collect();
     let (mut found, mut bytes_left) = (BTreeMap::new(), PAGE_BYTES_MAX);
     let mut pages_left = HANDLED_PAGES_MAX;
@@ -339,13 +346,14 @@ async fn queues(
             .await;
         is_complete &= listed.as_ref().is_ok_and(|listed| listed.loading == 0);
         for one in listed.map(|listed| listed.queues).unwrap_or_default() {
-            let Ok(letters) = handled_letters(shared, node, &one.queue, pages_left).await else {
+            let Ok(letters) = handled_letters(coordinators, node, &one.queue, pages_left).await
+            else {
                 is_complete = false;
                 break;
             };
             pages_left -= letters.pages.len();
             let describe = |request: m::DescribeQueueRequest| async move {
-                ask_broker(shared, node, &request).await
+                ask_broker(coordinators, node, &request).await
             };
             let read = SavedQueue::read(
                 one.queue,
@@ -361,7 +369,7 @@ async fn queues(
             found.extend(saved.map(|saved| (saved.name.clone(), (saved, letters))));
         }
     }
-    is_complete &= leaders == coordinators(&client.image());
+    is_complete &= leaders == coordinator_nodes(&client.image());
     let (queues, mut handled): (Vec<SavedQueue>, Vec<SavedLetters>) = found.into_values().unzip();
     handled.retain(|letters| !letters.pages.is_empty());
     (queues, handled, is_complete)
@@ -369,7 +377,7 @@ async fn queues(
 
 /// The handled dead letters of a queue, in at most so many pages.
 async fn handled_letters(
-    shared: &Shared,
+    coordinators: &Coordinators,
     node: NodeId,
     queue: &str,
     pages_max: usize,
@@ -379,7 +387,7 @@ async fn handled_letters(
         pages_of: Vec::new(),
         with_handled: true,
     };
-    let mut pages = match ask_broker(shared, node, &request).await {
+    let mut pages = match ask_broker(coordinators, node, &request).await {
         Err(refusal) if refusal.code == ErrorCode::GroupNotFound => Vec::new(),
         described => described?.handled.unwrap_or_default(),
     };
@@ -413,7 +421,11 @@ mod tests {
             (1, shared.cluster.cluster_id),
             (2, ClusterId::from_bytes([7; 16])),
         ] {
-            assert!(may_follow(shared, &listed).await.unwrap());
+            assert!(
+                may_follow(&shared.cluster, &shared.replicas, &listed)
+                    .await
+                    .unwrap()
+            );
             let claim = Claim {
                 number,
                 cluster,
@@ -424,7 +436,11 @@ mod tests {
             writer.write(host, &listed, empty).await.unwrap();
             listed = catalog::list(host).await.unwrap();
         }
-        assert!(!may_follow(shared, &listed).await.unwrap());
+        assert!(
+            !may_follow(&shared.cluster, &shared.replicas, &listed)
+                .await
+                .unwrap()
+        );
 
         let lock = m::RECOVERY_ID.to_string();
         let request = create_topic("t", 1, &[(m::RESTORE_ID, lock.as_str())]);
@@ -432,7 +448,11 @@ mod tests {
         created.await.unwrap();
         let exists = |image: &ClusterImage| image.topic("t").is_some();
         assert!(shared.cluster.metadata.wait_for(exists, DEADLINE).await);
-        assert!(!may_follow(shared, &listed).await.unwrap());
+        assert!(
+            !may_follow(&shared.cluster, &shared.replicas, &listed)
+                .await
+                .unwrap()
+        );
         broker.shutdown().await.unwrap();
     }
 }

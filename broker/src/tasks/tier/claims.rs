@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::metadata::image::ClusterImage;
+use highwater_config::BrokerConfig;
 use highwater_protocol::ids::PartitionId;
 use highwater_tier::catalog::Succession;
 use highwater_tier::owner::Standing;
@@ -13,6 +14,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// Bounds of the pause while the store fails or has no owner.
 const RETRY_MIN: Duration = Duration::from_millis(10);
@@ -26,7 +29,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let (mut retry, mut last, mut own) = (RETRY_MIN, None, None);
     let mut succession = Succession::default();
     loop {
-        let seen = look(&shared, &mut succession, own.is_some()).await;
+        let seen = look(
+            &shared.config,
+            &shared.cluster,
+            &shared.replicas,
+            &mut succession,
+            own.is_some(),
+        )
+        .await;
         if seen != Ok(Standing::Inherited) {
             succession.interrupt();
         }
@@ -67,35 +77,49 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 async fn look(
-    shared: &Shared,
+    config: &BrokerConfig,
+    cluster: &Cluster,
+    replicas: &Replicas,
     succession: &mut Succession,
     was_owner: bool,
 ) -> Result<Standing, StoreError> {
-    let (owner, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
+    let (owner, host) = (&replicas.tier.owner, &*replicas.tier.any_host);
     match owner.look(host).await? {
-        standing if shared.cluster.controller.term().is_err() => Ok(standing),
-        Standing::Inherited if may_inherit(shared, succession).await? => owner.claim(host).await,
-        Standing::Unclaimed if !is_other_store(shared, was_owner).await? => owner.claim(host).await,
+        standing if cluster.controller.term().is_err() => Ok(standing),
+        Standing::Inherited if may_inherit(config, replicas, succession).await? => {
+            owner.claim(host).await
+        }
+        Standing::Unclaimed if !is_other_store(cluster, replicas, was_owner).await? => {
+            owner.claim(host).await
+        }
         standing => Ok(standing),
     }
 }
 
-async fn may_inherit(shared: &Shared, succession: &mut Succession) -> Result<bool, StoreError> {
-    if shared.config.has_private_store() {
+async fn may_inherit(
+    config: &BrokerConfig,
+    replicas: &Replicas,
+    succession: &mut Succession,
+) -> Result<bool, StoreError> {
+    if config.has_private_store() {
         return Ok(true);
     }
-    let interval_ms = shared.config.tier.catalog_interval.as_millis() as u64;
+    let interval_ms = config.tier.catalog_interval.as_millis() as u64;
     let is_due = succession
-        .is_due(&*shared.replicas.tier.any_host, interval_ms)
+        .is_due(&*replicas.tier.any_host, interval_ms)
         .await;
     is_due.map_err(|error| StoreError::Failed(error.to_string()))
 }
 
 /// Whether the cluster has used a store, and this one has none of its manifests. A second store would split the records.
-async fn is_other_store(shared: &Shared, was_owner: bool) -> Result<bool, StoreError> {
-    let names = some_manifests(&shared.cluster.controller.image());
+async fn is_other_store(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    was_owner: bool,
+) -> Result<bool, StoreError> {
+    let names = some_manifests(&cluster.controller.image());
     for name in &names {
-        match shared.replicas.tier.any_host.get(name, 0..1).await {
+        match replicas.tier.any_host.get(name, 0..1).await {
             Err(StoreError::NotFound) => {}
             read => return read.map(|_| false),
         }
@@ -132,7 +156,11 @@ mod tests {
         host.put("first", Vec::new()).await.unwrap();
         std::fs::rename(&store, store.with_extension("away")).unwrap();
         host.put("second", Vec::new()).await.unwrap_err();
-        assert!(is_other_store(shared, true).await.unwrap());
+        assert!(
+            is_other_store(&shared.cluster, &shared.replicas, true)
+                .await
+                .unwrap()
+        );
         assert!(!store.exists());
         broker.shutdown().await.unwrap();
     }

@@ -11,6 +11,8 @@ use tracing::warn;
 
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -58,11 +60,11 @@ pub(super) async fn run(shared: Arc<Shared>) {
         Doubts::of(&shared.cluster.metadata.image())
     });
     let (mut due, mut pause) = (Instant::now(), PAUSE_MIN);
-    while !is_settled(&shared) {
+    while !is_settled(&shared.cluster, &shared.replicas) {
         // A store without claims may be a missing mount, whose lack of catalogs proves nothing.
         let is_there = !matches!(owner.standing(), None | Some(Standing::Unclaimed));
         if is_there && Instant::now() >= due {
-            let wait = match compare(&shared).await {
+            let wait = match compare(&shared.cluster, &shared.replicas).await {
                 Ok(()) => owner.interval,
                 Err(error) => {
                     warn!(%error, "cannot compare the metadata with the catalog, so retention waits; trying again");
@@ -76,22 +78,22 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-fn is_settled(shared: &Shared) -> bool {
-    let mut doubts = shared.replicas.tier.owner.doubts.lock();
+fn is_settled(cluster: &Cluster, replicas: &Replicas) -> bool {
+    let mut doubts = replicas.tier.owner.doubts.lock();
     doubts.as_mut().is_some_and(|doubts| {
-        doubts.on_image(&shared.cluster.metadata.image());
+        doubts.on_image(&cluster.metadata.image());
         doubts.is_settled()
     })
 }
 
-async fn compare(shared: &Shared) -> Result<(), TierError> {
-    let (owner, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
+async fn compare(cluster: &Cluster, replicas: &Replicas) -> Result<(), TierError> {
+    let (owner, host) = (&replicas.tier.owner, &*replicas.tier.any_host);
     let newest = catalog::newest(host, &catalog::list(host).await?).await?;
     if owner.look(host).await? != Standing::Unclaimed {
         owner.compare(
             newest.as_ref(),
-            &shared.cluster.metadata.image(),
-            &shared.replicas.agreed().config.topic_defaults,
+            &cluster.metadata.image(),
+            &replicas.agreed().config.topic_defaults,
         );
     }
     Ok(())

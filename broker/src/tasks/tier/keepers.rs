@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
+use highwater_config::BrokerConfig;
 use highwater_replica::key::Key;
 use highwater_tier::{Conditions, Keeper};
 use tokio::sync::Semaphore;
@@ -15,6 +16,8 @@ use tokio::time::sleep;
 
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 use crate::shared::tier::with_slot;
 
 /// The slots for audits and small rounds. Visits with much to upload have their own, so these do not wait for a backlog.
@@ -29,38 +32,45 @@ const PAUSE_FACTOR: u32 = 50;
 
 type Running = BTreeMap<Key, JoinHandle<()>>;
 
-fn is_disk_low(shared: &Shared) -> bool {
-    let enough = shared.config.storage.min_free_bytes.saturating_mul(2);
-    shared.replicas.disk.total_bytes() > 0 && shared.replicas.disk.free_bytes() < enough
+fn is_disk_low(config: &BrokerConfig, replicas: &Replicas) -> bool {
+    let enough = config.storage.min_free_bytes.saturating_mul(2);
+    replicas.disk.total_bytes() > 0 && replicas.disk.free_bytes() < enough
 }
 
-fn conditions(shared: &Shared, keeper: &Keeper) -> Conditions {
+fn conditions(
+    config: &BrokerConfig,
+    cluster: &Cluster,
+    replicas: &Replicas,
+    keeper: &Keeper,
+) -> Conditions {
     let ((topic, index), image) = (
         keeper.partition().key(),
-        shared.cluster.metadata.published().load(),
+        cluster.metadata.published().load(),
     );
     let partition = image
         .topic_by_id(topic)
         .and_then(|topic| topic.partition(index));
     Conditions {
-        is_disk_low: is_disk_low(shared),
+        is_disk_low: is_disk_low(config, replicas),
         is_moving: partition.is_some_and(|partition| !partition.adding.is_empty()),
     }
 }
 
-fn is_due(shared: &Shared, keeper: &Keeper) -> bool {
+fn is_due(config: &BrokerConfig, cluster: &Cluster, replicas: &Replicas, keeper: &Keeper) -> bool {
     // Without a lease, each round would only leave orphans.
-    keeper.is_due(&*shared.replicas.tier.any_host, conditions(shared, keeper))
-        && shared.cluster.lease.is_valid()
+    keeper.is_due(
+        &*replicas.tier.any_host,
+        conditions(config, cluster, replicas, keeper),
+    ) && cluster.lease.is_valid()
 }
 
 /// Looks at every keeper, and returns the pause before the next pass.
 fn pass(
-    shared: &Shared,
+    replicas: &Replicas,
     mut interval: Duration,
     mut look: impl FnMut(Key, Arc<Keeper>),
 ) -> Duration {
-    let (began, keepers) = (Instant::now(), shared.replicas.tier.keepers());
+    let (began, keepers) = (Instant::now(), replicas.tier.keepers());
     let longest = Duration::from_millis(keepers.len() as u64);
     for keeper in keepers {
         interval = interval.min(keeper.partition().config().tier_upload_interval / 2);
@@ -80,15 +90,12 @@ pub(super) async fn visit(shared: Arc<Shared>) {
     loop {
         running.retain(|_, task| !task.is_finished());
         shared.replicas.tier.forget_retired();
-        shared
-            .replicas
-            .tier
-            .any_host
-            .store
-            .is_disk_low
-            .store(is_disk_low(&shared), Ordering::Relaxed);
-        let pause = pass(&shared, VISIT_INTERVAL, |key, keeper| {
-            if is_due(&shared, &keeper) {
+        shared.replicas.tier.any_host.store.is_disk_low.store(
+            is_disk_low(&shared.config, &shared.replicas),
+            Ordering::Relaxed,
+        );
+        let pause = pass(&shared.replicas, VISIT_INTERVAL, |key, keeper| {
+            if is_due(&shared.config, &shared.cluster, &shared.replicas, &keeper) {
                 let start =
                     || spawn::here(visit_while_due(Arc::clone(&shared), keeper, slots.clone()));
                 running.entry(key).or_insert_with(start);
@@ -101,7 +108,7 @@ pub(super) async fn visit(shared: Arc<Shared>) {
 /// Under a backlog one round follows the other, each from the end of the queue.
 async fn visit_while_due(shared: Arc<Shared>, keeper: Arc<Keeper>, slots: [Arc<Semaphore>; 2]) {
     let (tier, partition) = (&shared.replicas.tier, keeper.partition());
-    while is_due(&shared, &keeper) {
+    while is_due(&shared.config, &shared.cluster, &shared.replicas, &keeper) {
         let stored = partition
             .tier()
             .unwrap_or_default()
@@ -115,7 +122,7 @@ async fn visit_while_due(shared: Arc<Shared>, keeper: Arc<Keeper>, slots: [Arc<S
                 .visit(
                     &*tier.any_host,
                     &tier.manifests,
-                    conditions(&shared, &keeper),
+                    conditions(&shared.config, &shared.cluster, &shared.replicas, &keeper),
                 )
                 .boxed()
                 .await;
@@ -131,16 +138,20 @@ pub(super) async fn tidy(shared: Arc<Shared>) {
     let mut running = Running::new();
     loop {
         running.retain(|_, task| !task.is_finished());
-        let pause = pass(&shared, TIDY_INTERVAL.min(check_interval), |key, keeper| {
-            if running.contains_key(&key) || !shared.cluster.lease.is_valid() {
-                return;
-            }
-            let mut work = tidy_one(Arc::clone(&shared), keeper).boxed();
-            // Most have nothing to do, and need no task.
-            if (&mut work).now_or_never().is_none() {
-                running.insert(key, spawn::here(work));
-            }
-        });
+        let pause = pass(
+            &shared.replicas,
+            TIDY_INTERVAL.min(check_interval),
+            |key, keeper| {
+                if running.contains_key(&key) || !shared.cluster.lease.is_valid() {
+                    return;
+                }
+                let mut work = tidy_one(Arc::clone(&shared), keeper).boxed();
+                // Most have nothing to do, and need no task.
+                if (&mut work).now_or_never().is_none() {
+                    running.insert(key, spawn::here(work));
+                }
+            },
+        );
         sleep(pause).await;
     }
 }
@@ -151,7 +162,7 @@ async fn tidy_one(shared: Arc<Shared>, keeper: Arc<Keeper>) {
         .tidy(
             &*tier.any_host,
             &tier.manifests,
-            conditions(&shared, &keeper),
+            conditions(&shared.config, &shared.cluster, &shared.replicas, &keeper),
         )
         .await;
 }

@@ -15,13 +15,15 @@ use tracing::{info, warn};
 
 use super::tell_controller;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Those in the metadata, and those that a lost cluster or lost metadata has left in the catalog.
-fn deleted_topics(shared: &Shared) -> BTreeSet<TopicId> {
-    let image = shared.cluster.metadata.image();
-    let mut deleted = shared.replicas.tier.owner.inherited_purges.lock().clone();
+fn deleted_topics(cluster: &Cluster, replicas: &Replicas) -> BTreeSet<TopicId> {
+    let image = cluster.metadata.image();
+    let mut deleted = replicas.tier.owner.inherited_purges.lock().clone();
     deleted.retain(|topic| image.topic_by_id(*topic).is_none());
     deleted.extend(image.tier_purges());
     deleted
@@ -41,7 +43,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         } else {
             delay
         };
-        let deleted = deleted_topics(&shared);
+        let deleted = deleted_topics(&shared.cluster, &shared.replicas);
         times.retain(|topic, _| deleted.contains(topic));
         for topic in deleted {
             if shared.cluster.controller.term().is_err() || !host.is_owner() {
@@ -69,7 +71,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
                         .inherited_purges
                         .lock()
                         .remove(&topic);
-                    match tell_controller(&shared, Vec::new(), vec![topic]).await {
+                    match tell_controller(
+                        &shared.cluster,
+                        &shared.membership,
+                        Vec::new(),
+                        vec![topic],
+                    )
+                    .await
+                    {
                         Ok(_) => info!(%topic, "a deleted topic is gone from the store"),
                         Err(refusal) => {
                             warn!(%topic, reason = refusal.message, "cannot report a purge; trying again later");

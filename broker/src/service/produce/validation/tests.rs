@@ -152,7 +152,11 @@ impl Scene {
             .shared
             .replicas
             .leader((self.topic_id, PartitionId::ZERO), None);
-        let topic = topic_of(&self.shared, &partition.unwrap());
+        let topic = topic_of(
+            &self.shared.cluster,
+            &self.shared.coordinators,
+            &partition.unwrap(),
+        );
         topic.knowledge.send_modify(|known| known.as_of = None);
     }
 
