@@ -1,9 +1,9 @@
-//! Authorization: checks each request against the rights of its caller.
+//! Authorization: checks each request against the permissions of its caller.
 //!
 //! ```text
-//! request -> rules.rs: the rule of its API -> Rights -> the rules in the metadata (the crate cluster)
+//! request -> rules.rs: the rule of its API -> Permissions -> the rules in the metadata (the crate cluster)
 //!   refused as a whole, or the parts that are not allowed are taken out (parts.rs)
-//!  -> the handler, which knows nothing of rights
+//!  -> the handler, which knows nothing of permissions
 //!  <- the refusals are put into the response, and what the caller may not see is taken out
 //! ```
 //!
@@ -29,7 +29,7 @@ use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::messages::{Acl, AclOperation, ResourceKind};
 use highwater_protocol::principal::Principal;
 use highwater_quorum::Applied;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::auth::caller::Origin;
@@ -52,17 +52,17 @@ const CHANGES_MAX: usize = 1000;
 /// An API with its rule.
 pub(crate) trait Guarded: Request {
     /// Refuses the request, or takes out of it what the caller may not do. Not called in the mode `off`.
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<Self::Response>;
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<Self::Response>;
 }
 
 /// The refusal of a whole request, or what has to be changed in its response.
-pub(crate) type Guard<T> = Result<Option<Amend<T>>, Refusal>;
+pub(crate) type Guard<T> = Result<Option<Amend<T>>, ApiError>;
 
-/// Changes a response, with the rights that the caller has when it is sent.
-pub(crate) type Amend<T> = Box<dyn FnOnce(&Rights<'_>, &mut T) + Send>;
+/// Changes a response, with the permissions that the caller has when it is sent.
+pub(crate) type Amend<T> = Box<dyn FnOnce(&Permissions<'_>, &mut T) + Send>;
 
-/// The rights of a caller at one moment, for one request.
-pub(crate) struct Rights<'a> {
+/// The permissions of a caller at one moment, for one request.
+pub(crate) struct Permissions<'a> {
     shared: &'a Shared,
     origin: &'a Origin,
     api: &'static str,
@@ -157,7 +157,7 @@ fn named((kind, name): Resource<'_>) -> String {
     }
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Permissions<'a> {
     /// `api` is the name of the API or the route, for the audit log and metrics.
     pub(crate) fn of(shared: &'a Shared, origin: &'a Origin, api: &'static str) -> Self {
         let is_checked = shared.security.mode != SecurityMode::Off;
@@ -179,11 +179,11 @@ impl<'a> Rights<'a> {
         origin: &'a Origin,
         mut request: R,
     ) -> bool {
-        let rights = Self {
+        let permissions = Self {
             is_recheck: true,
             ..Self::of(shared, origin, R::API.name())
         };
-        matches!(request.guard(&rights), Ok(None))
+        matches!(request.guard(&permissions), Ok(None))
     }
 
     /// Memory of the refused parts of the request, in bytes.
@@ -195,7 +195,7 @@ impl<'a> Rights<'a> {
         self.shared.security.mode == SecurityMode::On
     }
 
-    /// The index in the metadata log of the rules. While it is the same, so are the rights.
+    /// The index in the metadata log of the rules. While it is the same, so are the permissions.
     pub(crate) fn index(&self) -> u64 {
         self.applied.as_ref().map_or(0, |applied| applied.index)
     }
@@ -287,7 +287,7 @@ impl<'a> Rights<'a> {
         &self,
         operation: AclOperation,
         resource: Resource<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         self.settle(
             self.ground(operation, resource),
             Some((operation, resource)),
@@ -296,13 +296,13 @@ impl<'a> Rights<'a> {
     }
 
     /// The same for a change of the cluster. `detail` goes to the audit log, and must have no secret.
-    pub(crate) fn check_change(&self, detail: &dyn fmt::Display) -> Result<(), Refusal> {
+    pub(crate) fn check_change(&self, detail: &dyn fmt::Display) -> Result<(), ApiError> {
         let ground = self.ground(AclOperation::Alter, CLUSTER);
         self.settle(ground, Some((AclOperation::Alter, CLUSTER)), Some(detail))
     }
 
     /// The same for a change of the brokers' settings.
-    fn check_settings_change(&self, detail: &dyn fmt::Display) -> Result<(), Refusal> {
+    fn check_settings_change(&self, detail: &dyn fmt::Display) -> Result<(), ApiError> {
         let operation = AclOperation::AlterConfigs;
         let ground = self.ground(operation, CLUSTER);
         self.settle(ground, Some((operation, CLUSTER)), Some(detail))
@@ -320,7 +320,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Records the change of one's own password, which needs no rule.
-    fn check_own_password(&self, detail: &dyn fmt::Display) -> Result<(), Refusal> {
+    fn check_own_password(&self, detail: &dyn fmt::Display) -> Result<(), ApiError> {
         self.settle(
             Ground::OwnPassword,
             Some((AclOperation::Alter, CLUSTER)),
@@ -329,7 +329,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Create on the cluster is enough for every topic that no rule names.
-    pub(crate) fn check_creation(&self, name: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_creation(&self, name: &str) -> Result<(), ApiError> {
         let (operation, topic) = (AclOperation::Create, (ResourceKind::Topic, name));
         let ground = match self.ground(operation, topic) {
             Ground::NoRule => self.ground(operation, CLUSTER),
@@ -340,28 +340,28 @@ impl<'a> Rights<'a> {
 
     /// [`Self::check`] for a topic that the request names by its id. An unknown id is refused here: the handler might know
     /// it a moment later.
-    pub(crate) fn check_topic(&self, operation: AclOperation, id: TopicId) -> Result<(), Refusal> {
+    pub(crate) fn check_topic(&self, operation: AclOperation, id: TopicId) -> Result<(), ApiError> {
         let Some(name) = self.topic_name(id) else {
             return match self.is_enforced() {
                 false => Ok(()),
-                true => Err(Refusal {
+                true => Err(ApiError {
                     code: ErrorCode::UnknownTopicId,
                     message: format!("no topic has the id {id}"),
                 }),
             };
         };
         let checked = self.check(operation, (ResourceKind::Topic, name));
-        checked.map_err(|refusal| match refusal.code {
+        checked.map_err(|error| match error.code {
             ErrorCode::NotAuthorized if !self.may_see(id) => {
                 let ground = self.ground(operation, (ResourceKind::Topic, name));
                 self.refusal(&format!("{operation:?} the topic with the id {id}"), ground)
             }
-            _ => refusal,
+            _ => error,
         })
     }
 
     /// Refuses a client that has not logged in.
-    pub(crate) fn check_logged_in(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_logged_in(&self) -> Result<(), ApiError> {
         match self.standing() {
             Err(ground @ (Ground::NotLoggedIn | Ground::Deleted)) => {
                 self.settle(ground, None, None)
@@ -371,7 +371,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Refuses a batch whose producer id has another owner.
-    pub(crate) fn refuse_foreign_producer(&self) -> Result<(), Refusal> {
+    pub(crate) fn refuse_foreign_producer(&self) -> Result<(), ApiError> {
         self.settle(Ground::ForeignProducer, None, None)
     }
 
@@ -387,7 +387,7 @@ impl<'a> Rights<'a> {
 
     /// Refuses all callers but brokers, and a broker whose Hello has named another node. Without a node in Hello, it must be
     /// the `named` one.
-    fn check_node(&self, named: Option<NodeId>) -> Result<(), Refusal> {
+    fn check_node(&self, named: Option<NodeId>) -> Result<(), ApiError> {
         let claimed = self.origin.link.or(named);
         let is_claimed = |node: NodeId| claimed.is_none_or(|claimed| claimed == node);
         match self.origin.caller.principal {
@@ -398,7 +398,7 @@ impl<'a> Rights<'a> {
 
     /// Refuses a node that joins without its own certificate. A broker relays the request of another node with Forward, so the
     /// certificate of its link covers only itself.
-    fn check_joining(&self, node: Option<NodeId>) -> Result<(), Refusal> {
+    fn check_joining(&self, node: Option<NodeId>) -> Result<(), ApiError> {
         match self.origin.link {
             Some(link) if node != Some(link) => self.settle(Ground::NoBroker, None, None),
             _ => self.check_node(node),
@@ -411,7 +411,7 @@ impl<'a> Rights<'a> {
         ground: Ground<'_>,
         asked: Option<(AclOperation, Resource<'_>)>,
         detail: Option<&dyn fmt::Display>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let (audit, is_allowed) = (&self.shared.security.audit, ground.allows());
         let changes = asked.is_some_and(|(operation, _)| is_change(operation));
         let is_routine = self.is_recheck || !changes && !audit.records_all();
@@ -461,7 +461,7 @@ impl<'a> Rights<'a> {
         Ok(())
     }
 
-    fn refusal(&self, what: &str, ground: Ground<'_>) -> Refusal {
+    fn refusal(&self, what: &str, ground: Ground<'_>) -> ApiError {
         let principal = match ground {
             Ground::NotLoggedIn => &Principal::Anonymous,
             _ => &self.origin.caller.principal,
@@ -474,7 +474,7 @@ impl<'a> Rights<'a> {
         } else {
             ""
         };
-        Refusal {
+        ApiError {
             code: ErrorCode::NotAuthorized,
             message: format!("{principal} may not {what}: {}{cause}", ground.advice()),
         }

@@ -1,7 +1,7 @@
 //! The admin HTTP endpoint: health, metrics, topics, consumer groups, queues, transactions.
 //!
 //! A handler reaches the broker in two ways. [`AdminBackend`] answers from memory or moves blocking
-//! work to another thread. The request's [`Visit`] checks the caller's rights, and makes requests of
+//! work to another thread. The request's [`Visit`] checks the caller's permissions, and makes requests of
 //! Highwater's own protocol as that caller. One table of routes ([`routes::ROUTES`]) defines the
 //! router, and a test compares it with `openapi.json`.
 //!
@@ -12,7 +12,6 @@
 mod acls;
 mod applications;
 pub(crate) mod backend;
-mod entrance;
 mod error;
 mod groups;
 mod identities;
@@ -27,6 +26,7 @@ mod signpost;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod tls_listener;
 mod transactions;
 mod visit;
 mod words;
@@ -49,10 +49,10 @@ use serde::{Deserialize, Serialize};
 use crate::auth::caller::Origin;
 use crate::service::cluster_client::ClusterClient;
 
-pub(crate) use self::entrance::Visitor;
 pub(crate) use self::error::AdminError;
 pub(crate) use self::groups::{GroupReset, GroupsView, ResetTo, ResetView};
 pub(crate) use self::server::{AdminServer, Site};
+pub(crate) use self::tls_listener::Visitor;
 pub(crate) use self::transactions::{HangingAbort, HangingView, TransactionsView};
 pub(crate) use self::visit::Visit;
 

@@ -6,7 +6,7 @@
 //! instead of a handler, and an API that coordinators answer a `CoordinatorRequest`.
 //!
 //! The task that has read a request also handles it, if it need not wait: passing it to another
-//! thread costs more than the work itself. [`surveys`] are the exception.
+//! thread costs more than the work itself. [`offload`] are the exception.
 
 mod abort_hanging;
 mod acls;
@@ -45,6 +45,7 @@ pub(crate) mod log_level;
 pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;
+pub(crate) mod offload;
 mod open_transactions;
 mod peer;
 pub(crate) mod produce;
@@ -61,7 +62,6 @@ mod reply;
 mod response;
 mod restore_batches;
 mod schemas;
-pub(crate) mod surveys;
 #[cfg(test)]
 pub(crate) mod test_peer;
 #[cfg(test)]
@@ -87,7 +87,7 @@ use highwater_protocol::frame::{RequestHeader, decode_body, decode_request_heade
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::sync::oneshot;
 
 pub(crate) use self::answer::Answer;
@@ -97,10 +97,10 @@ pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::{Repeatable, Response};
 pub(crate) use self::write_markers::write as write_markers;
-use crate::access::{Guarded, Rights};
+use crate::access::{Guarded, Permissions};
 use crate::auth::audit::{NOT_LOGGED_IN, NOT_THIS_NODE};
+use crate::service::api_error;
 use crate::service::eventual::Eventual;
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Stalls;
 
@@ -146,7 +146,7 @@ pub(crate) fn dispatch(
     frame: Bytes,
     received: Instant,
 ) -> Answer {
-    let is_survey = surveys::is_survey(shared, &frame);
+    let is_offloaded = offload::is_offloaded(shared, &frame);
     let mut input = Decoder::new(frame).limit_elements(REQUEST_ELEMENTS_MAX);
     let Ok(header) = decode_request_header(&mut input) else {
         // Without a correlation id the response cannot be matched to a request, so the connection
@@ -208,16 +208,16 @@ pub(crate) fn dispatch(
         correlation,
         received,
     };
-    if let Err(refusal) = gate::check_login(shared, api, peer) {
+    if let Err(error) = gate::check_login(shared, api, peer) {
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
-        return Answer::Last(sender.refuse(api, shared, &refusal));
+        return Answer::Last(sender.refuse(api, shared, &error));
     }
-    if let Err(refusal) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
+    if let Err(error) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
         peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
-        return Answer::Last(sender.refuse(api, shared, &refusal));
+        return Answer::Last(sender.refuse(api, shared, &error));
     }
-    if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
-        return Answer::Now(sender.refuse(api, shared, &refusal));
+    if let Err(error) = gate::check(shared, api, peer.node_id()) {
+        return Answer::Now(sender.refuse(api, shared, &error));
     }
     let held = input.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
@@ -229,9 +229,9 @@ pub(crate) fn dispatch(
             input,
         })
     };
-    if is_survey {
-        let class = surveys::class(api, peer);
-        surveys::answer(shared, peer, class, held, handle)
+    if is_offloaded {
+        let class = offload::class(api, peer);
+        offload::answer(shared, peer, class, held, handle)
     } else {
         handle(shared, peer)
     }
@@ -260,7 +260,7 @@ impl Incoming<'_> {
         let request: R = match decode_body(input, sender.version) {
             Ok(request) => request,
             Err(error) => {
-                let refusal = Refusal {
+                let refusal = ApiError {
                     code: ErrorCode::MalformedRequest,
                     message: format!("{}: {error}", api.name()),
                 };
@@ -301,11 +301,11 @@ pub(crate) fn translated<R: Answered>(
     held: usize,
     handler: Handler<R>,
     request: R,
-    translate: impl FnOnce(&Shared, Result<R::Response, Refusal>) -> Response + Send + 'static,
+    translate: impl FnOnce(&Shared, Result<R::Response, ApiError>) -> Response + Send + 'static,
 ) -> Answer {
     let reply = Reply::translated(translate);
-    if let Err(refusal) = gate::check(shared, R::API, None) {
-        return Answer::Now(reply.refuse(shared, refusal));
+    if let Err(error) = gate::check(shared, R::API, None) {
+        return Answer::Now(reply.refuse(shared, error));
     }
     let call = Call {
         shared,
@@ -321,7 +321,7 @@ pub(crate) async fn carry_out<R: Answered>(
     shared: &Arc<Shared>,
     peer: Peer,
     request: R,
-) -> Result<R::Response, Refusal>
+) -> Result<R::Response, ApiError>
 where
     R::Response: Send + 'static,
 {
@@ -334,7 +334,7 @@ pub(crate) async fn carry_out_with<R: Answered>(
     mut peer: Peer,
     handler: Handler<R>,
     request: R,
-) -> Result<R::Response, Refusal>
+) -> Result<R::Response, ApiError>
 where
     R::Response: Send + 'static,
 {
@@ -345,9 +345,12 @@ where
         Response::none()
     });
     answer.into_response().await;
-    outcome
-        .await
-        .unwrap_or_else(|_| Err(refusal(ErrorCode::Internal, "the request was not answered")))
+    outcome.await.unwrap_or_else(|_| {
+        Err(api_error(
+            ErrorCode::Internal,
+            "the request was not answered",
+        ))
+    })
 }
 
 /// The context of a request for its handler, with the methods to respond.
@@ -366,13 +369,13 @@ impl<R: Answered> Call<'_, R> {
             return handler(request, self);
         }
         let origin = self.peer.origin();
-        let rights = Rights::of(&self.shared, &origin, R::API.name());
-        let (guard, refused_bytes) = (request.guard(&rights), rights.held());
-        drop(rights);
+        let permissions = Permissions::of(&self.shared, &origin, R::API.name());
+        let (guard, refused_bytes) = (request.guard(&permissions), permissions.held());
+        drop(permissions);
         match guard {
             Ok(None) => {}
             Ok(Some(amend)) => self.reply.amend(origin, amend),
-            Err(refusal) => return self.refuse(refusal),
+            Err(error) => return self.refuse(error),
         }
         handler(request, self).holding(refused_bytes)
     }
@@ -385,14 +388,14 @@ impl<R: Request + 'static> Call<'_, R> {
     }
 
     /// Refuses the request at once.
-    fn refuse(self, refusal: Refusal) -> Answer {
-        Answer::Now(self.reply.refuse(self.shared, refusal))
+    fn refuse(self, error: ApiError) -> Answer {
+        Answer::Now(self.reply.refuse(self.shared, error))
     }
 
     /// Responds later, for handlers that wait for other brokers or for the disk.
     fn later(
         self,
-        work: impl Future<Output = Result<R::Response, Refusal>> + Send + 'static,
+        work: impl Future<Output = Result<R::Response, ApiError>> + Send + 'static,
     ) -> Answer
     where
         R::Response: Send,
@@ -401,21 +404,21 @@ impl<R: Request + 'static> Call<'_, R> {
         let answer = async move {
             match work.await {
                 Ok(response) => reply.ok(&shared, response),
-                Err(refusal) => reply.refuse(&shared, refusal),
+                Err(error) => reply.refuse(&shared, error),
             }
         };
         Answer::later(answer, self.held)
     }
 
     /// Responds when the result is there.
-    fn respond(self, result: Eventual<Result<R::Response, Refusal>>) -> Answer
+    fn respond(self, result: Eventual<Result<R::Response, ApiError>>) -> Answer
     where
         R::Response: Send,
     {
         let reply = self.reply;
         let respond = |shared: &Shared, result| match result {
             Ok(response) => reply.ok(shared, response),
-            Err(refusal) => reply.refuse(shared, refusal),
+            Err(error) => reply.refuse(shared, error),
         };
         result.map(self.shared, respond).into()
     }

@@ -16,8 +16,8 @@ pub(crate) mod client;
 mod clocks;
 mod comparisons;
 mod creation_rate;
-mod deputy;
 mod description;
+mod fast_path;
 mod founders;
 pub(crate) mod identities;
 mod internal_topics;
@@ -25,20 +25,22 @@ mod mandate;
 mod move_progress;
 mod ordered_queues;
 mod partitions;
+mod periodic_work;
 mod quotas;
 mod replication_factor;
 mod silence;
 mod throttles;
 mod tier;
 mod topics;
-mod upkeep;
 
 use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::cluster_time::HeardClocks;
-use highwater_cluster::controller::active::{ActiveController, Deputy, PolicySettings, Situation};
+use highwater_cluster::controller::active::{
+    ActiveController, FastPath, PolicySettings, Situation,
+};
 use highwater_cluster::controller::{ControllerError, Decision};
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_cluster::placement::healing::HealingSettings;
@@ -47,7 +49,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_quorum::{ProposeError, Quorum};
 use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::topic_settings::{TopicSettings, TopicSettingsError};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -132,15 +134,15 @@ impl From<ControllerError> for ChangeError {
     }
 }
 
-impl From<ChangeError> for Refusal {
+impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
-        refusal(error.code(), error.to_string())
+        api_error(error.code(), error.to_string())
     }
 }
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
     let message = message.into();
-    Refusal { code, message }
+    ApiError { code, message }
 }
 
 /// This broker's own settings, as far as the controller uses them.
@@ -193,11 +195,11 @@ pub(crate) struct Controller {
     /// Serializes decisions.
     turn: tokio::sync::Mutex<()>,
     waiting: Arc<Semaphore>,
-    /// Decides about brokers and upkeep, and remembers what it needs for that.
+    /// Decides about brokers and periodic work, and remembers what it needs for that.
     /// Outside of a turn, lock it with [`when_free`].
     policy: Mutex<ActiveController>,
     /// Answers heartbeats during long work on the policy. Locked after `policy`.
-    deputy: Mutex<Option<Deputy>>,
+    fast_path: Mutex<Option<FastPath>>,
     /// The policy as the last scrape saw it.
     scraped: Mutex<ActiveController>,
     /// Held while a plan of balancing is made.
@@ -205,7 +207,7 @@ pub(crate) struct Controller {
     creation_rate: Mutex<creation_rate::CreationRate>,
     clock: Arc<Clock>,
     heard_clocks: Mutex<HeardClocks>,
-    /// Starts the upkeep before its next tick.
+    /// Starts the periodic work before its next tick.
     wake: tokio::sync::Notify,
 }
 
@@ -236,7 +238,7 @@ impl Controller {
             waiting: Arc::new(Semaphore::new(WAITING_MAX)),
             scraped: Mutex::new(policy.clone()),
             policy: Mutex::new(policy),
-            deputy: Mutex::default(),
+            fast_path: Mutex::default(),
             planning: Arc::default(),
             creation_rate: Mutex::default(),
             clock,
@@ -348,7 +350,7 @@ impl Controller {
             policy.configure(policy_settings(&this.agreed.at(now.image)));
             let decided = this
                 .stalls
-                .time_decision(caller, || this.with_deputy(&mut policy, now, decide));
+                .time_decision(caller, || this.with_fast_path(&mut policy, now, decide));
             Ok(decided?)
         })
     }

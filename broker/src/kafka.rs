@@ -28,6 +28,7 @@ mod leader_hints;
 mod log_dirs;
 mod metadata;
 mod moves;
+mod offload;
 mod offsets;
 mod partitions;
 mod produce;
@@ -40,7 +41,6 @@ mod share_fetch;
 mod share_groups;
 mod share_offsets;
 mod shared_polls;
-mod surveys;
 #[cfg(test)]
 pub(crate) mod test_client;
 mod topic_partitions;
@@ -63,15 +63,15 @@ use highwater_protocol::codec::DecodeError;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::ConsumerNeeds;
-use highwater_replica::refusal::Refusal;
 use tracing::debug;
 use uuid::Uuid;
 
-use self::cluster::Entrance;
+use self::cluster::ClientListener;
 pub(crate) use self::connection::KafkaConnection;
 use self::rules::Guarded;
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::api::{
     Answer, Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders,
     translated,
@@ -141,9 +141,9 @@ fn guarded<R: Translate>(request: R, call: Call<'_>) -> Answer {
     if call.shared.security.mode == SecurityMode::Off {
         return request.answer(call);
     }
-    let refusal = request.refusal(&call.rights());
-    match refusal {
-        Some(refusal) => call.now::<R>(&refusal),
+    let error = request.refusal(&call.permissions());
+    match error {
+        Some(error) => call.now::<R>(&error),
         None => request.answer(call),
     }
 }
@@ -202,7 +202,7 @@ pub(crate) fn dispatch(
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
-    let is_survey = surveys::is_survey(shared, api, start.version, &rest);
+    let is_offloaded = offload::is_offloaded(shared, api, start.version, &rest);
     let body = match read_header(peer, api, start.version, rest) {
         Ok(body) => body,
         Err(error) => {
@@ -226,11 +226,11 @@ pub(crate) fn dispatch(
             _ => answer(api, body, call),
         }
     };
-    if is_survey {
+    if is_offloaded {
         let mut connection = connection.for_one_request();
         let handle =
             move |shared: &Arc<Shared>, peer: &mut Peer| handle(shared, peer, &mut connection);
-        crate::api::surveys::answer(shared, peer, surveys::class(api), held, handle)
+        crate::api::offload::answer(shared, peer, offload::class(api), held, handle)
     } else {
         handle(shared, peer, connection)
     }
@@ -329,12 +329,12 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    fn rights(&self) -> Rights<'_> {
-        Rights::of(&self.shared, &self.origin, self.api.name())
+    fn permissions(&self) -> Permissions<'_> {
+        Permissions::of(&self.shared, &self.origin, self.api.name())
     }
 
-    fn entrance(&self) -> Entrance {
-        Entrance::of(self.peer, self.connection)
+    fn client_listener(&self) -> ClientListener {
+        ClientListener::of(self.peer, self.connection)
     }
 
     fn reader(&self) -> crate::service::fetch::Reader {
@@ -355,7 +355,7 @@ impl Call<'_> {
     fn translated<R, N>(
         self,
         request: N,
-        translate: impl FnOnce(Result<N::Response, Refusal>) -> R::Response + Send + 'static,
+        translate: impl FnOnce(Result<N::Response, ApiError>) -> R::Response + Send + 'static,
     ) -> Answer
     where
         R: Request,
@@ -369,7 +369,7 @@ impl Call<'_> {
         self,
         handler: Handler<N>,
         request: N,
-        translate: impl FnOnce(Result<N::Response, Refusal>) -> R::Response + Send + 'static,
+        translate: impl FnOnce(Result<N::Response, ApiError>) -> R::Response + Send + 'static,
     ) -> Answer {
         let (to, held) = (self.to, self.held);
         translated(
@@ -397,7 +397,7 @@ impl Call<'_> {
         Handlers {
             shared: Arc::clone(self.shared),
             peer: self.peer.for_one_request(),
-            entrance: self.entrance(),
+            client_listener: self.client_listener(),
             to: self.to,
             origin: self.origin.clone(),
             api: self.api,
@@ -409,18 +409,18 @@ impl Call<'_> {
 struct Handlers {
     shared: Arc<Shared>,
     peer: Peer,
-    entrance: Entrance,
+    client_listener: ClientListener,
     to: Recipient,
     origin: Origin,
     api: ApiKey,
 }
 
 impl Handlers {
-    fn rights(&self) -> Rights<'_> {
-        Rights::of(&self.shared, &self.origin, self.api.name())
+    fn permissions(&self) -> Permissions<'_> {
+        Permissions::of(&self.shared, &self.origin, self.api.name())
     }
 
-    async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, Refusal>
+    async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, ApiError>
     where
         R::Response: Send + 'static,
     {
@@ -432,7 +432,7 @@ impl Handlers {
         &self,
         handler: Handler<R>,
         request: R,
-    ) -> Result<R::Response, Refusal>
+    ) -> Result<R::Response, ApiError>
     where
         R::Response: Send + 'static,
     {

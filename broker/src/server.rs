@@ -6,7 +6,7 @@
 //!   +- hw-net-0..n    one runtime each: connections (connection.rs), requests (api)
 //!   |    +- hw-net-i-block   short-lived: cold reads, changes of topics
 //!   +- hw-http        one runtime, with http.listen: producers that use HTTP (admin/produce.rs)
-//!   +- hw-disk-turn   a few threads: look-ups of timestamps, trims (resources/disk_turns.rs)
+//!   +- hw-disk-turn   a few threads: look-ups of timestamps, trims (resources/disk_slices.rs)
 //!   +- hw-cluster     one runtime: Raft, the controller, heartbeats, what images change here
 //!   |                 (cluster_tasks.rs)
 //!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by a few more threads
@@ -63,7 +63,7 @@ use crate::api::inspection::load;
 use crate::api::login;
 use crate::auth::certificates::{CertificateError, Certificates};
 use crate::cluster::identity::IdentityError;
-use crate::membership::formation::{Asked, FormationError};
+use crate::membership::formation::{FormationError, NewcomerListeners};
 use crate::net::connection::Dialect;
 use crate::net::listener;
 use crate::net::network_thread::NetworkThread;
@@ -464,7 +464,7 @@ impl Control {
         let secured = for_brokers.as_ref().map(ports::Bound::open).transpose()?;
         let for_clients = advertised(&config, address);
         others.extend(broker_address.map(|at| advertised_to_brokers(&config, at, &for_clients)));
-        let asked = Asked {
+        let asked = NewcomerListeners {
             plain: plain.as_deref().filter(|_| takes_plain_text),
             secured: secured.as_deref().zip(certificates.as_ref()),
         };

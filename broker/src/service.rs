@@ -17,10 +17,10 @@ pub(crate) mod topics;
 pub(crate) mod transactions;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 /// The refusal with this code, and this reason for people.
-pub(crate) fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+pub(crate) fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
     let message = message.into();
-    Refusal { code, message }
+    ApiError { code, message }
 }

@@ -10,12 +10,12 @@ mod look_ups;
 mod losses;
 mod many;
 mod partitioner;
+mod periodic_work;
 mod queue;
 mod record;
 mod sequences;
 mod topic;
 mod transactional;
-mod upkeep;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -113,7 +113,7 @@ impl Drop for Producer {
         if self.core.handles.fetch_sub(1, Ordering::AcqRel) == 1 {
             // No further records will come to share a batch.
             self.core.hurry.fetch_add(1, Ordering::AcqRel);
-            self.core.upkeep.wake();
+            self.core.periodic_work.wake();
         }
     }
 }
@@ -121,7 +121,7 @@ impl Drop for Producer {
 impl Producer {
     fn start(builder: ProducerBuilder) -> Self {
         let core = Arc::new(ProducerCore::new(builder));
-        upkeep::start(&core);
+        periodic_work::start(&core);
         Self { core }
     }
 

@@ -13,7 +13,7 @@ use crate::login::LoginConfig;
 use crate::origin::Origin;
 use crate::relations::FRAME_OVERHEAD_BYTES;
 use crate::security::{SecurityConfig, TlsConfig};
-use crate::table::{Place, SETTINGS, find};
+use crate::table::{SETTINGS, Section, find};
 use crate::tier::TierConfig;
 use crate::topic::TopicConfig;
 
@@ -446,7 +446,7 @@ impl Default for BrokerConfig {
             topic_defaults: TopicConfig::default(),
         };
         for setting in SETTINGS {
-            if let Place::Broker { put, .. } = setting.place {
+            if let Section::Broker { put, .. } = setting.place {
                 put(&mut config, setting.default_value());
             }
         }

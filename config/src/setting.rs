@@ -7,7 +7,7 @@ use thiserror::Error;
 use crate::address;
 use crate::agreement::IfDifferent;
 use crate::scale::{AUTO, machine_scale};
-use crate::table::Place;
+use crate::table::Section;
 use crate::units::{
     Ratio, UnitError, format_duration, format_ratio, format_size, parse_duration, parse_ratio,
     parse_size,
@@ -33,7 +33,7 @@ pub struct Setting {
     /// What happens while brokers have different values.
     pub(crate) if_different: IfDifferent,
     /// Where its value is kept.
-    pub(crate) place: Place,
+    pub(crate) place: Section,
 }
 
 /// What the values of a setting look like. Bounds are inclusive.
@@ -210,7 +210,10 @@ impl Setting {
     /// Whether a topic can have its own value.
     #[must_use]
     pub fn is_topic(&self) -> bool {
-        matches!(self.place, Place::Topic { .. } | Place::TopicOnly { .. })
+        matches!(
+            self.place,
+            Section::Topic { .. } | Section::TopicOnly { .. }
+        )
     }
 
     /// Whether its default is a multiple of [`machine_scale`], so that brokers on different machines have different values.
@@ -234,7 +237,7 @@ impl Setting {
 
     /// Whether a broker has no default for it.
     pub(crate) fn is_topic_only(&self) -> bool {
-        matches!(self.place, Place::TopicOnly { .. })
+        matches!(self.place, Section::TopicOnly { .. })
     }
 
     pub(crate) fn is_local_retention(&self) -> bool {
@@ -245,11 +248,11 @@ impl Setting {
     #[must_use]
     pub const fn takes_effect(&self) -> &'static str {
         match self.place {
-            Place::Broker { .. } => "at the next start of the broker",
-            Place::TopicOnly { .. } => {
+            Section::Broker { .. } => "at the next start of the broker",
+            Section::TopicOnly { .. } => {
                 "at once; only a topic can have it, not a broker or its environment"
             }
-            Place::Topic { .. } => {
+            Section::Topic { .. } => {
                 "for a topic's own value at once, for the broker's default at its next start"
             }
         }

@@ -15,7 +15,7 @@ use crate::topic::TopicConfig;
 
 /// The struct that stores a setting's value.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Place {
+pub(crate) enum Section {
     /// The broker's configuration.
     Broker {
         put: fn(&mut BrokerConfig, Value),
@@ -33,7 +33,7 @@ pub(crate) enum Place {
     },
 }
 
-impl Place {
+impl Section {
     /// The value in a broker's configuration. For a setting of topics it is the broker's default.
     pub(crate) fn get(self, config: &BrokerConfig) -> Value {
         match self {
@@ -64,7 +64,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 macro_rules! place {
     ($owner:ident $($field:ident).+) => {
-        Place::$owner {
+        Section::$owner {
             put: |config, value| config.$($field).+ = Field::from_value(value),
             get: |config| config.$($field).+.to_value(),
         }

@@ -9,7 +9,7 @@ use crate::kafka;
 use crate::origin::Origin;
 use crate::relations;
 use crate::setting::{Setting, Value, ValueError};
-use crate::table::{Place, SETTINGS, TOPIC_ONLY_SETTINGS, find};
+use crate::table::{SETTINGS, Section, TOPIC_ONLY_SETTINGS, find};
 use crate::tier::Tiered;
 use crate::units::{Ratio, format_duration};
 
@@ -214,7 +214,7 @@ impl Default for TopicConfig {
             mirror_id: None,
         };
         for setting in topic_settings() {
-            if let Place::Topic { put, .. } | Place::TopicOnly { put, .. } = setting.place {
+            if let Section::Topic { put, .. } | Section::TopicOnly { put, .. } = setting.place {
                 put(&mut config, setting.default_value());
             }
         }
@@ -261,8 +261,8 @@ impl TopicConfig {
     pub fn value(&self, key: &str) -> Option<String> {
         let setting = find(key)?;
         match setting.place {
-            Place::Topic { get, .. } => Some(setting.render(&get(self))),
-            Place::Broker { .. } | Place::TopicOnly { .. } => None,
+            Section::Topic { get, .. } => Some(setting.render(&get(self))),
+            Section::Broker { .. } | Section::TopicOnly { .. } => None,
         }
     }
 }
@@ -494,7 +494,7 @@ impl TopicOverrides {
         let implied = self.implied();
         for (key, value) in implied.iter().chain(&self.values) {
             let place = find(key).map(|setting| setting.place);
-            if let Some(Place::Topic { put, .. } | Place::TopicOnly { put, .. }) = place {
+            if let Some(Section::Topic { put, .. } | Section::TopicOnly { put, .. }) = place {
                 put(&mut config, value.clone());
             }
         }
@@ -519,8 +519,8 @@ impl TopicOverrides {
         let mut described = Vec::new();
         for setting in topic_settings() {
             let value = match setting.place {
-                Place::Topic { get, .. } | Place::TopicOnly { get, .. } => get(&config),
-                Place::Broker { .. } => continue,
+                Section::Topic { get, .. } | Section::TopicOnly { get, .. } => get(&config),
+                Section::Broker { .. } => continue,
             };
             // A limit that stands in for another is not the topic's own value of that one, which tools would try to remove.
             let source =

@@ -11,19 +11,19 @@
 //! - `data-dir` says whether a journal counts, and which. Every start and every orderly close ends it.
 //!
 //! `block` has the format, `ring` the places and pins, `flight` the commits, `fence` the fences, `keep` the begin and the end, `contents` and
-//! `replay` the start. `requests` has the queue, and `linger` decides when a commit waits for more requests.
+//! `replay` the start. `requests` has the queue, and `commit_delay` decides when a commit waits for more requests.
 //! `followers` decides the same for the responses to followers.
 //!
 //! Lock order: `Log::sync`, `Log::data`, `flights`, `ring` or whatever the callbacks take, `Log::writer`. `keeping` comes
 //! before `Log::data`, `flights` and `Engine::stored`.
 
 pub(crate) mod block;
+mod commit_delay;
 mod contents;
 pub(crate) mod fence;
 mod flight;
 mod followers;
 mod keep;
-mod linger;
 mod reach;
 mod replay;
 mod requests;
@@ -45,7 +45,7 @@ use crate::log::flush::CHECKPOINT_INTERVAL_MS;
 use crate::log::{Active, Log, Writer};
 use crate::mutant::{Mutant, mutate};
 
-pub(crate) use flight::LANES;
+pub(crate) use flight::COMMIT_SLOTS;
 pub use replay::{Replayed, exists, replay};
 #[cfg(test)]
 pub(crate) use ring::TIDIES_TO_ERASE;
@@ -284,7 +284,7 @@ impl Gathering<'_> {
 
     /// Lets all gathered requests wait up to [`EngineOptions::journal_linger_max`] for others to share their commit. Call this
     /// only for a writer with a pace of its own, whose rate a later answer does not lower. It has no effect on a nested gathering.
-    pub fn allow_linger(&self) {
+    pub fn allow_commit_delay(&self) {
         self.may_linger.set(true);
     }
 

@@ -43,7 +43,7 @@ use self::epoch_checkpoint::{EpochCache, EpochEnd};
 use self::known_damage::KnownDamage;
 use self::partition_meta::PartitionMeta;
 use self::sealed_sum::{SealedFold, SealedSum};
-use self::suspicion::Doubts;
+use self::suspicion::SuspectMarks;
 use self::transactions::Transactions;
 use self::trimmed::Trimmed;
 use crate::compaction::{Cleaned, Remnants, Tally};
@@ -257,7 +257,7 @@ pub struct Log {
     /// Counts truncations and restarts, so that a pass of compaction notices them.
     pub(crate) history: AtomicU64,
     pub(crate) remnants: Remnants,
-    pub(crate) doubts: Doubts,
+    pub(crate) suspect_marks: SuspectMarks,
     pub(crate) known_damage: KnownDamage,
     pub(crate) offline: OnceLock<Arc<OfflineReason>>,
     pub(crate) disk_full: AtomicBool,
@@ -366,7 +366,7 @@ impl Log {
             cleaned: Mutex::new(parts.cleaned),
             history: AtomicU64::new(0),
             remnants: Remnants::default(),
-            doubts: Doubts::default(),
+            suspect_marks: SuspectMarks::default(),
             known_damage: KnownDamage::default(),
             offline: OnceLock::new(),
             disk_full: AtomicBool::new(false),

@@ -472,7 +472,7 @@ impl Recovery<'_> {
         };
         let log = Log::new(self.shared, self.meta.clone(), self.dir, parts);
         log.writer.lock().kept_zeros = progress.kept_zeros;
-        log.doubts.set(progress.marks);
+        log.suspect_marks.set(progress.marks);
         log.check();
         Ok((log, report))
     }

@@ -4,7 +4,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use highwater_client::Client;
-use highwater_diagnosis::{Report, Scope, State, Subject, Surveyor};
+use highwater_diagnosis::{Report, Scope, SnapshotTaker, State, Subject};
 use highwater_rig::{BrokerProcess, Cleanup, Launch, Observer, node_of, number_of};
 use highwater_tests::broker_process::binary;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
@@ -100,10 +100,10 @@ fn a_hung_broker_is_reported_and_the_other_brokers_are_still_checked() {
             let admin = Client::connect(&seeds[victim]).await.unwrap().admin();
             admin.active_brokers().await.unwrap();
             cluster.process(victim).unwrap().pause().unwrap();
-            let survey = Surveyor::new(admin).survey(&scope).await;
+            let snapshot = SnapshotTaker::new(admin).snapshot(&scope).await;
             cluster.process(victim).unwrap().resume().unwrap();
-            let report = Report::of(&survey);
-            if report.verdict.state == State::Degraded && survey.readings().count() == 2 {
+            let report = Report::of(&snapshot);
+            if report.verdict.state == State::Degraded && snapshot.readings().count() == 2 {
                 let hanging = Subject::Broker(node_of(victim));
                 assert_eq!(report.findings[0].subjects, [hanging]);
                 return;

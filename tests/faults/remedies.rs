@@ -25,7 +25,7 @@ use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{Client, NewTopic, PartitionId, PartitionName, ProducerRecord};
 use highwater_config::BrokerConfig;
 use highwater_diagnosis::text::with_options;
-use highwater_diagnosis::{Report, Scope, State, Survey, Surveyor, findings};
+use highwater_diagnosis::{ClusterSnapshot, Report, Scope, SnapshotTaker, State, findings};
 use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{Run, clean, run_command};
 use highwater_tests::embedded::start_cluster;
@@ -174,16 +174,16 @@ impl Printed {
 /// A cluster, with a client that plants faults and its operator.
 struct Patient {
     client: Client,
-    surveyor: Surveyor,
+    snapshot_taker: SnapshotTaker,
     operator: Operator,
 }
 
 impl Patient {
     fn new(client: Client, operator: Operator) -> Self {
-        let surveyor = Surveyor::new(client.admin());
+        let snapshot_taker = SnapshotTaker::new(client.admin());
         Self {
             client,
-            surveyor,
+            snapshot_taker,
             operator,
         }
     }
@@ -232,31 +232,31 @@ impl Patient {
     }
 
     /// Takes surveys until one has the wanted property.
-    async fn until(&self, what: &str, holds: impl Fn(&Survey) -> bool) -> Survey {
+    async fn until(&self, what: &str, holds: impl Fn(&ClusterSnapshot) -> bool) -> ClusterSnapshot {
         let began = Instant::now();
         loop {
-            let survey = self.surveyor.survey(&Scope::EVERYTHING).await;
-            if holds(&survey) {
-                return survey;
+            let snapshot = self.snapshot_taker.snapshot(&Scope::EVERYTHING).await;
+            if holds(&snapshot) {
+                return snapshot;
             }
-            let report = serde_json::to_string_pretty(&Report::of(&survey)).unwrap();
+            let report = serde_json::to_string_pretty(&Report::of(&snapshot)).unwrap();
             assert!(began.elapsed() < DEADLINE, "never {what}: {report}");
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Waits until every check is made and none finds more than a note.
-    async fn is_well(&self) -> Survey {
-        let is_well = |survey: &Survey| {
+    async fn is_well(&self) -> ClusterSnapshot {
+        let is_well = |snapshot: &ClusterSnapshot| {
             // A shared disk may stall, and that finding lasts for minutes.
-            let report = Report::without(survey, &["slow-sync".to_owned()]);
+            let report = Report::without(snapshot, &["slow-sync".to_owned()]);
             !report.needs_attention() && report.unchecked.is_empty()
         };
         self.until("well", is_well).await
     }
 
     async fn becomes(&self, wanted: State) {
-        let is_so = |survey: &Survey| state(survey) == wanted;
+        let is_so = |snapshot: &ClusterSnapshot| state(snapshot) == wanted;
         self.until(wanted.name(), is_so).await;
     }
 }
@@ -275,10 +275,10 @@ fn partition(topic: &str, number: u32) -> PartitionName {
     PartitionName::new(topic, PartitionId::new(number))
 }
 
-fn state(survey: &Survey) -> State {
-    Report::of(survey).verdict.state
+fn state(snapshot: &ClusterSnapshot) -> State {
+    Report::of(snapshot).verdict.state
 }
 
-fn has(survey: &Survey, code: &str) -> bool {
-    findings(survey).iter().any(|one| one.check.code == code)
+fn has(snapshot: &ClusterSnapshot, code: &str) -> bool {
+    findings(snapshot).iter().any(|one| one.check.code == code)
 }

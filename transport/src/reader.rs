@@ -17,7 +17,7 @@ use tracing::debug;
 
 use crate::connection::{Answer, Completion, Inner};
 use crate::receiver::Receiver;
-use crate::silence::{ASK_AFTER, Seen, Silence, Verdict};
+use crate::silence::{ASK_AFTER, Seen, Silence, SilenceAction};
 use crate::spin::Activity;
 use crate::stream::Incoming;
 
@@ -175,16 +175,16 @@ fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<(), String
         (entry.completion)(Err(error));
     }
     match verdict {
-        Verdict::Wait => {}
-        Verdict::Alive => *inner.silent_since.lock() = None,
-        Verdict::Ask => ask_for_a_sign_of_life(inner),
-        Verdict::Report(since) => {
+        SilenceAction::Wait => {}
+        SilenceAction::Alive => *inner.silent_since.lock() = None,
+        SilenceAction::Ask => ask_for_a_sign_of_life(inner),
+        SilenceAction::Report(since) => {
             *inner.silent_since.lock() = Some(since);
             if let Some(on_silence) = &inner.on_silence {
                 on_silence(inner.greeting.node_id);
             }
         }
-        Verdict::GiveUp => return Err("the broker no longer responds".to_owned()),
+        SilenceAction::GiveUp => return Err("the broker no longer responds".to_owned()),
     }
     Ok(())
 }

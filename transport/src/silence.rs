@@ -52,7 +52,7 @@ enum Step {
 
 /// The necessary action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SilenceAction {
     /// No action.
     Wait,
     /// The broker is alive again.
@@ -89,7 +89,7 @@ impl Silence {
     }
 
     /// Checks the connection.
-    pub(crate) fn look(&mut self, seen: Seen, now: Instant) -> Verdict {
+    pub(crate) fn look(&mut self, seen: Seen, now: Instant) -> SilenceAction {
         let is_alive = seen.last_sign > self.since;
         // A time without pending requests is no silence. But a request that expired before still counts: callers with
         // short time limits must not keep a dead connection open.
@@ -97,24 +97,24 @@ impl Silence {
             let was_reported = self.step == Step::Reported;
             *self = Self::new(self.silence_max, seen.last_sign.max(seen.pending_since));
             if was_reported {
-                return Verdict::Alive;
+                return SilenceAction::Alive;
             }
         }
         self.has_expired |= seen.has_expired;
         let silent_for = now.saturating_duration_since(self.since);
         if self.has_expired && silent_for >= self.silence_max {
-            return Verdict::GiveUp;
+            return SilenceAction::GiveUp;
         }
         match self.step {
             Step::Waiting if silent_for >= ASK_AFTER => {
                 self.step = Step::Asked;
-                Verdict::Ask
+                SilenceAction::Ask
             }
             Step::Asked if silent_for >= SILENT_AFTER => {
                 self.step = Step::Reported;
-                Verdict::Report(self.since)
+                SilenceAction::Report(self.since)
             }
-            _ => Verdict::Wait,
+            _ => SilenceAction::Wait,
         }
     }
 }
@@ -146,7 +146,7 @@ mod tests {
             }
         }
 
-        fn look(&mut self, now: u64, has_expired: bool) -> Verdict {
+        fn look(&mut self, now: u64, has_expired: bool) -> SilenceAction {
             let at = |ms| self.start + Duration::from_millis(ms);
             let seen = Seen {
                 last_sign: at(self.last_sign),
@@ -158,16 +158,16 @@ mod tests {
         }
 
         /// Looks whenever that is due; returns what there was to do, and when.
-        fn look_until(&mut self, end: u64, expires_at: Option<u64>) -> Vec<(u64, Verdict)> {
+        fn look_until(&mut self, end: u64, expires_at: Option<u64>) -> Vec<(u64, SilenceAction)> {
             let mut verdicts = Vec::new();
             loop {
                 let due = (self.silence.next_look() - self.start).as_millis() as u64;
                 let due = due.max(self.now + 100);
-                if due > end || verdicts.last() == Some(&(self.now, Verdict::GiveUp)) {
+                if due > end || verdicts.last() == Some(&(self.now, SilenceAction::GiveUp)) {
                     return verdicts;
                 }
                 match self.look(due, expires_at == Some(due)) {
-                    Verdict::Wait => {}
+                    SilenceAction::Wait => {}
                     verdict => verdicts.push((due, verdict)),
                 }
             }
@@ -178,9 +178,9 @@ mod tests {
     fn an_unresponsive_broker_is_sent_a_probe_before_its_connection_is_closed() {
         let mut watched = Watched::new();
         let expected = [
-            (1_000, Verdict::Ask),
-            (1_400, Verdict::Report(watched.start)),
-            (6_000, Verdict::GiveUp),
+            (1_000, SilenceAction::Ask),
+            (1_400, SilenceAction::Report(watched.start)),
+            (6_000, SilenceAction::GiveUp),
         ];
         assert_eq!(watched.look_until(20_000, Some(5_900)), expected);
     }
@@ -191,7 +191,10 @@ mod tests {
         watched.look_until(4_000, Some(3_000));
         watched.last_sign = 4_050;
         let verdicts = watched.look_until(5_100, None);
-        assert_eq!(verdicts, [(4_100, Verdict::Alive), (5_050, Verdict::Ask)]);
+        assert_eq!(
+            verdicts,
+            [(4_100, SilenceAction::Alive), (5_050, SilenceAction::Ask)]
+        );
         // The question is answered: the other requests may wait for records, however long.
         watched.last_sign = 5_060;
         assert_eq!(watched.look_until(6_000, None), []);
@@ -199,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_single_request_timeout_does_not_close_the_connection() {
-        assert_eq!(Watched::new().look(100, true), Verdict::Wait);
+        assert_eq!(Watched::new().look(100, true), SilenceAction::Wait);
     }
 
     #[test]
@@ -207,14 +210,17 @@ mod tests {
     {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (5, 10);
-        assert_eq!(watched.look(6_010, true), Verdict::GiveUp);
+        assert_eq!(watched.look(6_010, true), SilenceAction::GiveUp);
     }
 
     #[test]
     fn the_timeout_for_an_unresponsive_broker_runs_only_while_requests_are_pending() {
         let mut watched = Watched::new();
         (watched.last_sign, watched.pending_since) = (10, 950);
-        assert_eq!(watched.look_until(2_000, None), [(1_950, Verdict::Ask)]);
+        assert_eq!(
+            watched.look_until(2_000, None),
+            [(1_950, SilenceAction::Ask)]
+        );
     }
 
     #[test]
@@ -233,7 +239,7 @@ mod tests {
         let given_up = (0..20_000).step_by(200).find(|sent| {
             watched.silence.withdraw_report();
             watched.pending_since = *sent;
-            watched.look(sent + 100, true) == Verdict::GiveUp
+            watched.look(sent + 100, true) == SilenceAction::GiveUp
         });
         assert_eq!(given_up, Some(6_000));
     }

@@ -37,6 +37,7 @@ pub mod broker_settings;
 pub mod brokers;
 pub mod catch_up;
 pub mod election;
+mod error;
 pub mod identities;
 pub mod internal_topics;
 pub mod isr;
@@ -50,7 +51,6 @@ pub mod protection;
 pub mod quorum_members;
 pub mod quorum_recovery;
 pub mod quotas;
-mod refusal;
 mod replacement;
 pub mod replication_factor;
 pub(crate) mod room;
@@ -67,6 +67,7 @@ pub use brokers::{
 pub use election::{
     Elect, LongestLog, choose_winners, elect_leaders, elect_nodes, replicas_to_ask,
 };
+pub use error::ControllerError;
 pub use internal_topics::{CreateInternalTopic, create_internal_topic, resize_internal_topics};
 pub use isr::alter_partition;
 pub(crate) use listeners::check_modes;
@@ -79,7 +80,6 @@ pub use nodes::{
 };
 pub use producer_ids::allocate_producer_ids;
 pub use quorum_recovery::{NumbersSkipped, recovered_image};
-pub use refusal::ControllerError;
 pub use replacement::replace_directory;
 pub(crate) use replication_factor::follow_moves_of;
 pub use replication_factor::{

@@ -54,8 +54,8 @@ highwater_protocol::mutants! {
     TierCommitUnfenced,
     /// A follower whose link or disk is slow or down stays in the ISR until it has lagged for too long.
     TroubledFollowerStays,
-    /// A leader without a team keeps its partition, although another replica has one.
-    LeaderWithoutTeamStays,
+    /// A leader without a healthy set keeps its partition, although another replica has one.
+    LeaderWithoutHealthySetStays,
     /// The controller takes a leader that it has replaced out of the ISR before that broker knows of it.
     ReplacedLeaderDroppedAtOnce,
     /// A controller that cannot work with a majority goes on leading the quorum.

@@ -1,6 +1,6 @@
 //! Consumer groups: their members, the partitions that members own, and committed offsets. `docs/internals/GROUPS.md` has the rules.
 //!
-//! [`Groups`] has the groups of one shard of `__offsets`. A decision about a group begins with a [`Turn`], which collects
+//! [`Groups`] has the groups of one shard of `__offsets`. A decision about a group begins with a [`Effects`], which collects
 //! its records and responses, and usually a [`Draft`](draft::Draft), the next state of the group.
 //!
 //! | | |
@@ -11,7 +11,7 @@
 //! | `assignment`, `assignor`, `subscription`, `pattern`, `sight` | which member shall have which partition |
 //! | `offsets`, `transactions`, `origin`, `cuts` | committed offsets, their order, and unclean elections |
 //! | `classic` | clients with Kafka's classic protocol, and the change of a group between the protocols |
-//! | `upkeep`, `deletion` | what is due without a request |
+//! | `periodic_work`, `deletion` | what is due without a request |
 //! | `describe`, `rebalances` | what operators see |
 //! | `queues` | the requests for [`Queues`], which share the names and the log of groups |
 //! | `consistency` | what always holds, for tests |
@@ -33,7 +33,7 @@ use highwater_protocol::uptime_record::UptimeRecord;
 use crate::long_ids;
 use crate::queues::Queues;
 use crate::shard::{
-    At, Decision, Machine, Retentions, ShardRecord, ShardRefusal, Ticket, UnreadableRecord,
+    At, Decision, Machine, Retentions, ShardError, ShardRecord, Ticket, UnreadableRecord,
 };
 
 mod assignment;
@@ -45,6 +45,7 @@ mod deletion;
 mod departures;
 mod describe;
 mod draft;
+mod effects;
 mod hand_over;
 mod heartbeat;
 pub mod limits;
@@ -53,6 +54,7 @@ pub mod mutant;
 mod offsets;
 mod origin;
 mod pattern;
+mod periodic_work;
 mod queues;
 mod rebalances;
 mod request;
@@ -60,8 +62,6 @@ mod sight;
 mod stored;
 mod subscription;
 mod transactions;
-mod turn;
-mod upkeep;
 
 use classic::Classic;
 pub use consistency::Inconsistency;
@@ -69,6 +69,7 @@ pub use cuts::{Cuts, UncleanElection};
 use deletion::{Deletions, Rounds};
 use departures::Departures;
 pub use describe::{GroupGauges, GroupUse};
+use effects::{Effects, GroupId, refusal};
 use heartbeat::Client;
 pub use highwater_protocol::group_record::GroupRecord;
 pub use highwater_protocol::queue_record::OffsetsRecord;
@@ -84,7 +85,6 @@ pub use subscription::SubscriptionChanges;
 use subscription::TopicsSeen;
 use transactions::Producers;
 pub use transactions::TransactionEnd;
-use turn::{GroupId, Turn, refusal};
 
 /// What operators can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ pub struct GroupSettings {
     /// A shard that has loaded much raises `bytes_max` to half as much again as it has loaded, but not beyond this.
     pub raised_bytes_max: usize,
     /// Whether `security.mode` is `on`.
-    pub enforces_rights: bool,
+    pub enforces_permissions: bool,
 }
 
 impl Default for GroupSettings {
@@ -108,7 +108,7 @@ impl Default for GroupSettings {
             assignment_interval_ms: 100,
             bytes_max: 256 << 20,
             raised_bytes_max: 0,
-            enforces_rights: false,
+            enforces_permissions: false,
         }
     }
 }
@@ -177,8 +177,8 @@ impl Groups {
         Some((id, &group.stored, &mut group.live))
     }
 
-    const fn turn<'a>(&self, at: &'a At<'a>) -> Turn<'a> {
-        Turn::new(at, self.settings, self.topics.hash, self.stored_bytes)
+    const fn effects<'a>(&self, at: &'a At<'a>) -> Effects<'a> {
+        Effects::new(at, self.settings, self.topics.hash, self.stored_bytes)
     }
 
     /// Whether a request may add a group.
@@ -213,8 +213,8 @@ impl Groups {
         &mut self,
         ticket: Ticket,
         request: GroupRequest,
-        turn: &mut Turn<'_>,
-    ) -> Result<Option<GroupReply>, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<Option<GroupReply>, ShardError> {
         if self.creates_group(&request)
             && request.group_id().is_some_and(|id| self.queues.exists(id))
         {
@@ -225,10 +225,10 @@ impl Groups {
         }
         Ok(Some(match request {
             GroupRequest::Queue(request) => {
-                GroupReply::Queue(Box::new(self.ask_queues(*request, turn)?))
+                GroupReply::Queue(Box::new(self.ask_queues(*request, effects)?))
             }
             GroupRequest::Delete(name) if self.queues.exists(&name) => {
-                self.delete_queue(name, turn)?
+                self.delete_queue(name, effects)?
             }
             GroupRequest::Heartbeat {
                 request,
@@ -237,14 +237,14 @@ impl Groups {
             } => {
                 check_group_id(&request.group_id)?;
                 match request.intent {
-                    GroupIntent::Join if self.departures.is_late(&request, turn.at.now) => {
+                    GroupIntent::Join if self.departures.is_late(&request, effects.at.now) => {
                         return Err(heartbeat::overtaken());
                     }
                     GroupIntent::Join => {
                         self.group_or_new(&request.group_id);
                     }
                     GroupIntent::Leave | GroupIntent::LeaveForNow => {
-                        self.departures.note(&request, turn.at.now);
+                        self.departures.note(&request, effects.at.now);
                     }
                     GroupIntent::Stay => {}
                 }
@@ -260,7 +260,7 @@ impl Groups {
                         GroupIntent::Join | GroupIntent::Stay => Err(heartbeat::unknown_member()),
                     };
                 };
-                heartbeat::heartbeat(group, ticket, request, &client, turn)?;
+                heartbeat::heartbeat(group, ticket, request, &client, effects)?;
                 return Ok(None);
             }
             GroupRequest::HeartbeatWithChanges {
@@ -279,16 +279,16 @@ impl Groups {
                     client_name,
                     client_host,
                 };
-                return self.carry_out(ticket, request, turn);
+                return self.carry_out(ticket, request, effects);
             }
             GroupRequest::OfUser(user, heartbeat) => {
-                turn.user = Some(user);
-                return self.carry_out(ticket, *heartbeat, turn);
+                effects.user = Some(user);
+                return self.carry_out(ticket, *heartbeat, effects);
             }
             GroupRequest::Commit(mut request) => {
                 let group = self.groups.get(request.group_id.as_str());
                 offsets::resolve_advance(&mut request, group.map(|group| &group.stored));
-                GroupReply::Commit(self.commit(request, &CommitKind::OWN, turn)?)
+                GroupReply::Commit(self.commit(request, &CommitKind::OWN, effects)?)
             }
             GroupRequest::CommitClassic {
                 request,
@@ -302,7 +302,7 @@ impl Groups {
                     instance_id,
                     verified_from,
                 };
-                GroupReply::Commit(self.commit(request, &kind, turn)?)
+                GroupReply::Commit(self.commit(request, &kind, effects)?)
             }
             GroupRequest::Fetch { group, stable_only } => {
                 self.fetch(group, stable_only, Dialect::Own)
@@ -312,35 +312,40 @@ impl Groups {
             }
             GroupRequest::Describe(group_id) => {
                 let group = self.group(&group_id);
-                GroupReply::Describe(describe::describe(group_id, group, turn))
+                GroupReply::Describe(describe::describe(group_id, group, effects))
             }
             GroupRequest::List { states } => {
                 GroupReply::List(describe::list(&self.groups, &states))
             }
             GroupRequest::Delete(group_id) => {
                 self.deletions.add(ticket, Arc::from(group_id));
-                self.deletions.go_on(&self.groups, turn);
+                self.deletions.go_on(&self.groups, effects);
                 return Ok(None);
             }
             GroupRequest::DeleteOffsets(request) => {
                 let group = self.group(&request.group_id);
-                GroupReply::DeleteOffsets(offsets::delete(group, &request, Dialect::Own, turn)?)
+                GroupReply::DeleteOffsets(offsets::delete(group, &request, Dialect::Own, effects)?)
             }
             GroupRequest::DeleteOffsetsClassic(request) => {
                 let group = self.group(&request.group_id);
-                GroupReply::DeleteOffsets(offsets::delete(group, &request, Dialect::Kafka, turn)?)
+                GroupReply::DeleteOffsets(offsets::delete(
+                    group,
+                    &request,
+                    Dialect::Kafka,
+                    effects,
+                )?)
             }
-            GroupRequest::Lower(all) => GroupReply::Lower(cuts::lower(&self.groups, &all, turn)),
+            GroupRequest::Lower(all) => GroupReply::Lower(cuts::lower(&self.groups, &all, effects)),
             GroupRequest::EndTransaction(end) => {
                 let stored =
                     |group_id: &GroupId| self.groups.get(group_id).map(|group| &group.stored);
-                self.producers.end(end, stored, turn)?;
+                self.producers.end(end, stored, effects)?;
                 GroupReply::EndTransaction
             }
             GroupRequest::JoinClassic(request) => {
                 check_group_id(&request.group_id)?;
                 let group = self.group_or_new(&request.group_id);
-                Classic::new(group, turn).join(ticket, request)?;
+                Classic::new(group, effects).join(ticket, request)?;
                 return Ok(None);
             }
             GroupRequest::JoinClassicOnly(request) => {
@@ -349,7 +354,7 @@ impl Groups {
                     let message = "the member may not describe a topic of its subscription";
                     return Err(refusal(ErrorCode::NotAuthorized, message));
                 }
-                return self.carry_out(ticket, GroupRequest::JoinClassic(request), turn);
+                return self.carry_out(ticket, GroupRequest::JoinClassic(request), effects);
             }
             GroupRequest::ClassicMembers(group_id) => {
                 let group = self.groups.get(group_id.as_str());
@@ -362,22 +367,22 @@ impl Groups {
             GroupRequest::SyncClassic(request) => {
                 let group = self.group(&request.sender.group_id);
                 let group = group.ok_or_else(heartbeat::unknown_member)?;
-                Classic::new(group, turn).sync(ticket, request)?;
+                Classic::new(group, effects).sync(ticket, request)?;
                 return Ok(None);
             }
             GroupRequest::HeartbeatClassic(sender) => {
                 let group = self.group(&sender.group_id);
                 let group = group.ok_or_else(heartbeat::unknown_member)?;
-                Classic::new(group, turn).heartbeat(&sender)?
+                Classic::new(group, effects).heartbeat(&sender)?
             }
             GroupRequest::LeaveClassic(request) => {
                 let group = self.group(&request.group_id);
                 let group = group.ok_or_else(heartbeat::unknown_member)?;
-                Classic::new(group, turn).leave(&request)
+                Classic::new(group, effects).leave(&request)
             }
             GroupRequest::DescribeClassic(group_id) => {
                 let group = self.group(&group_id).ok_or_else(offsets::group_not_found)?;
-                GroupReply::DescribeClassic(Classic::new(group, turn).describe()?)
+                GroupReply::DescribeClassic(Classic::new(group, effects).describe()?)
             }
         }))
     }
@@ -392,8 +397,8 @@ impl Groups {
         &mut self,
         request: OffsetCommitRequest,
         kind: &CommitKind,
-        turn: &mut Turn<'_>,
-    ) -> Result<OffsetCommitResponse, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<OffsetCommitResponse, ShardError> {
         let (dialect, instance_id) = (kind.dialect, kind.instance_id.as_deref());
         // Old consumers of Kafka commit for the empty id by default, and a restore has to bring those offsets back.
         if !request.group_id.is_empty() || request.transaction.is_some() {
@@ -404,22 +409,26 @@ impl Groups {
             // Older clients do not name a member in a transaction.
             (None, _) => dialect == Dialect::Kafka && transaction.is_some(),
             (Some(member), Some(group)) => {
-                classic::may_commit(group, member, instance_id, transaction.is_some(), turn)?
+                classic::may_commit(group, member, instance_id, transaction.is_some(), effects)?
             }
             (Some(_), None) => false,
         };
         let group = self
             .group(&request.group_id)
             .map(|(_, stored, live)| (stored, live));
-        let response = offsets::commit(group, request, &kind.removed, is_allowed, dialect, turn)?;
+        let response =
+            offsets::commit(group, request, &kind.removed, is_allowed, dialect, effects)?;
         if let Some(transaction) = &transaction {
             let stored = |group_id: &GroupId| self.groups.get(group_id).map(|group| &group.stored);
-            let checked =
-                self.producers
-                    .check(transaction, kind.verified_from, turn.records.iter(), stored);
-            if let Err(refusal) = checked {
-                turn.records.clear();
-                return Err(refusal);
+            let checked = self.producers.check(
+                transaction,
+                kind.verified_from,
+                effects.records.iter(),
+                stored,
+            );
+            if let Err(error) = checked {
+                effects.records.clear();
+                return Err(error);
             }
         }
         Ok(response)
@@ -455,30 +464,30 @@ impl Groups {
     }
 
     /// Notes which requests the decision holds and answers.
-    fn conclude(&mut self, turn: Turn<'_>, group_id: Option<&str>) -> Decision<Self> {
+    fn conclude(&mut self, effects: Effects<'_>, group_id: Option<&str>) -> Decision<Self> {
         if let Some((id, _)) = group_id.and_then(|id| self.groups.get_key_value(id)) {
-            for ticket in &turn.held {
+            for ticket in &effects.held {
                 self.held.insert(*ticket, Arc::clone(id));
             }
         }
-        self.last_held = turn.held;
-        self.rebalances.decide(turn.rebalances, turn.at.now);
-        for (ticket, _) in &turn.replies {
+        self.last_held = effects.held;
+        self.rebalances.decide(effects.rebalances, effects.at.now);
+        for (ticket, _) in &effects.replies {
             self.held.remove(ticket);
         }
         if let Some(group_id) = group_id {
-            if let Some(wake) = turn.wake {
+            if let Some(wake) = effects.wake {
                 self.set_alarm(group_id, wake);
             }
             self.drop_if_empty(group_id);
         }
-        let of_groups = turn.records.into_iter().map(OffsetsRecord::Group);
-        let of_queues = turn.queue_records.into_iter().map(OffsetsRecord::Queue);
+        let of_groups = effects.records.into_iter().map(OffsetsRecord::Group);
+        let of_queues = effects.queue_records.into_iter().map(OffsetsRecord::Queue);
         Decision {
             records: of_groups.chain(of_queues).collect(),
-            replies: turn.replies,
-            expired: turn.expired,
-            uptime: turn.uptime,
+            replies: effects.replies,
+            expired: effects.expired,
+            uptime: effects.uptime,
             ..Decision::default()
         }
     }
@@ -517,7 +526,7 @@ impl Machine for Groups {
 
     fn decide(&mut self, ticket: Ticket, request: GroupRequest, at: &At<'_>) -> Decision<Self> {
         self.topics.look(at);
-        let mut turn = self.turn(at);
+        let mut effects = self.effects(at);
         let group_id = request.group_id().map(str::to_owned);
         let groups_max = match request {
             // Anybody can commit for groups that do not exist. Members can always form new ones.
@@ -527,22 +536,22 @@ impl Machine for Groups {
         if self.weight >= groups_max && self.creates_group(&request) {
             let message = "the coordinator has too many groups; delete those that are not used";
             let refused = GroupReply::Refused(refusal(ErrorCode::Busy, message));
-            turn.answer(ticket, refused);
-            return self.conclude(turn, None);
+            effects.answer(ticket, refused);
+            return self.conclude(effects, None);
         }
         let timestamp = match &request {
             GroupRequest::EndTransaction(end) => end.decided,
             _ => None,
         };
-        match self.carry_out(ticket, request, &mut turn) {
-            Ok(Some(reply)) => turn.answer(ticket, reply),
+        match self.carry_out(ticket, request, &mut effects) {
+            Ok(Some(reply)) => effects.answer(ticket, reply),
             Ok(None) => {}
-            Err(refusal) => turn.answer(ticket, GroupReply::Refused(refusal)),
+            Err(error) => effects.answer(ticket, GroupReply::Refused(error)),
         }
         self.last_decided = group_id.iter().map(|id| Arc::from(id.as_str())).collect();
         Decision {
             timestamp,
-            ..self.conclude(turn, group_id.as_deref())
+            ..self.conclude(effects, group_id.as_deref())
         }
     }
 
@@ -600,19 +609,19 @@ impl Machine for Groups {
             let state = group.map(|group| describe::state_of(&group.stored, &group.live));
             matches!(state, None | Some(GroupState::Stable | GroupState::Empty))
         });
-        let mut turn = self.turn(at);
-        self.deletions.go_on(&self.groups, &mut turn);
-        for group_id in self.rounds.go_on(&self.groups, &mut turn) {
+        let mut effects = self.effects(at);
+        self.deletions.go_on(&self.groups, &mut effects);
+        for group_id in self.rounds.go_on(&self.groups, &mut effects) {
             if let Some((_, _, live)) = self.group(&group_id) {
                 live.topics_may_differ = true;
             }
             self.set_alarm(&group_id, at.now);
         }
         let size = (self.weight, self.stored_bytes);
-        self.rounds.make_room(&self.groups, size, &mut turn);
+        self.rounds.make_room(&self.groups, size, &mut effects);
         self.producers.forget_old(at.now);
         for ticket in std::mem::take(&mut self.failed) {
-            turn.answer(ticket, GroupReply::Refused(not_written()));
+            effects.answer(ticket, GroupReply::Refused(not_written()));
         }
 
         let later = (Moment::from_millis(at.now.millis() + 1), Arc::from(""));
@@ -620,7 +629,7 @@ impl Machine for Groups {
         let due = std::mem::replace(&mut self.alarms, later);
         self.last_decided.clear();
         for (moment, group_id) in due {
-            if turn.is_full(0) || turn.is_long() {
+            if effects.is_full(0) || effects.is_long() {
                 self.alarms.insert((moment, group_id));
                 continue;
             }
@@ -628,18 +637,18 @@ impl Machine for Groups {
                 continue;
             };
             group.live.alarm = None;
-            upkeep::visit((&group_id, &group.stored, &mut group.live), &mut turn);
-            if let Some(wake) = turn.wake.take() {
+            periodic_work::visit((&group_id, &group.stored, &mut group.live), &mut effects);
+            if let Some(wake) = effects.wake.take() {
                 self.set_alarm(&group_id, wake);
             }
             self.drop_if_empty(&group_id);
             self.last_decided.push(group_id);
         }
         // Only a decision that is not full has room for their tombstones.
-        if !turn.is_full(0) {
-            turn.queue_records = self.queues.tick(at);
+        if !effects.is_full(0) {
+            effects.queue_records = self.queues.tick(at);
         }
-        self.conclude(turn, None)
+        self.conclude(effects, None)
     }
 
     fn loaded(&mut self, at: &At<'_>) {
@@ -710,7 +719,7 @@ impl Machine for Groups {
     }
 }
 
-fn not_written() -> ShardRefusal {
+fn not_written() -> ShardError {
     refusal(
         ErrorCode::CoordinatorUnavailable,
         "the coordinator cannot write at the moment",

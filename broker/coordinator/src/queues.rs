@@ -8,7 +8,7 @@
 
 use highwater_protocol::error_code::ErrorCode;
 
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 mod coordinator;
 mod entries;
@@ -23,7 +23,7 @@ pub use coordinator::{Holds, PARTITIONS_MAX, QueueReply, QueueRequest, Queues, T
 pub use entries::Holder;
 pub use partition::{Dead, Grant, Loss, QueuePartition, Seen, Serial, Time, check_settlements};
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> ShardRefusal {
+fn refusal(code: ErrorCode, message: impl Into<String>) -> ShardError {
     let message = message.into();
-    ShardRefusal { code, message }
+    ShardError { code, message }
 }

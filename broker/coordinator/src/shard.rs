@@ -178,7 +178,7 @@ pub trait ShardRecord: Sized {
 
 /// A refusal: a machine's response to a request that it does not carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShardRefusal {
+pub struct ShardError {
     /// The error code.
     pub code: ErrorCode,
     /// The reason, and where possible the remedy.

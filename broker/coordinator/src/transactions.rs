@@ -42,7 +42,7 @@ use crate::long_ids;
 use crate::shard::grace::Grace;
 use crate::shard::uptime::Uptime;
 use crate::shard::{
-    At, Decision, Expired, Machine, Retentions, ShardRecord, ShardRefusal, Ticket, UnreadableRecord,
+    At, Decision, Expired, Machine, Retentions, ShardError, ShardRecord, Ticket, UnreadableRecord,
 };
 
 mod connections;
@@ -158,7 +158,7 @@ impl ShardRecord for TransactionRecord {
 
 fn refused(code: ErrorCode, message: impl Into<String>) -> Reply {
     let message = message.into();
-    Reply::Refused(ShardRefusal { code, message })
+    Reply::Refused(ShardError { code, message })
 }
 
 impl Transactions {
@@ -264,7 +264,7 @@ impl Transactions {
             match rules::decide(&mut state, &request, &mut round.circumstances) {
                 Ok(Some(reply)) => round.reply(ticket, reply),
                 Ok(None) => held.push((ticket, request)),
-                Err(refusal) => round.reply(ticket, Reply::Refused(refusal)),
+                Err(error) => round.reply(ticket, Reply::Refused(error)),
             }
         }
         if state.as_ref() != before {
@@ -455,7 +455,7 @@ impl Machine for Transactions {
                 });
                 match admitted {
                     Ok(()) => self.on_request(ticket, transactional_id, request, &mut round),
-                    Err(refusal) => round.reply(ticket, Reply::Refused(refusal)),
+                    Err(error) => round.reply(ticket, Reply::Refused(error)),
                 }
             }
             Request::Markers { again } => {
@@ -610,7 +610,7 @@ impl Machine for Transactions {
                 .iter()
                 .map(|one| size_of::<Listed>() + one.transactional_id.len())
                 .sum(),
-            Reply::Refused(refusal) => refusal.message.len(),
+            Reply::Refused(error) => error.message.len(),
         }
     }
 }

@@ -19,17 +19,17 @@ use crate::mutant::{Mutant, mutate};
 
 impl Quorum {
     /// Confirms that this node led at some time after the call began, and that every entry committed by then is applied.
-    /// The confirmation shares Raft's next heartbeats if they are due within `patience`.
+    /// The confirmation shares Raft's next heartbeats if they are due within `time_limit`.
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`], or [`ProposeError::Unknown`] if no quorum responds in time.
     pub fn confirm_leadership(
         &self,
-        patience: Duration,
+        time_limit: Duration,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             let next_round = timers::next_round(self.election_timeout);
-            if next_round <= patience
+            if next_round <= time_limit
                 && timeout(next_round, self.confirm_by_next_round()).await == Ok(Some(()))
             {
                 return Ok(());

@@ -15,10 +15,10 @@
 //! Otherwise it would depose the new leader before that leader's first message arrives.
 //!
 //! While a voter of that majority has not caught up since its start, the candidate must also have
-//! every entry of one more voter (`canvass`), until the wait of the first is over (`proof`).
+//! every entry of one more voter (`pre_vote_tally`), until the wait of the first is over (`proof`).
 //!
 //! After a `resignation` a voter probes without waiting for the election timeout. A voter that is not fit
-//! stands later than the others (`reluctance`).
+//! stands later than the others (`election_backoff`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,16 +37,16 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::canvass::Canvass;
+use super::election_backoff::ElectionBackoff;
 use super::error::QuorumError;
 use super::log_store::LogStore;
 use super::outgoing::Outgoing;
+use super::pre_vote_tally::PreVoteTally;
 use super::proof::Proof;
 use super::recount::Recount;
-use super::reluctance::Reluctance;
 use super::resignation::Resignation;
-use super::silence::Silence;
 use super::state_machine::Applied;
+use super::step_down::StepDown;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 use super::{stopped, timers};
 
@@ -84,7 +84,7 @@ pub(super) struct Elections {
     pub(super) recount: Arc<Recount>,
     pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) resignation: Arc<Resignation>,
-    pub(super) silence: Arc<Silence>,
+    pub(super) step_down: Arc<StepDown>,
     pub(super) proof: Arc<Proof>,
     pub(super) outgoing: Arc<Outgoing>,
     pub(super) rejected: Arc<Mutex<Option<Vote>>>,
@@ -125,7 +125,7 @@ impl Elections {
         // A time in which no election can become due.
         let mut rest = Duration::ZERO;
         let mut stand_at = self.arm();
-        let mut reluctance = Reluctance::new(self.timeout);
+        let mut election_backoff = ElectionBackoff::new(self.timeout);
         let mut vote = self.raft.metrics().borrow_watched().vote;
         loop {
             tokio::select! {
@@ -168,7 +168,7 @@ impl Elections {
                 stand_at = Instant::now() + rest + turn.unwrap_or_else(|| jitter(spread));
             }
             let is_early = was_led || Instant::now() < stand_at;
-            let is_fit = self.silence.fitness() == Fitness::Fit;
+            let is_fit = self.step_down.fitness() == Fitness::Fit;
             let resigned = self.resignation.due(vote).filter(|_| is_early && is_fit);
             if is_early && resigned.is_none() {
                 continue;
@@ -188,8 +188,8 @@ impl Elections {
                     tokio::time::timeout_at(stand_at, early).await == Ok(true)
                 }
             };
-            let fitness = self.silence.fitness();
-            if !may_stand || (!is_alone && reluctance.holds_back(fitness, Instant::now())) {
+            let fitness = self.step_down.fitness();
+            if !may_stand || (!is_alone && election_backoff.holds_back(fitness, Instant::now())) {
                 if resigned.is_none() {
                     stand_at = Instant::now() + jitter(spread);
                 }
@@ -209,7 +209,7 @@ impl Elections {
             }
             let term = self.adopt_rejected_term(vote).await + 1;
             if fitness == Fitness::Unfit {
-                self.silence.note_last_resort(term);
+                self.step_down.note_last_resort(term);
             }
             self.recount.configs.lock().clone_from(configs);
             tracing::info!(term, "standing for election");
@@ -244,7 +244,8 @@ impl Elections {
     /// If the logs of that majority are unproven, one more voter must be compared while their wait lasts.
     async fn may_stand(&self, configs: &[BTreeSet<u64>], resigned: Option<u64>) -> bool {
         let (me, last) = (raft_id(self.me), self.log.last_id());
-        let mut canvass = Canvass::new(configs, resigned, me, last, self.proof.wait_left());
+        let mut pre_vote_tally =
+            PreVoteTally::new(configs, resigned, me, last, self.proof.wait_left());
         let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
         let others = voters.iter().filter(|id| **id != me);
         // In a later term the former leader has voted for another candidate, whom this one would depose.
@@ -256,10 +257,10 @@ impl Elections {
         let (mut answered, mut silent) = (BTreeSet::new(), BTreeSet::new());
         let mut answers: FuturesUnordered<_> = others.map(|id| self.recount.probe(*id)).collect();
         // Do not wait for nodes that cannot change the result.
-        while canvass.is_open()
+        while pre_vote_tally.is_open()
             && let Some((voter, answer)) = answers.next().await
         {
-            canvass.count(voter, answer.as_ref(), term_max);
+            pre_vote_tally.count(voter, answer.as_ref(), term_max);
             let Some(answer) = answer else {
                 silent.insert(voter);
                 continue;
@@ -270,33 +271,33 @@ impl Elections {
                 behind = Some(voter);
             }
         }
-        if !canvass.is_complete() {
+        if !pre_vote_tally.is_complete() {
             if let Some(voter) = behind {
                 self.proof.saw_loss(voter).await;
             }
             if let Some(voter) = missing_witness(&applied.image, configs, me, &answered, &silent) {
                 self.proof.misses_witness(voter).await;
             }
-            canvass.wait_at_least(me, self.proof.wait_left());
+            pre_vote_tally.wait_at_least(me, self.proof.wait_left());
         }
-        let wait_left = canvass.wait_left();
+        let wait_left = pre_vote_tally.wait_left();
         if wait_left.is_some()
-            && !canvass.is_complete()
-            && let Some(longer) = canvass.longer()
+            && !pre_vote_tally.is_complete()
+            && let Some(longer) = pre_vote_tally.longer()
         {
             self.proof.saw_longer(longer);
         }
-        if !canvass.is_supported() || self.proof.required() > last {
+        if !pre_vote_tally.is_supported() || self.proof.required() > last {
             return false;
         }
-        if canvass.is_complete() {
+        if pre_vote_tally.is_complete() {
             return true;
         }
         if wait_left.is_none_or(|left| left.is_zero()) {
             tracing::warn!("the wait for one more voter is over; standing without it");
             return true;
         }
-        if let Some(awaited) = canvass.awaited() {
+        if let Some(awaited) = pre_vote_tally.awaited() {
             self.proof.note_awaited(awaited);
         }
         false

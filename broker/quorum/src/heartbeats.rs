@@ -65,7 +65,7 @@ impl Heartbeats {
     }
 
     fn keep_contact(&self, node: NodeId, vote: &Vote) {
-        if self.network.silence.forbids(vote, node) {
+        if self.network.step_down.forbids(vote, node) {
             return;
         }
         let request = RaftAppendRequest {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{RaftBallot, RaftProbeRequest};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
@@ -60,10 +60,10 @@ impl Impostors {
         all.truncate(SENDERS_MAX);
     }
 
-    fn note_denial(&self, sender: &Sender, patience: Duration) {
+    fn note_denial(&self, sender: &Sender, time_limit: Duration) {
         match self.against(sender) {
             None => self.note(sender, Evidence::Doubted(Instant::now())),
-            Some(Evidence::Doubted(since)) if since.elapsed() >= patience => {
+            Some(Evidence::Doubted(since)) if since.elapsed() >= time_limit => {
                 self.note(sender, Evidence::Denied);
             }
             Some(_) => {}
@@ -78,7 +78,7 @@ impl Quorum {
         known: &Known,
         sender: &Sender,
         checked: Result<(), InvalidMessage>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let checked = match self.impostors.against(sender) {
             Some(Evidence::Denied) => return Err(unconfirmed(&sender.ballot)),
             Some(Evidence::Contradicts(index)) => Err(InvalidMessage::NotAsCommitted { index }),
@@ -95,7 +95,7 @@ impl Quorum {
     /// Otherwise an attacker could depose the leader with messages in the name of another voter.
     /// Without a leader the new one is accepted at once, so that a node which others cannot connect
     /// to may still lead.
-    async fn check_claim(&self, known: &Known, sender: &Sender) -> Result<(), Refusal> {
+    async fn check_claim(&self, known: &Known, sender: &Sender) -> Result<(), ApiError> {
         let ballot = &sender.ballot;
         let is_led =
             self.leads_in_contact() || self.leader_contact.within(self.election_timeout).is_some();
@@ -132,7 +132,7 @@ impl Quorum {
         &self,
         sender: &Sender,
         checked: Result<(), InvalidMessage>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         if let Err(error @ InvalidMessage::NotAsCommitted { index }) = &checked
             && !self.leads_in_contact()
         {
@@ -147,8 +147,8 @@ impl Quorum {
     }
 }
 
-fn unconfirmed(ballot: &RaftBallot) -> Refusal {
-    Refusal {
+fn unconfirmed(ballot: &RaftBallot) -> ApiError {
+    ApiError {
         code: ErrorCode::NodeRefused,
         message: format!(
             "there is a leader, and node {} does not confirm that it is in term {}",

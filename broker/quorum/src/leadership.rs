@@ -16,8 +16,8 @@ use tracing::warn;
 
 use super::elections::is_alone;
 use super::log_store::LogStore;
-use super::silence::Silence;
 use super::state_machine::FirstError;
+use super::step_down::StepDown;
 use super::timers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 
@@ -36,14 +36,14 @@ pub(super) struct Watcher {
     pub(super) machine_error: FirstError,
     /// Set while openraft's task is blocked.
     pub(super) is_blocked: Arc<AtomicBool>,
-    pub(super) silence: Arc<Silence>,
+    pub(super) step_down: Arc<StepDown>,
     pub(super) stop: CancellationToken,
 }
 
 impl Watcher {
     pub(super) async fn run(mut self) {
         let mut metrics = self.raft.metrics();
-        let mut silences = self.silence.watch();
+        let mut silences = self.step_down.watch();
         let mut snapshot = SnapshotBySize::default();
         // `heartbeats` makes openraft update its metrics several times in this interval, unless it waits for the disk.
         // Then their information about responses is outdated, and the other nodes elect another
@@ -63,7 +63,7 @@ impl Watcher {
             }
             let is_retiring = is_retiring(&now, self.me);
             let doubts = self.doubts.borrow_and_update().clone();
-            let is_silent = is_retiring || self.silence.is_kept(&now.vote);
+            let is_silent = is_retiring || self.step_down.is_kept(&now.vote);
             let may_lead = |term: &u64| !is_blocked && !is_silent && !doubts.contains_key(term);
             self.lead(self.term_to_lead(&now).filter(may_lead));
             if snapshot.is_due(&now, self.log.size_bytes()) {

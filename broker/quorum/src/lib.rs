@@ -6,7 +6,7 @@
 //!   entries
 //! - `snapshot_transfer`: the parts in which a snapshot travels
 //! - `preflight`: refuses unreadable files before a start has changed anything
-//! - `patience`: waits for disk space instead of stopping
+//! - `time_limit`: waits for disk space instead of stopping
 //! - `peers`: what the quorum needs of the broker's connections
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
 //! - `divergence`: reports a leader whose log contradicts a committed entry; `impostors`: keeps such a leader out
@@ -14,12 +14,13 @@
 //! - `heartbeats`: when the leader sends them; `links`: time limits and sizes of its messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
-//! - `canvass`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
+//! - `pre_vote_tally`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
 //! - `recount`: repeats that count when a voter that has just started grants its vote
 //! - `outgoing`: the vote of a node whose own removal is not committed
 //! - `trust`: whether a start may have lost entries; `floor`: a node that has lost all; `purge_mark`: a file that is rebuilt
 //! - `resignation`: a leader that was started again or stands aside lets the others elect at once
-//! - `silence`, `tenure`: a leader that is unfit or cut off falls silent; `reluctance`: a voter that is not fit stands late
+//! - `step_down`, `check_quorum`: a leader that is unfit or cut off falls silent; `election_backoff`: a voter that is not fit
+//!   stands late
 //! - `recovery`: a new quorum after the old one was lost permanently
 //! - `proposals`: changes; `leadership`: whether this node may decide; `confirmation`: the proof
 //!   that it still leads; `members`: voters and learners
@@ -33,9 +34,10 @@
 #![forbid(unsafe_code)]
 
 mod absence;
-mod canvass;
+mod check_quorum;
 mod confirmation;
 mod divergence;
+mod election_backoff;
 mod elections;
 mod error;
 mod floor;
@@ -43,6 +45,7 @@ mod followers;
 mod heartbeats;
 mod impostors;
 mod incoming;
+mod io_retry;
 mod leadership;
 mod links;
 mod log_store;
@@ -51,17 +54,15 @@ mod members;
 pub mod mutant;
 mod network;
 mod outgoing;
-mod patience;
 mod peers;
+mod pre_vote_tally;
 mod preflight;
 mod proof;
 mod proposals;
 mod purge_mark;
 mod recount;
 mod recovery;
-mod reluctance;
 mod resignation;
-mod silence;
 #[cfg(test)]
 mod simulation;
 mod snapshot_file;
@@ -69,7 +70,7 @@ mod snapshot_store;
 mod snapshot_transfer;
 mod state_files;
 mod state_machine;
-mod tenure;
+mod step_down;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -91,7 +92,7 @@ use highwater_protocol::messages::{
     RaftVoteResponse,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_storage::Engine;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
@@ -120,15 +121,15 @@ pub use peers::Connections;
 use peers::Peers;
 pub use preflight::check_files;
 use proof::Proof;
-use proposals::Doubts;
+use proposals::InDoubt;
 use recount::Recount;
 pub use recovery::{Stored, raft_dir, write_first_snapshot};
 use resignation::Resignation;
-use silence::{Silence, Silencer};
 pub use snapshot_file::SnapshotError;
 use snapshot_transfer::{PartError, SnapshotSink};
 pub use state_machine::Applied;
 use state_machine::StateMachine;
+use step_down::{Silencer, StepDown};
 pub use trust::{Trust, open_log};
 use types::{Member, Metrics, Raft, TypeConfig, node_id, raft_id};
 
@@ -185,7 +186,7 @@ pub struct Quorum {
     failure: watch::Receiver<Option<Arc<str>>>,
     leader_contact: Arc<LeaderContact>,
     resignation: Arc<Resignation>,
-    silence: Arc<Silence>,
+    step_down: Arc<StepDown>,
     proof: Arc<Proof>,
     outgoing: Arc<Outgoing>,
     /// The last candidate whose log was too short while there was no leader.
@@ -194,7 +195,7 @@ pub struct Quorum {
     impostors: Impostors,
     followers: Arc<Followers>,
     peers: Arc<Peers>,
-    doubts: Doubts,
+    doubts: InDoubt,
     /// Limits the requests that wait for the disk. A leader sends more of them in the meantime.
     appends: Arc<Semaphore>,
     snapshot_sink: SnapshotSink,
@@ -257,7 +258,7 @@ impl Quorum {
                 peers: Arc::clone(&peers),
                 followers: Arc::clone(&followers),
                 links: Arc::new(Links::new(options.election_timeout)),
-                silence: Arc::default(),
+                step_down: Arc::default(),
                 stop: CancellationToken::new(),
             };
             let raft = Raft::new(raft_id(me), config, network.clone(), log.clone(), machine);
@@ -274,7 +275,7 @@ impl Quorum {
                 failure: failed,
                 leader_contact: Arc::default(),
                 resignation: Arc::new(Resignation::new(options.election_timeout)),
-                silence: Arc::clone(&network.silence),
+                step_down: Arc::clone(&network.step_down),
                 proof,
                 outgoing: Arc::default(),
                 rejected: Arc::default(),
@@ -282,7 +283,7 @@ impl Quorum {
                 impostors: Impostors::default(),
                 followers,
                 peers: Arc::clone(&peers),
-                doubts: Doubts::default(),
+                doubts: InDoubt::default(),
                 appends: Arc::new(Semaphore::new(APPENDS_MAX)),
                 snapshot_sink,
                 changing: tokio::sync::Mutex::default(),
@@ -302,7 +303,7 @@ impl Quorum {
                     failure,
                     machine_error,
                     is_blocked: Arc::clone(&quorum.is_blocked),
-                    silence: Arc::clone(&quorum.silence),
+                    step_down: Arc::clone(&quorum.step_down),
                     stop: quorum.stop.clone(),
                 }
                 .run(),
@@ -317,7 +318,7 @@ impl Quorum {
                 me,
                 raft: raft.clone(),
                 peers: Arc::clone(&peers),
-                silence: Arc::clone(&quorum.silence),
+                step_down: Arc::clone(&quorum.step_down),
                 timeout: options.election_timeout,
                 stop: quorum.stop.clone(),
             };
@@ -329,7 +330,7 @@ impl Quorum {
                 recount,
                 leader_contact: Arc::clone(&quorum.leader_contact),
                 resignation: Arc::clone(&quorum.resignation),
-                silence: Arc::clone(&quorum.silence),
+                step_down: Arc::clone(&quorum.step_down),
                 proof: Arc::clone(&quorum.proof),
                 outgoing: Arc::clone(&quorum.outgoing),
                 rejected: Arc::clone(&quorum.rejected),
@@ -425,7 +426,7 @@ impl Quorum {
     pub fn on_append(
         &self,
         request: RaftAppendRequest,
-    ) -> BoxFuture<'_, Result<RaftAppendResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<RaftAppendResponse, ApiError>> {
         self.on_append_over(None, request)
     }
 
@@ -434,14 +435,14 @@ impl Quorum {
         &self,
         connection: Option<u64>,
         request: RaftAppendRequest,
-    ) -> BoxFuture<'_, Result<RaftAppendResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<RaftAppendResponse, ApiError>> {
         Box::pin(async move {
             self.check_target(request.target)?;
             let known = self.known();
             reject_invalid(incoming::check_leader(&known, &request))?;
             let ballot = request.ballot.clone();
             let leader = ballot.node;
-            let mut request = wire::append_in(request).map_err(|error| Refusal {
+            let mut request = wire::append_in(request).map_err(|error| ApiError {
                 code: ErrorCode::MalformedRequest,
                 message: error.to_string(),
             })?;
@@ -456,7 +457,7 @@ impl Quorum {
             // heartbeats.
             self.note_leader(&sender.ballot);
             let Ok(turn) = Arc::clone(&self.appends).try_acquire_owned() else {
-                return Err(Refusal {
+                return Err(ApiError {
                     code: ErrorCode::Busy,
                     message: "earlier entries are still waiting for the disk".to_owned(),
                 });
@@ -491,7 +492,7 @@ impl Quorum {
     pub fn on_vote(
         &self,
         request: RaftVoteRequest,
-    ) -> BoxFuture<'_, Result<RaftVoteResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<RaftVoteResponse, ApiError>> {
         Box::pin(async move {
             self.check_target(request.target)?;
             let known = self.known();
@@ -531,7 +532,7 @@ impl Quorum {
     pub fn on_snapshot(
         &self,
         request: RaftSnapshotRequest,
-    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, ApiError>> {
         self.on_snapshot_over(None, request)
     }
 
@@ -540,11 +541,11 @@ impl Quorum {
         &self,
         connection: Option<u64>,
         request: RaftSnapshotRequest,
-    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, Refusal>> {
+    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, ApiError>> {
         Box::pin(async move {
             self.check_target(request.target)?;
             if request.offset > SNAPSHOT_BYTES_MAX {
-                return Err(Refusal {
+                return Err(ApiError {
                     code: ErrorCode::InvalidRequest,
                     message: "the snapshot is larger than the limit of 16 GiB".to_owned(),
                 });
@@ -569,7 +570,7 @@ impl Quorum {
                     installed.map_err(refusal)?.vote
                 }
                 Err(error @ PartError::Store(_)) => {
-                    return Err(Refusal {
+                    return Err(ApiError {
                         code: ErrorCode::Busy,
                         message: error.to_string(),
                     });
@@ -588,7 +589,7 @@ impl Quorum {
     }
 
     /// Reports this node's knowledge of a leader to another voter.
-    pub fn on_probe(&self, request: &RaftProbeRequest) -> Result<RaftProbeResponse, Refusal> {
+    pub fn on_probe(&self, request: &RaftProbeRequest) -> Result<RaftProbeResponse, ApiError> {
         self.check_target(request.target)?;
         let leads = self.leadership.borrow().map(|_| self.me);
         let leader = leads.or_else(|| self.leader_contact.within(self.election_timeout));
@@ -653,11 +654,11 @@ impl Quorum {
     }
 
     /// Rejects a message for another node that had this address before.
-    fn check_target(&self, target: NodeId) -> Result<(), Refusal> {
+    fn check_target(&self, target: NodeId) -> Result<(), ApiError> {
         if target == self.me {
             return Ok(());
         }
-        Err(Refusal {
+        Err(ApiError {
             code: ErrorCode::NodeRefused,
             message: format!(
                 "this is node {}, but the message is for node {target}",
@@ -679,7 +680,7 @@ fn open(
         disk.sync_dir(parent)?;
     }
     let log = LogStore::open(engine, dir, node)?;
-    let machine = StateMachine::open(dir, log.purged(), log.patience(), known)?;
+    let machine = StateMachine::open(dir, log.purged(), log.io_retry(), known)?;
     Ok((log, machine))
 }
 
@@ -714,7 +715,7 @@ fn stopped(error: impl fmt::Display) -> QuorumError {
 }
 
 /// Rejects a message that no correct node sends.
-fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), Refusal> {
+fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), ApiError> {
     let Err(error) = checked else {
         return Ok(());
     };
@@ -722,23 +723,23 @@ fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), Refusal> {
     Err(invalid(&error))
 }
 
-fn invalid(error: &InvalidMessage) -> Refusal {
-    Refusal {
+fn invalid(error: &InvalidMessage) -> ApiError {
+    ApiError {
         code: ErrorCode::InvalidRequest,
         message: format!("invalid message of the metadata quorum: {error}"),
     }
 }
 
-fn precondition(error: &impl fmt::Display) -> Refusal {
-    Refusal {
+fn precondition(error: &impl fmt::Display) -> ApiError {
+    ApiError {
         code: ErrorCode::PreconditionFailed,
         message: error.to_string(),
     }
 }
 
 /// openraft has stopped on this node.
-fn refusal(error: impl fmt::Display) -> Refusal {
-    Refusal {
+fn refusal(error: impl fmt::Display) -> ApiError {
+    ApiError {
         code: ErrorCode::ShuttingDown,
         message: format!("the metadata quorum is not running on this node: {error}"),
     }

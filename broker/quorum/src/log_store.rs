@@ -29,8 +29,8 @@ use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use super::io_retry::IoRetry;
 use super::log_writer::{Job, LogWriter};
-use super::patience::Patience;
 use super::state_files::StateFiles;
 use super::types::{Entry, LogId, TypeConfig, Vote, raft_id};
 use super::wire::{decoded, entry_in};
@@ -300,8 +300,8 @@ impl LogStore {
     }
 
     /// The wait for disk space in this node's storage operations. [`Self::stop_waiting`] ends it.
-    pub(super) fn patience(&self) -> Patience {
-        self.writer.patience()
+    pub(super) fn io_retry(&self) -> IoRetry {
+        self.writer.io_retry()
     }
 
     /// From now on, operations fail instead of waiting for disk space.
@@ -319,7 +319,7 @@ impl LogStore {
     }
 
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let mut wait = self.patience().for_operation("reading the metadata log");
+        let mut wait = self.io_retry().for_operation("reading the metadata log");
         loop {
             let error = match self.read_entries(from, to, bytes_max).await {
                 Ok(entries) => return Ok(entries),

@@ -1,7 +1,7 @@
 //! The thread that writes the Raft log and the vote, in the order of the requests.
 //!
 //! A job is durable when it ends. After a failed write nothing more is written, because the contents
-//! of the disk are unknown. Shortages of the machine are waited out (`patience`).
+//! of the disk are unknown. Shortages of the machine are waited out (`io_retry`).
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -21,8 +21,8 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, warn};
 
+use super::io_retry::IoRetry;
 use super::log_store::{Inner, finish_purge};
-use super::patience::Patience;
 use super::types::{Entry, LogId, Vote};
 use super::wire::{encoded, entry_out};
 
@@ -55,7 +55,7 @@ pub(super) enum Job {
 pub(super) struct LogWriter {
     /// Dropped before `thread`, which waits until all senders are gone.
     jobs: mpsc::Sender<(Job, Done)>,
-    patience: Patience,
+    io_retry: IoRetry,
     thread: Arc<WriterThread>,
 }
 
@@ -63,12 +63,12 @@ pub(super) struct LogWriter {
 /// holds the storage engine, and with it the lock of the data directory.
 struct WriterThread {
     handle: Mutex<Option<JoinHandle<()>>>,
-    patience: Patience,
+    io_retry: IoRetry,
 }
 
 impl Drop for WriterThread {
     fn drop(&mut self) {
-        self.patience.end();
+        self.io_retry.end();
         if let Some(thread) = self.handle.get_mut().take() {
             // A panic has been logged, and the log is closed either way.
             let _ = thread.join();
@@ -79,19 +79,19 @@ impl Drop for WriterThread {
 impl LogWriter {
     pub(super) fn start(inner: Arc<Inner>) -> std::io::Result<Self> {
         let (jobs, waiting) = mpsc::channel(JOBS_MAX);
-        let patience = Patience::default();
+        let io_retry = IoRetry::default();
         let worker = Worker {
             inner,
-            patience: patience.clone(),
+            io_retry: io_retry.clone(),
             failed: None,
         };
         let thread = WriterThread {
             handle: Mutex::new(worker.spawn(waiting)?),
-            patience: patience.clone(),
+            io_retry: io_retry.clone(),
         };
         Ok(Self {
             jobs,
-            patience,
+            io_retry,
             thread: Arc::new(thread),
         })
     }
@@ -105,12 +105,12 @@ impl LogWriter {
     }
 
     /// Ends with [`Self::stop_waiting`].
-    pub(super) fn patience(&self) -> Patience {
-        self.patience.clone()
+    pub(super) fn io_retry(&self) -> IoRetry {
+        self.io_retry.clone()
     }
 
     pub(super) fn stop_waiting(&self) {
-        self.patience.end();
+        self.io_retry.end();
     }
 
     /// Completes the pending jobs and ends the thread.
@@ -128,7 +128,7 @@ impl LogWriter {
 
 struct Worker {
     inner: Arc<Inner>,
-    patience: Patience,
+    io_retry: IoRetry,
     failed: Option<WriteError>,
 }
 
@@ -225,7 +225,7 @@ impl Worker {
             }
             // The log is still online, so no sync was attempted, for lack of file handles or
             // memory.
-            if matches!(log.health(), LogHealth::Offline(_)) || self.patience.is_over() {
+            if matches!(log.health(), LogHealth::Offline(_)) || self.io_retry.is_over() {
                 return Err(failed(error));
             }
             warn!(%error, "metadata log: repeating the sync");
@@ -266,7 +266,7 @@ impl Worker {
         mut write: impl FnMut() -> Result<T, E>,
         is_transient: impl Fn(&E) -> bool,
     ) -> Result<T, WriteError> {
-        let mut wait = self.patience.for_operation("the metadata log");
+        let mut wait = self.io_retry.for_operation("the metadata log");
         loop {
             match write() {
                 Err(error) if is_transient(&error) => {

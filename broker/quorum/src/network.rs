@@ -25,8 +25,8 @@ use super::followers::Followers;
 use super::incoming::{InvalidMessage, check_term};
 use super::links::{Links, PART_BYTES_MIN};
 use super::recount::Recount;
-use super::silence::Silence;
 use super::snapshot_transfer::SnapshotSource;
+use super::step_down::StepDown;
 use super::types::{Member, Snapshot, TypeConfig, Vote, node_id, raft_id};
 use super::wire;
 use crate::peers::Peers;
@@ -49,7 +49,7 @@ pub(super) struct Network {
     pub(super) followers: Arc<Followers>,
     pub(super) links: Arc<Links>,
     pub(super) recount: Arc<Recount>,
-    pub(super) silence: Arc<Silence>,
+    pub(super) step_down: Arc<StepDown>,
     pub(super) stop: CancellationToken,
 }
 
@@ -83,7 +83,7 @@ impl Connection {
         bytes: usize,
         extra_time: Duration,
     ) -> Result<R::Response, RequestError> {
-        if self.network.silence.forbids(&vote, self.target) {
+        if self.network.step_down.forbids(&vote, self.target) {
             return Err(self.unsent("this leader has fallen silent"));
         }
         let Network {

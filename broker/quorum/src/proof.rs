@@ -1,7 +1,7 @@
 //! What this node asks of an election until it has caught up with a leader.
 //!
 //! Its disk may have lost entries that it acknowledged, and a majority with this node may then lack a committed entry. So
-//! it asks that one more voter is compared (`canvass`), for a time that grows with the doubt. It also supports no log that
+//! it asks that one more voter is compared (`pre_vote_tally`), for a time that grows with the doubt. It also supports no log that
 //! is shorter than one it has seen, or than its `floor`.
 
 use std::fs::File;

@@ -48,11 +48,11 @@ pub(super) async fn write_when_in_contact<F: Future<Output = Written>>(
 
 /// Number of abandoned changes with an unknown outcome, by term.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Doubts {
+pub(super) struct InDoubt {
     by_term: Arc<watch::Sender<BTreeMap<u64, usize>>>,
 }
 
-impl Doubts {
+impl InDoubt {
     /// Watches the numbers.
     pub(super) fn watch(&self) -> watch::Receiver<BTreeMap<u64, usize>> {
         self.by_term.subscribe()
@@ -83,7 +83,7 @@ impl Doubts {
 /// Waits for the outcome of a change. If it is dropped earlier, the outcome is unknown.
 struct Waiting {
     term: u64,
-    doubts: Doubts,
+    doubts: InDoubt,
     answer: oneshot::Receiver<Written>,
     is_answered: bool,
 }

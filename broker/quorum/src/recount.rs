@@ -1,6 +1,6 @@
 //! Repeats the comparison of logs when a voter that may have lost entries grants its vote.
 //!
-//! A slow disk or a pause can put any time between a candidate's `canvass` and its requests for votes. Meanwhile another leader
+//! A slow disk or a pause can put any time between a candidate's `pre_vote_tally` and its requests for votes. Meanwhile another leader
 //! may have committed entries, and a voter may have lost them. That voter would then elect a log without them.
 
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftProbeRequest, RaftProbeResponse};
 use parking_lot::Mutex;
 
-use super::canvass::Canvass;
 use super::peers::Peers;
+use super::pre_vote_tally::PreVoteTally;
 use super::proof::Proof;
 use super::timers;
 use super::types::{LogId, node_id, raft_id};
@@ -36,13 +36,14 @@ impl Recount {
     /// limit of a vote allows for only one round trip.
     pub(super) async fn admits(&self, voter: u64, last: Option<LogId>) -> bool {
         let (me, configs) = (raft_id(self.me), self.configs.lock().clone());
-        let mut canvass = Canvass::new(&configs, None, me, last, self.proof.wait_left());
+        let mut pre_vote_tally =
+            PreVoteTally::new(&configs, None, me, last, self.proof.wait_left());
         let mut others: BTreeSet<u64> = configs.iter().flatten().copied().chain([voter]).collect();
         others.remove(&me);
         let mut answers: FuturesUnordered<_> = others.iter().map(|id| self.probe(*id)).collect();
         while let Some((other, answer)) = answers.next().await {
-            canvass.count(other, answer.as_ref(), u64::MAX);
-            if canvass.is_complete() || canvass.vouches_without_waiting(voter) {
+            pre_vote_tally.count(other, answer.as_ref(), u64::MAX);
+            if pre_vote_tally.is_complete() || pre_vote_tally.vouches_without_waiting(voter) {
                 return true;
             }
         }

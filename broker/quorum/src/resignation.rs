@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{RaftResignRequest, RaftResignResponse};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -122,7 +122,7 @@ impl Quorum {
     }
 
     /// Handles the resignation of a leader.
-    pub fn on_resign(&self, request: &RaftResignRequest) -> Result<RaftResignResponse, Refusal> {
+    pub fn on_resign(&self, request: &RaftResignRequest) -> Result<RaftResignResponse, ApiError> {
         self.check_target(request.target)?;
         let (me, leader) = (raft_id(self.me), raft_id(request.from));
         let (vote, voters) = self.metrics(|metrics| (metrics.vote, voters(metrics)));

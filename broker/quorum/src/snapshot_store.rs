@@ -15,7 +15,7 @@ use highwater_storage::data_dir::pinned::reach;
 use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 
-use super::patience::Patience;
+use super::io_retry::IoRetry;
 use super::snapshot_file::{self, Loaded, SnapshotError, Unplaced};
 use super::types::{Snapshot, SnapshotMeta, TypeConfig};
 
@@ -25,17 +25,17 @@ pub(super) struct SnapshotStore {
     dir: PathBuf,
     /// Locked while a file is renamed, so that a slow build never replaces a newer snapshot.
     newest: Mutex<Option<(SnapshotMeta, PathBuf)>>,
-    patience: Patience,
+    io_retry: IoRetry,
     /// The versions of the metadata that this build supports.
     known: MetadataVersions,
 }
 
 impl SnapshotStore {
-    pub(super) fn new(dir: PathBuf, patience: Patience, known: MetadataVersions) -> Self {
+    pub(super) fn new(dir: PathBuf, io_retry: IoRetry, known: MetadataVersions) -> Self {
         Self {
             dir,
             newest: Mutex::new(None),
-            patience,
+            io_retry,
             known,
         }
     }
@@ -49,7 +49,7 @@ impl SnapshotStore {
     /// nothing behind.
     pub(super) async fn unnamed_file(&self) -> Result<File, SnapshotError> {
         let dir = self.dir.clone();
-        self.with_patience(move || Ok(tempfile::tempfile_in(reach(&dir))?))
+        self.with_time_limit(move || Ok(tempfile::tempfile_in(reach(&dir))?))
             .await
     }
 
@@ -62,7 +62,7 @@ impl SnapshotStore {
     ) -> Result<Loaded, SnapshotError> {
         let (store, expected) = (Arc::clone(self), meta.clone());
         let received = Arc::new(Mutex::new(received));
-        self.with_patience(move || {
+        self.with_time_limit(move || {
             let mut received = received.lock();
             let loaded = snapshot_file::read_announced(&mut received, &expected, &store.known)?;
             let written = snapshot_file::copy(&store.dir, &loaded.meta, &mut received)?;
@@ -106,7 +106,7 @@ impl SnapshotStore {
     /// Returns the newest snapshot if its checksum is correct.
     pub(super) async fn open_verified(self: &Arc<Self>) -> Result<Option<Snapshot>, SnapshotError> {
         let store = Arc::clone(self);
-        self.with_patience(move || {
+        self.with_time_limit(move || {
             let Some(mut snapshot) = store.open()? else {
                 return Ok(None);
             };
@@ -117,12 +117,12 @@ impl SnapshotStore {
     }
 
     /// Runs a blocking operation, and repeats it while the machine lacks a resource.
-    async fn with_patience<T: Send + 'static>(
+    async fn with_time_limit<T: Send + 'static>(
         &self,
         work: impl Fn() -> Result<T, SnapshotError> + Send + Sync + 'static,
     ) -> Result<T, SnapshotError> {
         let work = Arc::new(work);
-        let mut wait = self.patience.for_operation("a snapshot of the metadata");
+        let mut wait = self.io_retry.for_operation("a snapshot of the metadata");
         loop {
             let turn = Arc::clone(&work);
             let error = match blocking(move || turn()).await {
@@ -150,7 +150,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, image) = (self.meta.clone(), Arc::clone(&self.image));
         let store = Arc::clone(&self.store);
-        let built = self.store.with_patience(move || {
+        let built = self.store.with_time_limit(move || {
             let written = snapshot_file::write(&store.dir, &meta, &image)?;
             store.place(written, &meta, false)?;
             store.open()?.ok_or(SnapshotError::Damaged("there is none"))

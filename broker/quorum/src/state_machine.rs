@@ -19,7 +19,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::watch;
 
-use super::patience::Patience;
+use super::io_retry::IoRetry;
 use super::snapshot_file::{self, Loaded, SnapshotError};
 use super::snapshot_store::{Builder, SnapshotStore};
 use super::types::{LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
@@ -67,7 +67,7 @@ impl StateMachine {
     pub(crate) fn open(
         dir: &Path,
         purged: Option<LogId>,
-        patience: Patience,
+        io_retry: IoRetry,
         known: MetadataVersions,
     ) -> Result<Self, SnapshotError> {
         snapshot_file::remove_unfinished(dir)?;
@@ -95,7 +95,7 @@ impl StateMachine {
                 index: 0,
                 image: Arc::default(),
             })),
-            store: Arc::new(SnapshotStore::new(dir.to_owned(), patience, known.clone())),
+            store: Arc::new(SnapshotStore::new(dir.to_owned(), io_retry, known.clone())),
             known,
             first_error: FirstError::default(),
         };

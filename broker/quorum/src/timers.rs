@@ -102,7 +102,7 @@ pub(super) fn outcome_wait(timeout: Duration) -> Duration {
 }
 
 /// A voter that is not fit stands this much later, so that any fit one has had its turn.
-pub(super) fn reluctance(timeout: Duration) -> Duration {
+pub(super) fn election_backoff(timeout: Duration) -> Duration {
     timeout * 3
 }
 
@@ -175,8 +175,8 @@ mod tests {
         assert_ascending(|timeout| {
             [
                 latest_stand(timeout),
-                timeout + reluctance(timeout),
-                latest_stand(timeout) + reluctance(timeout),
+                timeout + election_backoff(timeout),
+                latest_stand(timeout) + election_backoff(timeout),
                 aside(timeout),
             ]
         });

@@ -24,10 +24,10 @@ use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{FetchRedirect, FetchRequest, FetchTopicResult};
 use highwater_storage::FileRange;
 
+use crate::api_error::ApiError;
 use crate::dirty_keys::DirtyKeys;
 use crate::leaders::Leaders;
 use crate::partition::Partition;
-use crate::refusal::Refusal;
 
 #[cfg(test)]
 mod damage_tests;
@@ -148,7 +148,7 @@ impl Fetches<'_> {
     ///
     /// # Errors
     /// The request does not continue the follower's session, which is over.
-    pub fn answer(&self, request: FetchRequest, now: Moment) -> Result<Fetch, Refusal> {
+    pub fn answer(&self, request: FetchRequest, now: Moment) -> Result<Fetch, ApiError> {
         self.answer_from(request, Locality::Unknown, now)
     }
 
@@ -161,7 +161,7 @@ impl Fetches<'_> {
         mut request: FetchRequest,
         locality: Locality,
         now: Moment,
-    ) -> Result<Fetch, Refusal> {
+    ) -> Result<Fetch, ApiError> {
         self.note_readers(&request, now);
         // The request is kept while it waits, and does not need these lists then.
         request.with_readers = Vec::new();

@@ -7,9 +7,9 @@
 //!      └───── Fetcher::on_failure ◀─────┘                                                  │
 //!      └───────────────────────────────────────────────────────────────────────────────────┘
 //! ```
-//! The caller sends the requests and waits. It has one fetcher for each [`Lane`].
+//! The caller sends the requests and waits. It has one fetcher for each [`FetcherKind`].
 //!
-//! - `request` one fetch for many partitions; `session` in the lane of replicas in sync, a fetch only has
+//! - `request` one fetch for many partitions; `session` in the kind of fetcher of replicas in sync, a fetch only has
 //!   those that changed
 //! - `pacing` how much the replicas that are not in sync may fetch
 //! - `spread` how many threads append an answer
@@ -25,7 +25,7 @@ use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Partitio
 use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
 use tracing::{debug, error, warn};
 
-use crate::following::{self, Lane, Source, Standing};
+use crate::following::{self, FetcherKind, Source, Standing};
 use crate::key::Key;
 use crate::partition::{Followed, Partition};
 
@@ -38,31 +38,31 @@ mod spread;
 pub use spread::Spread;
 
 use pacing::{Allowance, Pacing};
-use request::{Asked, Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX, paired};
+use request::{Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX, PartitionRequest, paired};
 use session::Session;
 
 /// First pause after a failure. It doubles with each further failure up to the longest.
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
 
-/// After a partition has entered or left the lane, more such changes are expected for this time.
+/// After a partition has entered or left the kind of fetcher, more such changes are expected for this time.
 const AMENDMENTS_EXPECTED_MS: u64 = 1000;
 
-/// The pause of a lane without partitions. The first one ends it.
-const EMPTY_LANE_MS: u64 = 60_000;
+/// The pause of a kind of fetcher without partitions. The first one ends it.
+const EMPTY_FETCHER_KIND_MS: u64 = 60_000;
 
-/// Plans the fetches of one lane from one leader.
+/// Plans the fetches of one kind of fetcher from one leader.
 #[derive(Debug)]
 pub struct Fetcher {
     source: Arc<Source>,
-    lane: Lane,
+    fetcher_kind: FetcherKind,
     /// First partition of the next request, so that all partitions get their turn.
     first: Option<Key>,
     /// Partitions with errors, and when to request them again.
     pauses: BTreeMap<Key, Pause>,
-    /// Only [`Lane::InSync`] has one, because a leader keeps one for each follower.
+    /// Only [`FetcherKind::InSync`] has one, because a leader keeps one for each follower.
     session: Option<Session>,
-    /// When a partition has last entered or left the lane.
+    /// When a partition has last entered or left the kind of fetcher.
     amended: Option<Moment>,
     /// Number of consecutive failed requests.
     failures: u32,
@@ -117,14 +117,14 @@ pub enum Next {
 /// A request that waits for its answer. Without an answer, its session is over.
 #[derive(Debug)]
 pub struct Sent {
-    asked: Vec<Asked>,
+    asked: Vec<PartitionRequest>,
     session: Option<Session>,
 }
 
 /// The leader's answer for one partition.
 #[derive(Debug)]
 pub struct Received {
-    asked: Asked,
+    asked: PartitionRequest,
     /// The result.
     pub result: FetchPartitionResult,
 }
@@ -146,12 +146,12 @@ pub struct Applied {
 }
 
 impl Fetcher {
-    /// Fetches the partitions of one lane from this leader.
-    pub fn new(source: Arc<Source>, lane: Lane) -> Self {
+    /// Fetches the partitions of one kind of fetcher from this leader.
+    pub fn new(source: Arc<Source>, fetcher_kind: FetcherKind) -> Self {
         Self {
             amended: None,
             source,
-            lane,
+            fetcher_kind,
             first: None,
             pauses: BTreeMap::new(),
             session: None,
@@ -172,9 +172,9 @@ impl Fetcher {
 
     /// Plans the next request: within a session only the changed partitions, otherwise all.
     pub fn next(&mut self, now: &Situation) -> Next {
-        let amendments = match self.lane {
-            Lane::InSync => self.source.take_amendments(),
-            Lane::CatchUp => BTreeSet::new(),
+        let amendments = match self.fetcher_kind {
+            FetcherKind::InSync => self.source.take_amendments(),
+            FetcherKind::CatchUp => BTreeSet::new(),
         };
         if !amendments.is_empty() {
             self.amended = Some(now.now);
@@ -195,7 +195,7 @@ impl Fetcher {
             session.renew(key);
         }
         let due = session.take_due(&self.source);
-        let followed = self.source.partitions_among(self.lane, &due);
+        let followed = self.source.partitions_among(self.fetcher_kind, &due);
         let each = self
             .last_answer
             .partition_bytes_max(bytes_max, self.appenders);
@@ -212,11 +212,11 @@ impl Fetcher {
     fn next_of_all(&mut self, now: &Situation) -> Next {
         let mut draft = Draft::new(now);
         let mut throttled = Vec::new();
-        let followed = self.source.partitions_in(self.lane);
+        let followed = self.source.partitions_in(self.fetcher_kind);
         let each = PARTITION_BYTES_MAX;
         let later = self.fill(&followed, each, &mut draft, &mut throttled, now);
         if followed.is_empty() {
-            return Next::Pause(EMPTY_LANE_MS);
+            return Next::Pause(EMPTY_FETCHER_KIND_MS);
         }
         if let Some(look) = self.pacing.look(throttled, now) {
             return self.send(look, None, now.now);
@@ -224,11 +224,11 @@ impl Fetcher {
         if draft.is_empty() {
             return Next::Pause(later.unwrap_or(BACKOFF_MAX_MS));
         }
-        if self.lane == Lane::CatchUp {
-            // A replica that lacks nothing must leave this lane before the next record comes.
+        if self.fetcher_kind == FetcherKind::CatchUp {
+            // A replica that lacks nothing must leave this kind of fetcher before the next record comes.
             draft.wait_at_most(0);
         }
-        let has_session = self.lane == Lane::InSync
+        let has_session = self.fetcher_kind == FetcherKind::InSync
             && now.bytes_max.is_some()
             && followed.len() <= PARTITIONS_MAX;
         let session = has_session.then(|| Session::begin(&mut draft, &followed, now.random));
@@ -269,7 +269,7 @@ impl Fetcher {
         followed: &[(Key, following::Followed)],
         each_bytes_max: u32,
         draft: &mut Draft,
-        throttled: &mut Vec<(Asked, Offset)>,
+        throttled: &mut Vec<(PartitionRequest, Offset)>,
         now: &Situation,
     ) -> Option<u64> {
         let is_followed = |key: &Key| followed.binary_search_by_key(key, |(key, _)| *key).is_ok();
@@ -307,7 +307,7 @@ impl Fetcher {
                 wait_for(pause.until.millis_since(now.now));
                 continue;
             }
-            let asked = Asked {
+            let asked = PartitionRequest {
                 partition: Arc::clone(partition),
                 ask,
                 standing,
@@ -375,7 +375,7 @@ impl Fetcher {
         if applied.standing != Standing::InSync {
             let is_urgent = self.pacing.is_urgent(key);
             self.source
-                .on_progress(key, self.lane, applied.is_caught_up, is_urgent);
+                .on_progress(key, self.fetcher_kind, applied.is_caught_up, is_urgent);
         }
         let leader = self.source.leader();
         let before = self.pauses.get(&key).filter(|pause| pause.epoch == epoch);
@@ -425,7 +425,7 @@ impl Fetcher {
     /// A request had no usable answer. Returns how long to wait before the next, in ms.
     pub fn on_failure(&mut self, random: u64) -> u64 {
         if self.failures == 0 {
-            for (_, followed) in self.source.partitions_in(self.lane) {
+            for (_, followed) in self.source.partitions_in(self.fetcher_kind) {
                 followed.partition.on_unanswered(self.source.leader());
             }
         }
@@ -461,7 +461,7 @@ impl Received {
 
     /// Applies the answer to the replica.
     pub fn apply(&self, now: Timestamp) -> Applied {
-        let Asked { partition, ask, .. } = &self.asked;
+        let PartitionRequest { partition, ask, .. } = &self.asked;
         let committed = partition.high_watermark();
         let outcome = partition.on_followed(ask, &self.result, now);
         if matches!(outcome, Followed::Refused(_) | Followed::Failed(_)) {

@@ -38,9 +38,9 @@ struct Inner {
 pub struct Source {
     leader: NodeId,
     partitions: Mutex<BTreeMap<Key, Followed>>,
-    /// By [`Lane`].
-    lanes: [Changes; 2],
-    /// The partitions that have entered or left [`Lane::InSync`], or have another leader epoch there.
+    /// By [`FetcherKind`].
+    fetcher_kinds: [Changes; 2],
+    /// The partitions that have entered or left [`FetcherKind::InSync`], or have another leader epoch there.
     amendments: DirtyKeys,
     /// Followed partitions whose durable end has moved.
     reports: Arc<DirtyKeys>,
@@ -51,19 +51,19 @@ pub struct Source {
 /// A follower fetches from each leader twice, each time with a task and a connection of its own. So a backlog is never in the same
 /// answer as a record that an acknowledgement waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lane {
+pub enum FetcherKind {
     /// The replicas that are in sync, or have caught up.
     InSync,
     /// All others.
     CatchUp,
 }
 
-impl Lane {
-    /// Both lanes.
+impl FetcherKind {
+    /// Both kinds of fetcher.
     pub const ALL: [Self; 2] = [Self::InSync, Self::CatchUp];
 }
 
-/// Counts the changes of the set of partitions in a lane.
+/// Counts the changes of the set of partitions in a kind of fetcher.
 #[derive(Debug, Default)]
 struct Changes {
     count: AtomicUsize,
@@ -93,11 +93,11 @@ impl Followed {
         }
     }
 
-    /// The lane in which it is fetched.
-    pub const fn lane(&self) -> Lane {
+    /// The kind of fetcher in which it is fetched.
+    pub const fn fetcher_kind(&self) -> FetcherKind {
         match self.standing() {
-            Standing::InSync | Standing::CaughtUp => Lane::InSync,
-            Standing::Behind | Standing::Added => Lane::CatchUp,
+            Standing::InSync | Standing::CaughtUp => FetcherKind::InSync,
+            Standing::Behind | Standing::Added => FetcherKind::CatchUp,
         }
     }
 }
@@ -211,7 +211,7 @@ impl Source {
         Self {
             leader,
             partitions: Mutex::new(BTreeMap::new()),
-            lanes: Default::default(),
+            fetcher_kinds: Default::default(),
             amendments: DirtyKeys::default(),
             reports: Arc::new(DirtyKeys::default()),
             unreported: Arc::default(),
@@ -242,23 +242,29 @@ impl Source {
             .collect()
     }
 
-    /// The partitions of one lane, sorted.
-    pub fn partitions_in(&self, lane: Lane) -> Vec<(Key, Followed)> {
+    /// The partitions of one kind of fetcher, sorted.
+    pub fn partitions_in(&self, fetcher_kind: FetcherKind) -> Vec<(Key, Followed)> {
         let partitions = self.partitions.lock();
-        let in_lane = partitions.iter().filter(|(_, one)| one.lane() == lane);
-        in_lane.map(|(key, one)| (*key, one.clone())).collect()
+        let in_fetcher_kind = partitions
+            .iter()
+            .filter(|(_, one)| one.fetcher_kind() == fetcher_kind);
+        in_fetcher_kind
+            .map(|(key, one)| (*key, one.clone()))
+            .collect()
     }
 
-    /// Those of these partitions that are in a lane, sorted.
+    /// Those of these partitions that are in a kind of fetcher, sorted.
     pub(crate) fn partitions_among(
         &self,
-        lane: Lane,
+        fetcher_kind: FetcherKind,
         keys: &BTreeSet<Key>,
     ) -> Vec<(Key, Followed)> {
         let partitions = self.partitions.lock();
         let found = keys.iter().filter_map(|key| partitions.get_key_value(key));
-        let in_lane = found.filter(|(_, one)| one.lane() == lane);
-        in_lane.map(|(key, one)| (*key, one.clone())).collect()
+        let in_fetcher_kind = found.filter(|(_, one)| one.fetcher_kind() == fetcher_kind);
+        in_fetcher_kind
+            .map(|(key, one)| (*key, one.clone()))
+            .collect()
     }
 
     /// Whether a partition is followed here, and is not in the ISR.
@@ -281,36 +287,49 @@ impl Source {
             .map(|followed| Arc::clone(&followed.partition))
     }
 
-    /// Number of changes of the set of partitions in a lane.
-    pub fn changes(&self, lane: Lane) -> usize {
-        self.lanes[lane as usize].count.load(Ordering::Acquire)
+    /// Number of changes of the set of partitions in a kind of fetcher.
+    pub fn changes(&self, fetcher_kind: FetcherKind) -> usize {
+        self.fetcher_kinds[fetcher_kind as usize]
+            .count
+            .load(Ordering::Acquire)
     }
 
-    /// Takes the partitions that have entered or left [`Lane::InSync`], or have another leader epoch there.
+    /// Takes the partitions that have entered or left [`FetcherKind::InSync`], or have another leader epoch there.
     pub(crate) fn take_amendments(&self) -> BTreeSet<Key> {
         self.amendments.take()
     }
 
-    /// Waits until the number of changes in a lane differs from `seen`.
+    /// Waits until the number of changes in a kind of fetcher differs from `seen`.
     ///
     /// Cancel safety: a change is not missed.
-    pub async fn changed(&self, lane: Lane, seen: usize) {
-        while self.changes(lane) == seen {
-            self.lanes[lane as usize].changed.notified().await;
+    pub async fn changed(&self, fetcher_kind: FetcherKind, seen: usize) {
+        while self.changes(fetcher_kind) == seen {
+            self.fetcher_kinds[fetcher_kind as usize]
+                .changed
+                .notified()
+                .await;
         }
     }
 
-    /// Notes whether a replica that is not in sync has reached the high watermark of an answer in this lane. If that moves it to
-    /// the other lane, only that one is woken: the caller is about to plan its next request. The writes of a replica that is still behind
-    /// give way to commits, unless it `is_urgent`.
-    pub(crate) fn on_progress(&self, key: Key, lane: Lane, is_caught_up: bool, is_urgent: bool) {
+    /// Notes whether a replica that is not in sync has reached the high watermark of an answer in this kind of fetcher. If that
+    /// moves it to the other kind of fetcher, only that one is woken: the caller is about to plan its next request. The writes of a
+    /// replica that is still behind give way to commits, unless it `is_urgent`.
+    pub(crate) fn on_progress(
+        &self,
+        key: Key,
+        fetcher_kind: FetcherKind,
+        is_caught_up: bool,
+        is_urgent: bool,
+    ) {
         let mut partitions = self.partitions.lock();
-        let is_here = |one: &&mut Followed| one.lane() == lane && one.standing != Standing::InSync;
+        let is_here = |one: &&mut Followed| {
+            one.fetcher_kind() == fetcher_kind && one.standing != Standing::InSync
+        };
         if let Some(followed) = partitions.get_mut(&key).filter(is_here) {
             followed.is_caught_up = is_caught_up;
-            if followed.lane() != lane {
-                self.enter_lane(key, followed);
-            } else if lane == Lane::CatchUp {
+            if followed.fetcher_kind() != fetcher_kind {
+                self.enter_fetcher_kind(key, followed);
+            } else if fetcher_kind == FetcherKind::CatchUp {
                 followed.partition.set_catching_up(!is_urgent);
             }
         }
@@ -326,11 +345,14 @@ impl Source {
         });
         followed.is_caught_up =
             followed.standing != Standing::InSync && same.is_some_and(|same| same.is_caught_up);
-        if same.is_none_or(|same| same.lane() != followed.lane()) {
-            if let Some(before) = before.as_ref().filter(|one| one.lane() != followed.lane()) {
-                self.note_change(key, before.lane());
+        if same.is_none_or(|same| same.fetcher_kind() != followed.fetcher_kind()) {
+            if let Some(before) = before
+                .as_ref()
+                .filter(|one| one.fetcher_kind() != followed.fetcher_kind())
+            {
+                self.note_change(key, before.fetcher_kind());
             }
-            self.enter_lane(key, &followed);
+            self.enter_fetcher_kind(key, &followed);
         }
         partitions.insert(key, followed);
     }
@@ -338,23 +360,25 @@ impl Source {
     fn remove(&self, key: Key) {
         if let Some(before) = self.partitions.lock().remove(&key) {
             before.partition.set_catching_up(false);
-            self.note_change(key, before.lane());
+            self.note_change(key, before.fetcher_kind());
         }
     }
 
     /// The caller holds `partitions`.
-    fn enter_lane(&self, key: Key, followed: &Followed) {
-        let lane = followed.lane();
-        followed.partition.set_catching_up(lane == Lane::CatchUp);
-        self.note_change(key, lane);
+    fn enter_fetcher_kind(&self, key: Key, followed: &Followed) {
+        let fetcher_kind = followed.fetcher_kind();
+        followed
+            .partition
+            .set_catching_up(fetcher_kind == FetcherKind::CatchUp);
+        self.note_change(key, fetcher_kind);
     }
 
-    fn note_change(&self, key: Key, lane: Lane) {
-        if lane == Lane::InSync {
+    fn note_change(&self, key: Key, fetcher_kind: FetcherKind) {
+        if fetcher_kind == FetcherKind::InSync {
             self.amendments.mark(key);
         }
         // The count comes last: a fetcher that has seen it is not woken for this change again.
-        let changes = &self.lanes[lane as usize];
+        let changes = &self.fetcher_kinds[fetcher_kind as usize];
         changes.count.fetch_add(1, Ordering::AcqRel);
         changes.changed.notify_one();
     }

@@ -7,10 +7,10 @@ use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId};
 
+use crate::api_error::ApiError;
 use crate::key::Key;
 use crate::partition::Partition;
 use crate::partitions::{Hosted, Partitions, not_leader};
-use crate::refusal::Refusal;
 
 /// Finds partitions that this broker leads, or the reason why it cannot serve them.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +29,7 @@ impl Leaders<'_> {
     ///
     /// # Errors
     /// The reason for the client, which may have to ask another broker.
-    pub fn find(&self, key: Key, epoch: Option<LeaderEpoch>) -> Result<Arc<Partition>, Refusal> {
+    pub fn find(&self, key: Key, epoch: Option<LeaderEpoch>) -> Result<Arc<Partition>, ApiError> {
         // Clone the partition, so that the map is not locked while the partition is: an append that waits for
         // the disk must delay only its own partition.
         match self.partitions.get(key) {
@@ -53,7 +53,7 @@ impl Leaders<'_> {
                     std::cmp::Ordering::Greater => ErrorCode::UnknownLeaderEpoch,
                 };
                 let message = format!("leader epoch is {now}, the request says {known}");
-                Err(Refusal { code, message })
+                Err(ApiError { code, message })
             }
             Some(Hosted::Offline(reason) | Hosted::Waiting(reason)) => Err(offline(key, &reason)),
             None => Err(self.absent(key)),
@@ -61,7 +61,7 @@ impl Leaders<'_> {
     }
 
     /// Why this broker has no replica of the partition.
-    fn absent(&self, (topic_id, partition): Key) -> Refusal {
+    fn absent(&self, (topic_id, partition): Key) -> ApiError {
         let image = self.image.load();
         let (code, message) = match image.topic_by_id(topic_id) {
             None => (
@@ -79,7 +79,7 @@ impl Leaders<'_> {
                 ),
             },
         };
-        Refusal { code, message }
+        ApiError { code, message }
     }
 
     /// Whether this is the broker epoch of a broker in the cluster.
@@ -89,8 +89,8 @@ impl Leaders<'_> {
     }
 }
 
-fn offline((topic_id, partition): Key, reason: &str) -> Refusal {
-    Refusal {
+fn offline((topic_id, partition): Key, reason: &str) -> ApiError {
+    ApiError {
         code: ErrorCode::PartitionOffline,
         message: format!("partition {partition} of topic {topic_id} is offline: {reason}"),
     }

@@ -8,7 +8,7 @@
 //! - `reconcile` applies changes of the metadata; `topic_settings` the settings of a topic on this broker
 //! - `agreed_settings` the defaults in force, which depend on those of all brokers
 //! - `record_protection` what `protected=records` refuses
-//! - `doubts` replicas whose logs have opened although the disk was wrong
+//! - `suspect_logs` replicas whose logs have opened although the disk was wrong
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
 //! - `by_topic` groups partitions by topic, as messages have them
@@ -20,9 +20,9 @@
 #![forbid(unsafe_code)]
 
 pub mod agreed_settings;
+pub mod api_error;
 pub mod by_topic;
 pub mod dirty_keys;
-pub mod doubts;
 pub mod fetch;
 pub mod fetcher;
 pub mod following;
@@ -35,8 +35,8 @@ pub mod partitions;
 pub mod progress;
 pub mod reconcile;
 pub mod record_protection;
-pub mod refusal;
 pub mod storage_error;
+pub mod suspect_logs;
 #[cfg(feature = "testing")]
 pub mod test_replica;
 pub mod topic_settings;

@@ -37,10 +37,10 @@ use highwater_storage::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::api_error::ApiError;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::progress::{Progress, Reached, Watch};
-use crate::refusal::Refusal;
 use crate::volume::Volume;
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod trim;
 
 pub use follow::Followed;
 pub use lead::{
-    Acknowledgement, Appended, FollowerRefusal, ForFollower, Lead, PartitionAppendError,
+    Acknowledgement, Appended, FollowerReadError, ForFollower, Lead, PartitionAppendError,
 };
 pub(crate) use rest::Skipped;
 pub use traffic::Traffic;
@@ -385,7 +385,7 @@ impl Partition {
     ///
     /// # Errors
     /// A refusal with `code` while the topic is being restored.
-    pub fn check_live(&self, code: ErrorCode) -> Result<(), Refusal> {
+    pub fn check_live(&self, code: ErrorCode) -> Result<(), ApiError> {
         let (state, command) = match self.config.load().restore_id {
             None => return Ok(()),
             Some(highwater_protocol::messages::RECOVERY_ID) => {
@@ -397,14 +397,14 @@ impl Partition {
         let message = format!(
             "topic {topic} is being {state}, and opens when `highwater {command}` is complete"
         );
-        Err(Refusal { code, message })
+        Err(ApiError { code, message })
     }
 
     /// Checks that the offsets of the partition are its own to assign.
     ///
     /// # Errors
     /// A refusal that no client retries, if the topic is a mirror.
-    pub fn check_not_mirror(&self) -> Result<(), Refusal> {
+    pub fn check_not_mirror(&self) -> Result<(), ApiError> {
         if self.config.load().mirror_id.is_none() {
             return Ok(());
         }
@@ -413,7 +413,7 @@ impl Partition {
             self.topic
         );
         let code = ErrorCode::InvalidTopic;
-        Err(Refusal { code, message })
+        Err(ApiError { code, message })
     }
 
     /// How far the log was compacted; `None` if the topic is not compacted.

@@ -16,11 +16,11 @@ use highwater_protocol::messages::{
 use highwater_storage::{Changes, Engine, Log};
 use parking_lot::{Mutex, RwLock};
 
+use crate::api_error::ApiError;
 use crate::by_topic;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::partition::{Partition, Skipped};
-use crate::refusal::Refusal;
 
 mod map;
 
@@ -376,8 +376,8 @@ impl Partitions {
 }
 
 /// This broker does not lead the partition, or may not answer for it any more.
-pub fn not_leader(partition: &Partition) -> Refusal {
-    Refusal {
+pub fn not_leader(partition: &Partition) -> ApiError {
+    ApiError {
         code: ErrorCode::NotLeader,
         message: format!(
             "this broker does not lead partition {} of topic {}",

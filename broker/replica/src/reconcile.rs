@@ -40,11 +40,11 @@ use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use crate::agreed_settings::AgreedSettings;
-use crate::doubts::accept_suspect;
 use crate::following::{Following, Standing};
 use crate::key::Key;
 use crate::partition::{Follow, Lead, Opened, Partition, written_means};
 use crate::partitions::{Hosted, Partitions};
+use crate::suspect_logs::accept_suspect;
 use crate::topic_settings::{InForce, Settings};
 
 /// Why the only replica of a partition is offline without its directory.

@@ -25,7 +25,7 @@ fn report(engine: &Engine) -> (usize, Option<BrokerEpoch>) {
         log: Ok(log),
     });
     let opened: Vec<_> = opened.collect();
-    let damaged = crate::doubts::to_report(engine, &opened);
+    let damaged = crate::suspect_logs::to_report(engine, &opened);
     (damaged.len(), engine.session_evidence().last_broker_epoch)
 }
 

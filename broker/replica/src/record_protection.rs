@@ -10,8 +10,8 @@ use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
 use highwater_protocol::record::{RecordIter, RecordLimits};
 use highwater_protocol::record_batch::Batches;
 
+use crate::api_error::ApiError;
 use crate::partition::Partition;
-use crate::refusal::Refusal;
 
 /// A protected topic has its own values of these, so that a lower default of the brokers removes none of its records. The
 /// other settings that decide what is kept never follow the defaults.
@@ -119,13 +119,13 @@ pub fn guard_changes(
 ///
 /// # Errors
 /// The topic has `protected=records`.
-pub fn check(partition: &Partition, act: &str) -> Result<(), Refusal> {
+pub fn check(partition: &Partition, act: &str) -> Result<(), ApiError> {
     if partition.config().protection != Protection::Records {
         return Ok(());
     }
     let error = forbidden(partition.topic().as_str(), act);
     let (code, message) = (error.code(), error.to_string());
-    Err(Refusal { code, message })
+    Err(ApiError { code, message })
 }
 
 /// Checks a trim. A copy must get the log start of its original: a restore may trim while its topic is locked, and a mirror may
@@ -133,7 +133,7 @@ pub fn check(partition: &Partition, act: &str) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// The topic has `protected=records`.
-pub fn check_trim(partition: &Partition, before: Offset) -> Result<(), Refusal> {
+pub fn check_trim(partition: &Partition, before: Offset) -> Result<(), ApiError> {
     let (checked, config) = (check(partition, "deleting records"), partition.config());
     let sets_start = || {
         config.restore_id.is_some()

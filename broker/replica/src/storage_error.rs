@@ -3,8 +3,8 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_storage::{AppendError, MarkerError, ReadError, SequenceError, StorageError};
 
+use crate::api_error::ApiError;
 use crate::partition::{Partition, PartitionAppendError};
-use crate::refusal::Refusal;
 
 impl PartitionAppendError {
     /// The code for the producer.
@@ -51,7 +51,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
 
 /// Why records of this partition cannot be read. Clients retry after damage: it has taken the log offline if another replica is
 /// complete, and that one is about to lead.
-pub fn read_refusal(partition: &Partition, error: &ReadError) -> Refusal {
+pub fn read_refusal(partition: &Partition, error: &ReadError) -> ApiError {
     let code = match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Offline(_) | ReadError::Io(_) | ReadError::Damaged(_) => {
@@ -62,7 +62,7 @@ pub fn read_refusal(partition: &Partition, error: &ReadError) -> Refusal {
 }
 
 /// Why this partition's log cannot be changed.
-pub fn storage_refusal(partition: &Partition, error: &StorageError) -> Refusal {
+pub fn storage_refusal(partition: &Partition, error: &StorageError) -> ApiError {
     let code = match error {
         StorageError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         StorageError::Io(io) if io.is_disk_full() => ErrorCode::DiskFull,
@@ -75,11 +75,11 @@ pub fn storage_refusal(partition: &Partition, error: &StorageError) -> Refusal {
     refusal(partition, code, error)
 }
 
-fn refusal(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> Refusal {
+fn refusal(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> ApiError {
     let message = format!(
         "topic {} partition {}: {error}",
         partition.topic(),
         partition.partition()
     );
-    Refusal { code, message }
+    ApiError { code, message }
 }

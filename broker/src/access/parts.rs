@@ -3,20 +3,20 @@
 use std::sync::atomic::Ordering;
 
 use highwater_protocol::codec::{ApiVersion, Encoder, Wire};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
-use super::{Guard, MESSAGES_MAX, Rights};
+use super::{Guard, MESSAGES_MAX, Permissions};
 
 /// The results of the parts that were taken out of a request, each with its position.
 pub(super) struct Refused<U>(Vec<(usize, U)>);
 
 /// Takes the parts that `check` refuses out of a request. `result` makes their entries of the response, whose memory is
-/// counted in `rights`: they wait until the other parts are done.
+/// counted in `permissions`: they wait until the other parts are done.
 pub(super) fn sift<T, U: Wire>(
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     parts: &mut Vec<T>,
-    check: impl Fn(&T) -> Result<(), Refusal>,
-    result: impl Fn(&T, Refusal) -> U,
+    check: impl Fn(&T) -> Result<(), ApiError>,
+    result: impl Fn(&T, ApiError) -> U,
 ) -> Refused<U> {
     let refused = take_out(parts, check, result);
     for (_, result) in &refused.0 {
@@ -24,25 +24,25 @@ pub(super) fn sift<T, U: Wire>(
         result.encode(&mut encoded, ApiVersion(u16::MAX));
         // Strings and lists take a small multiple of their encoded size.
         let bytes = size_of::<(usize, U)>() + 4 * encoded.len();
-        rights.held.fetch_add(bytes, Ordering::Relaxed);
+        permissions.held.fetch_add(bytes, Ordering::Relaxed);
     }
     refused
 }
 
 fn take_out<T, U>(
     parts: &mut Vec<T>,
-    check: impl Fn(&T) -> Result<(), Refusal>,
-    result: impl Fn(&T, Refusal) -> U,
+    check: impl Fn(&T) -> Result<(), ApiError>,
+    result: impl Fn(&T, ApiError) -> U,
 ) -> Refused<U> {
     let (mut refused, mut position) = (Vec::new(), 0);
     parts.retain(|part| {
         position += 1;
         let checked = check(part);
-        let checked = checked.map_err(|mut refusal| {
+        let checked = checked.map_err(|mut error| {
             if refused.len() >= MESSAGES_MAX {
-                refusal.message = String::new();
+                error.message = String::new();
             }
-            refused.push((position - 1, result(part, refusal)));
+            refused.push((position - 1, result(part, error)));
         });
         checked.is_ok()
     });
@@ -99,7 +99,7 @@ mod tests {
         for denied in 0..32 {
             let check = |part: &i32| match denied >> part & 1 {
                 0 => Ok(()),
-                _ => Err(Refusal {
+                _ => Err(ApiError {
                     code: ErrorCode::NotAuthorized,
                     message: String::new(),
                 }),

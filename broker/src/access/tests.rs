@@ -32,7 +32,7 @@ use crate::EmbeddedBroker;
 use crate::api::{Answer, Client, Peer, dispatch, test_requests as requests};
 use crate::auth::caller::Caller;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// The resources that a request names.
 #[derive(Debug, Clone, Copy)]
@@ -124,7 +124,7 @@ pub(crate) fn frame<R: Request>(request: &R) -> Bytes {
 async fn awaited(answer: Answer) -> Bytes {
     let response = match answer {
         Answer::Now(response) | Answer::Last(response) => response,
-        Answer::Later(response) => tokio::time::timeout(PATIENCE, response).await.unwrap(),
+        Answer::Later(response) => tokio::time::timeout(TIME_LIMIT, response).await.unwrap(),
         Answer::Never => panic!("no response"),
     };
     let frame = Bytes::from(response.into_slices().concat());
@@ -153,7 +153,7 @@ pub(crate) async fn ask<R: Request>(
 }
 
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     while !holds().await {
         assert!(Instant::now() < deadline, "{what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -246,7 +246,7 @@ impl World {
 
     /// Repeats an administrator's request until nothing in the response is an error.
     pub(crate) async fn insist<R: Request>(&self, request: &R) -> R::Response {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         loop {
             let response = ask(self.shared(), administrator(), request).await;
             let shown = format!("{response:?}");
@@ -395,7 +395,7 @@ trait Protocol {
     fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Answer;
     /// The response as text.
     fn shown(api: Self::Api, response: Bytes) -> String;
-    /// Whether the response refuses for the lack of rights on this kind of resource, or on any.
+    /// Whether the response refuses for the lack of permissions on this kind of resource, or on any.
     fn refuses(shown: &str, kind: Option<ResourceKind>) -> bool;
 }
 
@@ -538,7 +538,7 @@ async fn check_every_api<P: Protocol>() {
         }
     }
 
-    // The deletion of the topic comes last, because a request for an unknown id is not refused for the lack of rights.
+    // The deletion of the topic comes last, because a request for an unknown id is not refused for the lack of permissions.
     cases.sort_by_key(|(case, ..)| case.starts_with("DeleteTopics"));
     for (case, api, rule, frame, _) in &cases {
         let (caller, link) = match rule {

@@ -3,13 +3,13 @@
 use highwater_protocol::ids::{GroupEpoch, ProducerEpoch, ProducerId};
 use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::TransactionState;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
-pub(crate) fn undescribed_group(group_id: String, refusal: Refusal) -> m::GroupDescription {
+pub(crate) fn undescribed_group(group_id: String, error: ApiError) -> m::GroupDescription {
     m::GroupDescription {
         group_id,
-        error: refusal.code,
-        message: Some(refusal.message),
+        error: error.code,
+        message: Some(error.message),
         engine: m::GroupEngine::Consumer,
         state: m::GroupState::Empty,
         epoch: GroupEpoch::ZERO,
@@ -21,12 +21,12 @@ pub(crate) fn undescribed_group(group_id: String, refusal: Refusal) -> m::GroupD
 
 pub(crate) fn undescribed_transaction(
     transactional_id: String,
-    refusal: Refusal,
+    error: ApiError,
 ) -> m::TransactionDescription {
     m::TransactionDescription {
         transactional_id,
-        error: refusal.code,
-        message: Some(refusal.message),
+        error: error.code,
+        message: Some(error.message),
         identity: m::ProducerIdentity {
             producer_id: ProducerId::new(0),
             producer_epoch: ProducerEpoch::ZERO,

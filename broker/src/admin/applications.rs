@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::backend::Backend;
 use super::{AdminBackend, AdminError, Visit, Visitor, routes};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::api::{Peer, login};
 use crate::auth::caller::Origin;
 use crate::resources::spawn;
@@ -40,9 +40,9 @@ pub(super) async fn admit(
     let shared = shared.filter(|shared| shared.readiness.check_serves_clients().is_ok());
     let shared = shared.ok_or_else(|| Failure::new(50301, "the broker is starting"))?;
     let origin = identify(backend, &shared, head, visitor).await?;
-    let rights = Rights::of(&shared, &origin, api).check_logged_in();
+    let permissions = Permissions::of(&shared, &origin, api).check_logged_in();
     let remedy = "log in with a user and a password (Basic), a token (Bearer) or a certificate";
-    rights.map_err(|_| Failure::new(40101, remedy))?;
+    permissions.map_err(|_| Failure::new(40101, remedy))?;
     Ok((shared, origin))
 }
 

@@ -20,9 +20,9 @@ use highwater_protocol::messages::{
     DescribeQuorumResponse,
 };
 use highwater_protocol::views::{GroupView, TransactionView};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Hosted;
-use highwater_replica::refusal::Refusal;
 use tokio::runtime::Handle;
 use tracing::warn;
 
@@ -32,7 +32,7 @@ use crate::admin::{
     RecoveryView, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
 };
 use crate::api::configs::config_description;
-use crate::api::inspection::SCRAPE_PATIENCE;
+use crate::api::inspection::SCRAPE_TIME_LIMIT;
 use crate::api::inspection::scrape::scrape;
 use crate::api::knows_leaders;
 use crate::auth::caller::Origin;
@@ -233,7 +233,7 @@ impl AdminBackend for Backend {
         let shared = self.shared();
         Box::pin(async move {
             if let Some(shared) = shared {
-                shared.coordinators.ask_for_lags(SCRAPE_PATIENCE).await;
+                shared.coordinators.ask_for_lags(SCRAPE_TIME_LIMIT).await;
             }
             Ok(())
         })
@@ -378,8 +378,7 @@ impl AdminBackend for Backend {
         let shared = self.attached();
         Box::pin(async move {
             let set = pass_on_for(shared?, request, Asker::Client, origin).await;
-            let set =
-                set.map_err(|refusal| AdminError::of_broker(refusal.code, refusal.message))?;
+            let set = set.map_err(|error| AdminError::of_broker(error.code, error.message))?;
             check(set.error, set.message.clone())?;
             Ok(set)
         })
@@ -441,23 +440,23 @@ impl AdminBackend for Backend {
     }
 }
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
     let message = message.into();
-    Refusal { code, message }
+    ApiError { code, message }
 }
 
 /// Turns the error of a result into a refusal.
-fn check(code: ErrorCode, message: Option<String>) -> Result<(), Refusal> {
+fn check(code: ErrorCode, message: Option<String>) -> Result<(), ApiError> {
     match code {
         ErrorCode::None => Ok(()),
-        code => Err(refusal(code, message.unwrap_or_default())),
+        code => Err(api_error(code, message.unwrap_or_default())),
     }
 }
 
 /// The only result of a request about one group or transactional id.
-fn only<T>(results: Vec<T>) -> Result<T, Refusal> {
+fn only<T>(results: Vec<T>) -> Result<T, ApiError> {
     let result = results.into_iter().next();
-    result.ok_or_else(|| refusal(ErrorCode::Internal, "the response is empty"))
+    result.ok_or_else(|| api_error(ErrorCode::Internal, "the response is empty"))
 }
 
 /// The reason why a started broker must not answer clients, if there is one. A short lapse of the lease is none: a load
@@ -500,7 +499,7 @@ fn one<T>(results: Vec<T>) -> Result<T, AdminError> {
     })
 }
 
-fn topic_error(Refusal { code, message }: Refusal) -> AdminError {
+fn topic_error(ApiError { code, message }: ApiError) -> AdminError {
     let made = AdminError::of_broker(code, message);
     match code {
         ErrorCode::InvalidReplicationFactor => made.hint("omit `replicas`, or start more brokers"),

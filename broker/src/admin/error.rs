@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_schemas::rest::Failure;
 use serde::Serialize;
 
@@ -67,9 +67,9 @@ impl AdminError {
     }
 }
 
-impl From<Refusal> for AdminError {
-    fn from(refusal: Refusal) -> Self {
-        Self::of_broker(refusal.code, refusal.message)
+impl From<ApiError> for AdminError {
+    fn from(error: ApiError) -> Self {
+        Self::of_broker(error.code, error.message)
     }
 }
 

@@ -43,7 +43,7 @@ use highwater_security::hosts::AllowedHosts;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
-use self::batches::{Batcher, Place};
+use self::batches::{Batcher, RecordSlot};
 pub(crate) use self::crowd::Crowd;
 use self::delivery::Delivery;
 use self::repeats::Repeats;
@@ -51,7 +51,7 @@ use self::route::{Route, Version};
 pub(super) use self::session::Session;
 use super::backend::Backend;
 use super::{Visitor, applications};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
 use crate::resources::admission::{Budget, Reservation, Share};
@@ -176,8 +176,8 @@ async fn answer(
     // Leaders count their own refusals.
     let count = |failure: &Failure| {
         if TopicName::new(name).is_ok() {
-            let refusal = codes::as_refusal(failure);
-            shared.metrics.batch_refused(name, origin.address, &refusal);
+            let error = codes::as_refusal(failure);
+            shared.metrics.batch_refused(name, origin.address, &error);
         }
     };
     let topic = writable_topic(&shared, &origin, name).await;
@@ -222,7 +222,7 @@ async fn answer(
         links: gateway.links.get_or_init(|| delivery::links(&shared)),
         origin: &origin,
         topic_id: topic.id,
-        patience: within / 2,
+        time_limit: within / 2,
     };
     let places = delivery.run(batches).await;
     let failed = places.iter().filter(|one| one.outcome.is_err()).count();
@@ -235,7 +235,7 @@ async fn answer(
     }
     let mut reply = match single {
         Some(record) => {
-            let Place { partition, outcome } = &places[0];
+            let RecordSlot { partition, outcome } = &places[0];
             record.reply(shared.cluster.cluster_id, &topic.name, *partition, outcome)
         }
         None => v2::reply(is_fluent_bit, &places),
@@ -260,7 +260,7 @@ async fn writable_topic(
 ) -> Result<Arc<TopicImage>, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
     let resource = (ResourceKind::Topic, name);
-    let checked = Rights::of(&shared, origin, API).check(AclOperation::Write, resource);
+    let checked = Permissions::of(&shared, origin, API).check(AclOperation::Write, resource);
     checked.map_err(|refusal| codes::failure(&refusal))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");

@@ -1,4 +1,4 @@
-//! Queues over HTTP. Changes go to the coordinator with their caller, and it checks the rights on topics.
+//! Queues over HTTP. Changes go to the coordinator with their caller, and it checks the permissions on topics.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use highwater_protocol::messages::{self as m, AclOperation, AlterQueueRequest, Q
 use highwater_protocol::queue_settings::{QueueStart, default_dead_letters, kafka};
 use highwater_protocol::units::parse_size;
 use highwater_protocol::views::ResetOffset;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -93,16 +93,16 @@ async fn alter(
     request: &AlterQueueRequest,
 ) -> Result<m::QueueDefinition, AdminError> {
     let asking = client.ask_coordinator(KIND, &request.queue, request, Ok);
-    let altered = asking.await.map_err(|refusal| match refusal.code {
+    let altered = asking.await.map_err(|error| match error.code {
         ErrorCode::InvalidConfig => {
-            AdminError::from(refusal).hint("see docs/reference/QUEUE-RULES.md")
+            AdminError::from(error).hint("see docs/reference/QUEUE-RULES.md")
         }
-        _ => refusal.into(),
+        _ => error.into(),
     });
     Ok(altered?.definition)
 }
 
-async fn state(client: &ClusterClient, name: &str) -> Result<m::DescribeQueueResponse, Refusal> {
+async fn state(client: &ClusterClient, name: &str) -> Result<m::DescribeQueueResponse, ApiError> {
     let request = m::DescribeQueueRequest {
         queue: name.to_owned(),
         pages_of: Vec::new(),
@@ -117,7 +117,7 @@ async fn place(
     reset: &GroupReset,
     before: &BTreeMap<Key, Offset>,
     request: &mut AlterQueueRequest,
-) -> Result<Vec<ResetOffset>, Refusal> {
+) -> Result<Vec<ResetOffset>, ApiError> {
     let selected = select(&client.image(), reset)?;
     let offsets = plan(client, reset, &selected, before).await?;
     for ((_, (topic_id, partition)), offset) in selected.into_iter().zip(&offsets) {
@@ -145,7 +145,7 @@ async fn largest_batch(visit: &Visit, topics: &[TopicName]) -> Result<Option<u64
     Ok(settings.filter_map(|one| parse_size(&one.value).ok()).max())
 }
 
-/// Lets a new dead-letter topic hold the records of the topics `read`, as far as the caller's rights and the brokers' frames
+/// Lets a new dead-letter topic hold the records of the topics `read`, as far as the caller's permissions and the brokers' frames
 /// and segments allow. Its limit is never lowered.
 async fn size_dead_letter_topic(
     visit: &Visit,
@@ -255,7 +255,7 @@ pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<N
     if let Some(name) = settings.dead_letters
         && client.image().topic(name.as_str()).is_none()
     {
-        visit.check_that(|rights| rights.check_creation(name.as_str()))?;
+        visit.check_that(|permissions| permissions.check_creation(name.as_str()))?;
         let topic = NewTopic {
             name: name.to_string(),
             partitions: Some(1),

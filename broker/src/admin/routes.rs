@@ -34,7 +34,7 @@ use super::{
     queues, quotas, transactions,
 };
 use crate::access::CLUSTER;
-use crate::resources::spawn::Aside;
+use crate::resources::spawn::WorkerPool;
 use crate::telemetry::metrics;
 
 /// Number of potentially large responses that are generated at the same time.
@@ -51,7 +51,7 @@ pub(super) struct App {
     allowed_hosts: AllowedHosts,
     request_bytes_max: usize,
     large_responses: Semaphore,
-    surveys: Aside,
+    worker_pool: WorkerPool,
 }
 
 /// The argument by which a handler gets the [`App`].
@@ -151,7 +151,7 @@ pub(super) fn router(
         allowed_hosts: AllowedHosts::new(config.hosts.clone(), address),
         request_bytes_max,
         large_responses,
-        surveys: Aside::new(LARGE_RESPONSES_MAX),
+        worker_pool: WorkerPool::new(LARGE_RESPONSES_MAX),
     });
     let table = ROUTES.iter().fold(Router::new(), |router, route| {
         let admit = middleware::from_fn_with_state((Arc::clone(&app), route), admit);
@@ -198,7 +198,7 @@ fn failed() -> AdminError {
 }
 
 /// Whether the response grows with the cluster. The thread of the endpoint also accepts the connections of clients.
-fn is_survey(method: &Method, path: &str) -> bool {
+fn is_offloaded(method: &Method, path: &str) -> bool {
     let lists = [
         "/v1/acls",
         "/v1/groups",
@@ -267,11 +267,11 @@ async fn guard(app: AppState, request: Request, next: Next) -> Response {
     if let Err(refused) = host.and(check_origin(request.method(), request.headers())) {
         return refused.into_response();
     }
-    let is_aside = is_survey(request.method(), request.uri().path());
-    let (surveys, work) = (&app.surveys, next.run(request).boxed());
+    let is_aside = is_offloaded(request.method(), request.uri().path());
+    let (worker_pool, work) = (&app.worker_pool, next.run(request).boxed());
     let handled = async move {
         if is_aside {
-            let response = surveys.drive(work).await;
+            let response = worker_pool.drive(work).await;
             response.unwrap_or_else(|| failed().into_response())
         } else {
             work.await
@@ -375,7 +375,7 @@ async fn topic(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply 
 async fn create_topic(app: AppState, visit: Extension<Visit>, topic: Posted<NewTopic>) -> Reply {
     app.check_serving()?;
     let JsonBody(topic) = topic?;
-    visit.check_that(|rights| rights.check_creation(&topic.name))?;
+    visit.check_that(|permissions| permissions.check_creation(&topic.name))?;
     let validate_only = topic.validate_only;
     let created = app.backend.create_topic(visit.origin(), topic).await?;
     if validate_only {

@@ -1,4 +1,4 @@
-//! The HTTP listener of the schema registry. It identifies the caller; `service/schemas.rs` has the routes and the rights.
+//! The HTTP listener of the schema registry. It identifies the caller; `service/schemas.rs` has the routes and the permissions.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,11 +26,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::entrance::Entrance;
 use super::produce::{self, Gateway, Session};
 use super::routes;
 use super::schemas::Registry;
 use super::slots::Slots;
+use super::tls_listener::TlsListener;
 use super::{AdminBackend, AdminError, Visitor};
 use crate::auth::certificates::Certificates;
 use crate::net::port::ReservedPort;
@@ -242,11 +242,11 @@ impl Acceptor {
         let slots = Arc::clone(&self.slots);
         let port = Arc::clone(&self.port);
         let site = self.site.open(address.ip());
-        let opening = Entrance::open(stream, address, self.certificates.clone());
-        let serve = move |entrance: &Entrance, request: Request<Incoming>| {
+        let opening = TlsListener::open(stream, address, self.certificates.clone());
+        let serve = move |tls_listener: &TlsListener, request: Request<Incoming>| {
             let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));
             let has_slot = async move { slots.take(&slot, timeout).await };
-            let caller = (entrance.visitor.clone(), entrance.admit());
+            let caller = (tls_listener.visitor.clone(), tls_listener.admit());
             let port = Arc::clone(&port);
             let served = site.clone().serve(request, caller, has_slot, timeout);
             served.map_ok(move |mut response| {
@@ -259,7 +259,7 @@ impl Acceptor {
             })
         };
         Some(async move {
-            let (stream, entrance) = tokio::select! {
+            let (stream, tls_listener) = tokio::select! {
                 biased;
                 opened = tokio::time::timeout(timeout.min(HEAD_TIMEOUT), opening) => match opened {
                     Ok(Some(opened)) => opened,
@@ -268,7 +268,7 @@ impl Acceptor {
                 () = stop.cancelled() => return,
                 () = close.cancelled() => return,
             };
-            let service = service_fn(move |request| serve(&entrance, request));
+            let service = service_fn(move |request| serve(&tls_listener, request));
             let stream = TokioIo::new(TimedStream::new(stream, timeout));
             let mut connection = pin!(
                 http1::Builder::new()

@@ -1,4 +1,4 @@
-//! The caller of an HTTP request, and its rights.
+//! The caller of an HTTP request, and its permissions.
 //!
 //! Every route has a [`Need`] in its row, which is checked before its handler runs. Only a header or a certificate
 //! identifies a caller, never a cookie: no web page can act for its reader.
@@ -15,11 +15,11 @@ use highwater_config::{SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{AclOperation, ResourceKind};
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::routes::{App, Route, not_ready};
 use super::{AdminError, Visitor};
-use crate::access::{CLUSTER, Resource, Rights};
+use crate::access::{CLUSTER, Permissions, Resource};
 use crate::api::{Answered, Peer, carry_out};
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::clock::Clock;
@@ -64,8 +64,12 @@ impl Visit {
         }
     }
 
-    fn rights(&self) -> Option<Rights<'_>> {
-        Some(Rights::of(self.shared.as_ref()?, &self.origin, self.route))
+    fn permissions(&self) -> Option<Permissions<'_>> {
+        Some(Permissions::of(
+            self.shared.as_ref()?,
+            &self.origin,
+            self.route,
+        ))
     }
 
     /// The caller and its address.
@@ -78,17 +82,19 @@ impl Visit {
         self.origin.caller.principal == Principal::Anonymous
     }
 
-    /// Refuses the request if the caller's rights do not pass a check.
+    /// Refuses the request if the caller's permissions do not pass a check.
     pub(super) fn check_that(
         &self,
-        check: impl FnOnce(&Rights<'_>) -> Result<(), Refusal>,
+        check: impl FnOnce(&Permissions<'_>) -> Result<(), ApiError>,
     ) -> Result<(), AdminError> {
-        let checked = self.rights().map_or(Ok(()), |rights| check(&rights));
-        checked.map_err(|refusal| match refusal.code {
+        let checked = self
+            .permissions()
+            .map_or(Ok(()), |permissions| check(&permissions));
+        checked.map_err(|error| match error.code {
             ErrorCode::NotAuthorized if self.is_anonymous() => {
-                AdminError::of_broker(ErrorCode::AuthenticationRequired, refusal.message)
+                AdminError::of_broker(ErrorCode::AuthenticationRequired, error.message)
             }
-            code => AdminError::of_broker(code, refusal.message),
+            code => AdminError::of_broker(code, error.message),
         })
     }
 
@@ -98,7 +104,7 @@ impl Visit {
         operation: AclOperation,
         resource: Resource<'_>,
     ) -> Result<(), AdminError> {
-        self.check_that(|rights| rights.check(operation, resource))
+        self.check_that(|permissions| permissions.check(operation, resource))
     }
 
     /// Whether a resource may be shown to the caller.
@@ -108,8 +114,8 @@ impl Visit {
 
     /// Whether the caller may do this, for leaving things out of a response.
     pub(super) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
-        let rights = self.rights();
-        rights.is_none_or(|rights| rights.may(operation, resource))
+        let permissions = self.permissions();
+        permissions.is_none_or(|permissions| permissions.may(operation, resource))
     }
 
     /// The clock of the broker.
@@ -167,7 +173,7 @@ pub(super) async fn admit(
             clippy::redundant_closure_for_method_calls,
             reason = "the method is for one lifetime of the rights"
         )]
-        Need::Login => visit.check_that(|rights| rights.check_logged_in())?,
+        Need::Login => visit.check_that(|permissions| permissions.check_logged_in())?,
         Need::Metrics => visit.check(AclOperation::Describe, CLUSTER)?,
         Need::Cluster(operation) => visit.check(operation, CLUSTER)?,
         Need::Named(operation, kind) => {

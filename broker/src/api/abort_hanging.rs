@@ -9,18 +9,18 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, ProducerId};
 use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 use highwater_storage::OpenTransaction;
 use tokio::time::{Instant, timeout};
 
 use super::transactions::{self, Leader};
 use super::{Answer, Call, Handle, Peer, coordinated};
 use crate::service::acknowledgement::{Wait, acknowledged};
-use crate::service::refusal;
-use crate::service::transactions::refusal_of;
+use crate::service::api_error;
+use crate::service::transactions::api_error_of;
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.
@@ -36,7 +36,7 @@ impl Handle for m::AbortHangingTransactionRequest {
 async fn abort(
     shared: Arc<Shared>,
     request: m::AbortHangingTransactionRequest,
-) -> Result<m::AbortHangingTransactionResponse, Refusal> {
+) -> Result<m::AbortHangingTransactionResponse, ApiError> {
     let key = (request.topic_id, request.partition);
     let partition = shared.replicas.leader(key, None)?;
     let found = find(&partition, &request.identity)?;
@@ -44,13 +44,13 @@ async fn abort(
         let message = format!(
             "the transaction belongs to transactional id {id}, whose coordinator will end it: abort it there"
         );
-        return Err(refusal(ErrorCode::PreconditionFailed, message));
+        return Err(api_error(ErrorCode::PreconditionFailed, message));
     }
     // It may have ended in the meantime.
     let open = find(&partition, &request.identity)?;
     if open != found {
         let message = "the producer has written more records, so its coordinator may know the transaction by now: look again";
-        return Err(refusal(ErrorCode::PreconditionFailed, message));
+        return Err(api_error(ErrorCode::PreconditionFailed, message));
     }
     if !shared.cluster.lease.is_valid() {
         return Err(not_leader(&partition));
@@ -64,7 +64,7 @@ async fn abort(
     // As in version 1, the marker has the epoch of the transaction: no coordinator has given the producer another one.
     let appended = partition
         .append_marker(&marker, TransactionVersion::One, shared.clock.stamp())
-        .map_err(|error| refusal(error.code(), error.to_string()))?;
+        .map_err(|error| api_error(error.code(), error.to_string()))?;
     let offset = appended.base_offset.ok_or_else(not_open)?;
     let wait = Wait {
         partition: Arc::clone(&partition),
@@ -80,22 +80,22 @@ async fn abort(
     Ok(m::AbortHangingTransactionResponse { offset })
 }
 
-fn not_open() -> Refusal {
+fn not_open() -> ApiError {
     let message = "the producer has no open transaction of this epoch in the partition";
-    refusal(ErrorCode::InvalidTransactionState, message)
+    api_error(ErrorCode::InvalidTransactionState, message)
 }
 
-fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransaction, Refusal> {
+fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransaction, ApiError> {
     let open = partition.log().open_transactions(usize::MAX).into_iter();
     let mut of_producer =
         open.filter(|one| (one.producer, one.epoch) == (of.producer_id, of.producer_epoch));
     of_producer.next().ok_or_else(not_open)
 }
 
-fn unavailable() -> Refusal {
+fn unavailable() -> ApiError {
     let message =
         "not all coordinators of transactions can be asked at the moment; nothing was aborted";
-    refusal(ErrorCode::CoordinatorUnavailable, message)
+    api_error(ErrorCode::CoordinatorUnavailable, message)
 }
 
 /// Whether every coordinator has answered, in its epoch or a later one. An earlier coordinator of the same shard does not
@@ -117,7 +117,7 @@ async fn known_as(
     shared: &Arc<Shared>,
     producer: ProducerId,
     (topic_id, partition): Key,
-) -> Result<Option<String>, Refusal> {
+) -> Result<Option<String>, ApiError> {
     let caught_up = shared
         .membership
         .heartbeats
@@ -143,7 +143,7 @@ async fn known_as(
         } else {
             let answer = shared.coordinators.peers()?;
             let answer = answer.call(broker, &list, within).await;
-            answer.map_err(refusal_of)?
+            answer.map_err(api_error_of)?
         };
         let coordinators = listed.coordinators.iter();
         answered.extend(coordinators.map(|one| (one.partition, one.epoch)));
@@ -156,7 +156,7 @@ async fn known_as(
         } else {
             let answer = shared.coordinators.peers()?;
             let answer = answer.call(broker, &describe, within).await;
-            answer.map_err(refusal_of)?
+            answer.map_err(api_error_of)?
         };
         for one in described.transactions {
             if one.error != ErrorCode::None {

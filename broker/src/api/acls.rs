@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::{Answer, Call, Handle};
 use crate::resources::spawn;
@@ -22,7 +22,7 @@ impl Handle for DescribeAclsRequest {
                 let acls = image.security().acls().iter();
                 acls.filter(|acl| self.filter.selects(acl)).collect()
             });
-            let acls = listed.await.map_err(|error| Refusal {
+            let acls = listed.await.map_err(|error| ApiError {
                 code: ErrorCode::Internal,
                 message: format!("the rules could not be listed: {error}"),
             })?;

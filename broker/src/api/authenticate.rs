@@ -18,12 +18,12 @@ impl Handle for AuthenticateRequest {
         }
         let step = match login::choose(&shared, call.peer, &self.mechanism) {
             Ok(mechanism) => login::step(&shared, call.peer, mechanism, self.bytes),
-            Err(refusal) => return Answer::Last(reply.refuse(&shared, refusal)),
+            Err(error) => return Answer::Last(reply.refuse(&shared, error)),
         };
         let answer = async move {
             match step.await {
                 Ok(response) => reply.ok(&shared, response),
-                Err(refusal) => reply.refuse(&shared, refusal).and_close(),
+                Err(error) => reply.refuse(&shared, error).and_close(),
             }
         };
         Answer::later(answer, call.held)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use highwater_cluster::controller::quorum_members::Members;
 use highwater_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::metadata::reachable_host;
 use super::{Answer, Call, Handle};
@@ -31,7 +31,7 @@ pub(crate) async fn describe(
     local: Option<SocketAddr>,
     asker: Asker,
     request: DescribeClusterRequest,
-) -> Result<DescribeClusterResponse, Refusal> {
+) -> Result<DescribeClusterResponse, ApiError> {
     if asker == Asker::Broker {
         return shared.cluster.controller_client.here(request).await;
     }

@@ -18,8 +18,8 @@ where
             call.shared.replicas.topic_settings().partitions_default(),
         )
     };
-    if let Err(refusal) = call.peer.payers.charge_partitions(count) {
-        return call.refuse(refusal);
+    if let Err(error) = call.peer.quota_accounts.charge_partitions(count) {
+        return call.refuse(error);
     }
     let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
     let origin = call.peer.origin();

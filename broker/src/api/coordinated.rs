@@ -19,15 +19,15 @@ use highwater_coordinator::shard::host::{Accepted, Outcome};
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::CommitInTransaction;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::Instant;
 
 use super::{Answer, Call, Peer};
 use crate::resources::spawn::is_on_worker_pool;
+use crate::service::api_error;
 use crate::service::coordinators::{COMMIT_TIMEOUT, outcomes, until_free};
 use crate::service::decisions::{Now, ask};
 use crate::service::eventual::Eventual;
-use crate::service::refusal;
 use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -63,7 +63,7 @@ pub(super) trait CoordinatorRequest: Request + 'static {
     fn respond(
         shared: &Shared,
         outcomes: Vec<(String, Outcome<Self::Machine>)>,
-    ) -> Result<Self::Response, Refusal>;
+    ) -> Result<Self::Response, ApiError>;
 
     /// Handles the request. Only an API that does more than ask its coordinators needs its own implementation.
     fn coordinate(self, call: Call<'_, Self>) -> Answer
@@ -109,7 +109,7 @@ where
             until_free(&shard).await;
             match carry_out_parts::<R>(&shared, parts, held_max) {
                 Ok(response) => Eventual::pending(response, 0),
-                Err(refusal) => Eventual::Ready(Err(refusal)),
+                Err(error) => Eventual::Ready(Err(error)),
             }
         };
         let held = call.held;
@@ -117,7 +117,7 @@ where
     }
     match carry_out_parts::<R>(call.shared, parts, held_max) {
         Ok(response) => call.later(response),
-        Err(refusal) => call.refuse(refusal),
+        Err(error) => call.refuse(error),
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) fn carry_out<R: CoordinatorRequest>(
     shared: &Arc<Shared>,
     peer: &Peer,
     request: R,
-) -> Result<impl Future<Output = Result<R::Response, Refusal>> + Send + use<R>, Refusal> {
+) -> Result<impl Future<Output = Result<R::Response, ApiError>> + Send + use<R>, ApiError> {
     let held_max = request.held_max();
     carry_out_parts::<R>(shared, request.parts(peer), held_max)
 }
@@ -135,7 +135,7 @@ fn carry_out_parts<R: CoordinatorRequest>(
     shared: &Arc<Shared>,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
     held_max: Duration,
-) -> Result<impl Future<Output = Result<R::Response, Refusal>> + Send + use<R>, Refusal> {
+) -> Result<impl Future<Output = Result<R::Response, ApiError>> + Send + use<R>, ApiError> {
     if parts.len() > PARTS_MAX {
         return Err(in_parts(&format!("more than {PARTS_MAX} ids")));
     }
@@ -148,12 +148,12 @@ fn carry_out_parts<R: CoordinatorRequest>(
 }
 
 /// The ids of a request's parts, and whether the coordinators have accepted them.
-type Asked<M> = (Vec<String>, Vec<Result<Accepted<M>, Refusal>>);
+type Decided<M> = (Vec<String>, Vec<Result<Accepted<M>, ApiError>>);
 
 fn decide<R: CoordinatorRequest>(
     shared: &Shared,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
-) -> Asked<R::Machine> {
+) -> Decided<R::Machine> {
     let shards = R::shards(&shared.coordinators);
     let now = Now::of(shared);
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
@@ -183,7 +183,7 @@ async fn in_transaction<R: CoordinatorRequest>(
     shared: Arc<Shared>,
     transaction: CommitInTransaction,
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
-) -> Result<R::Response, Refusal> {
+) -> Result<R::Response, ApiError> {
     let deadline = Instant::now() + shared.cluster.peers.stretched(COMMIT_TIMEOUT);
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     for (id, part) in parts {
@@ -207,14 +207,14 @@ async fn in_transaction<R: CoordinatorRequest>(
 }
 
 /// Refuses a request that asks for too much at once.
-pub(super) fn in_parts(reason: &str) -> Refusal {
+pub(super) fn in_parts(reason: &str) -> ApiError {
     let message = format!("{reason}: send several requests");
-    refusal(ErrorCode::InvalidRequest, message)
+    api_error(ErrorCode::InvalidRequest, message)
 }
 
 /// The outcome of a request with one part.
-pub(super) fn only<T>(outcomes: Vec<(String, Result<T, Refusal>)>) -> Result<T, Refusal> {
-    let (_, outcome) = outcomes.into_iter().next().ok_or_else(|| Refusal {
+pub(super) fn only<T>(outcomes: Vec<(String, Result<T, ApiError>)>) -> Result<T, ApiError> {
+    let (_, outcome) = outcomes.into_iter().next().ok_or_else(|| ApiError {
         code: ErrorCode::Internal,
         message: "the request has no part".to_owned(),
     })?;

@@ -14,16 +14,16 @@ use highwater_protocol::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult, TierChange, TierCommit, TierPointer,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::{record_protection, storage_error};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Answer, Call, Handle};
+use crate::service::api_error;
 use crate::service::coordinators::check_not_internal;
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
 
@@ -74,7 +74,7 @@ async fn delete(
     own: Arc<Mutex<()>>,
     request: DeleteRecordsRequest,
     may_restore: bool,
-) -> Result<DeleteRecordsResponse, Refusal> {
+) -> Result<DeleteRecordsResponse, ApiError> {
     let trims = request.topics.iter().flat_map(|topic| {
         let of_topic = move |asked: &DeleteRecordsPartition| -> Trim {
             ((topic.topic_id, asked.partition), asked.before, may_restore)
@@ -83,7 +83,7 @@ async fn delete(
     });
     let accepted = shared
         .replicas
-        .disk_turns
+        .disk_slices
         .run_all(&shared, &own, trims.clone(), trim)
         .await?;
     let deadline = Instant::now() + FOLLOWERS_TIMEOUT;
@@ -112,7 +112,7 @@ async fn delete(
     let mut results = Vec::with_capacity(accepted.len());
     for ((key, ..), accepted) in trims.zip(accepted) {
         let start = match (accepted, committed.get(&key)) {
-            (Err(refusal), _) => Err(refusal),
+            (Err(error), _) => Err(error),
             (Ok(_), Some(committed)) => committed.clone(),
             (Ok(Accepted { start, before, .. }), None) => {
                 let start = start.unwrap_or(before);
@@ -133,7 +133,7 @@ async fn delete(
     })
 }
 
-fn result(key: Key, start: Result<Offset, Refusal>) -> DeleteRecordsPartitionResult {
+fn result(key: Key, start: Result<Offset, ApiError>) -> DeleteRecordsPartitionResult {
     match start {
         Ok(log_start) => DeleteRecordsPartitionResult {
             partition: key.1,
@@ -141,10 +141,10 @@ fn result(key: Key, start: Result<Offset, Refusal>) -> DeleteRecordsPartitionRes
             message: None,
             log_start: Some(log_start),
         },
-        Err(refusal) => DeleteRecordsPartitionResult {
+        Err(error) => DeleteRecordsPartitionResult {
             partition: key.1,
-            error: refusal.code,
-            message: Some(refusal.message),
+            error: error.code,
+            message: Some(error.message),
             log_start: None,
         },
     }
@@ -156,7 +156,7 @@ async fn commit(
     key: Key,
     accepted: Accepted,
     deadline: Instant,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, ApiError> {
     let partition = replicas.leader(key, None)?;
     let (pointer, start) = (partition.tier().unwrap_or_default(), accepted.before);
     if pointer.start < start {
@@ -184,7 +184,7 @@ async fn commit(
         // The codes between brokers mean nothing to a client.
         let message =
             format!("the controller has not confirmed the deletion ({reason}); try again");
-        return Err(refusal(ErrorCode::RequestTimedOut, message));
+        return Err(api_error(ErrorCode::RequestTimedOut, message));
     }
     Ok(partition.log_start())
 }
@@ -195,7 +195,7 @@ async fn followed(
     key: Key,
     start: Offset,
     deadline: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let partition = replicas.leader(key, None)?;
     loop {
         match partition.trim_state(start) {
@@ -203,19 +203,19 @@ async fn followed(
             Some(AckState::NotEnoughReplicas) => {
                 let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
                                the records return if one of the others is elected; try again when they are back";
-                return Err(refusal(ErrorCode::NotEnoughReplicasAfterAppend, message));
+                return Err(api_error(ErrorCode::NotEnoughReplicasAfterAppend, message));
             }
             Some(AckState::Waiting) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
             Some(AckState::Waiting) => {
                 let message = "the leader has deleted the records, but an in-sync replica has not yet; try again";
-                return Err(refusal(ErrorCode::RequestTimedOut, message));
+                return Err(api_error(ErrorCode::RequestTimedOut, message));
             }
             None => return Err(not_leader(&partition)),
         }
     }
 }
 
-fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted, Refusal> {
+fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted, ApiError> {
     let partition = shared.replicas.leader(key, None)?;
     let epoch = partition.leader_epoch();
     check_not_internal(partition.topic())?;
@@ -236,7 +236,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
             "topic {topic} is compacted, so the newest record of each key stays: delete keys with tombstones, or \
                  allow the deletion of old records (`highwater topic config {topic} set cleanup.policy=delete,compact`)"
         );
-        return Err(refusal(ErrorCode::PreconditionFailed, message));
+        return Err(api_error(ErrorCode::PreconditionFailed, message));
     }
     // Only committed records may be deleted.
     let high_watermark = partition.high_watermark();
@@ -247,7 +247,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     let before = wanted.unwrap_or(high_watermark);
     if !partition.high_watermark_is_known() && (wanted.is_none() || before > high_watermark) {
         let message = "the new leader does not know the high watermark yet; try again";
-        return Err(refusal(ErrorCode::OffsetNotAvailable, message));
+        return Err(api_error(ErrorCode::OffsetNotAvailable, message));
     }
     if before > high_watermark {
         let message = format!(
@@ -255,7 +255,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
             key.1,
             partition.topic()
         );
-        return Err(refusal(ErrorCode::OffsetOutOfRange, message));
+        return Err(api_error(ErrorCode::OffsetOutOfRange, message));
     }
     let accepted = |start| Accepted {
         epoch,

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use highwater_protocol::principal::Principal;
 
 use super::{Answer, Call, Handle};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
 
@@ -21,7 +21,7 @@ impl Handle for DiscoverRequest {
             .load(Ordering::Relaxed)
         {
             let message = "it has formed a second cluster, and has stopped";
-            return call.refuse(refusal(ErrorCode::Busy, message));
+            return call.refuse(api_error(ErrorCode::Busy, message));
         }
         let found = discover(
             &call.shared.cluster,

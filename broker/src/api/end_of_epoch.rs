@@ -9,9 +9,9 @@ use highwater_protocol::messages::{
     EndOfEpochPartitionResult, EndOfEpochRequest, EndOfEpochResponse, EndOfEpochTopicResult,
     EpochEnd,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 use highwater_tier::Miss;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -61,12 +61,12 @@ async fn ask_store(
     own: Arc<Mutex<()>>,
     connection: u64,
     request: EndOfEpochRequest,
-) -> Result<EndOfEpochResponse, Refusal> {
+) -> Result<EndOfEpochResponse, ApiError> {
     let deadline = Instant::now() + STORE_WAIT;
     let all: Vec<_> = lookups(&request, connection).collect();
     let mut results = shared
         .replicas
-        .disk_turns
+        .disk_slices
         .run_all(&shared, &own, all.into_iter(), one)
         .await?;
     while Instant::now() < deadline && !shared.draining.is_cancelled() {
@@ -81,7 +81,7 @@ async fn ask_store(
         let again: Vec<_> = open.iter().map(|(lookup, _)| *lookup).collect();
         let again = shared
             .replicas
-            .disk_turns
+            .disk_slices
             .run_all(&shared, &own, again.into_iter(), one)
             .await?;
         for ((_, found), new) in open.into_iter().zip(again) {
@@ -118,18 +118,18 @@ fn respond(
 
 fn one(shared: &Shared, asked: &Lookup) -> Found {
     let (_, partition) = asked.key;
-    find(&shared.cluster, &shared.replicas, asked).unwrap_or_else(|refusal| Found {
+    find(&shared.cluster, &shared.replicas, asked).unwrap_or_else(|error| Found {
         result: EndOfEpochPartitionResult {
             partition,
-            error: refusal.code,
-            message: Some(refusal.message),
+            error: error.code,
+            message: Some(error.message),
             end: None,
         },
         is_loading: false,
     })
 }
 
-fn find(cluster: &Cluster, replicas: &Replicas, asked: &Lookup) -> Result<Found, Refusal> {
+fn find(cluster: &Cluster, replicas: &Replicas, asked: &Lookup) -> Result<Found, ApiError> {
     let led = replicas.leader(asked.key, asked.leader_epoch)?;
     let exact = replicas
         .tier

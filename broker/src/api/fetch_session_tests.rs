@@ -18,7 +18,7 @@ use crate::access::tests::eventually;
 use crate::cluster::lease;
 
 const PARTITIONS: u32 = 40;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_native_session_returns_only_named_partitions_and_those_with_news() {
@@ -114,7 +114,7 @@ impl Scene {
 
     /// The partition and the offset of the next record.
     async fn next(&mut self) -> (u32, u64) {
-        let next = tokio::time::timeout(PATIENCE, self.reader.next()).await;
+        let next = tokio::time::timeout(TIME_LIMIT, self.reader.next()).await;
         let record = next.unwrap().unwrap().unwrap();
         (record.partition.get(), record.offset.get())
     }

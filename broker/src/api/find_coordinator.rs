@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
     BrokerEndpoint, Coordinator, CreateInternalTopicRequest, FindCoordinatorRequest,
     FindCoordinatorResponse,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::coordinated::{PARTS_MAX, in_parts};
 use super::metadata::{knows_leaders, reachable_host};
@@ -55,7 +55,7 @@ impl Handle for FindCoordinatorRequest {
 
 fn answer(
     id: String,
-    found: Result<(BrokerEndpoint, LeaderEpoch), Refusal>,
+    found: Result<(BrokerEndpoint, LeaderEpoch), ApiError>,
     host: &dyn Fn(&BrokerEndpoint) -> String,
 ) -> Coordinator {
     match found {
@@ -69,10 +69,10 @@ fn answer(
                 epoch,
             }
         }
-        Err(refusal) => Coordinator {
+        Err(error) => Coordinator {
             id,
-            error: refusal.code,
-            message: Some(refusal.message),
+            error: error.code,
+            message: Some(error.message),
             broker: None,
             epoch: LeaderEpoch::ZERO,
         },

@@ -1,4 +1,4 @@
-//! Forward: a client's request that another broker passes on (`forwarding.rs`). It is checked again here, with the rights
+//! Forward: a client's request that another broker passes on (`forwarding.rs`). It is checked again here, with the permissions
 //! of the client and never with those of the broker.
 
 use std::sync::Arc;
@@ -10,17 +10,17 @@ use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::{Answer, Call, Handle, Peer, dispatch};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
 use crate::resources::admission::Budget;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 
-fn invalid(message: impl Into<String>) -> Refusal {
-    refusal(ErrorCode::InvalidRequest, message)
+fn invalid(message: impl Into<String>) -> ApiError {
+    api_error(ErrorCode::InvalidRequest, message)
 }
 
 impl Peer {

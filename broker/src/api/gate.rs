@@ -8,15 +8,15 @@
 use highwater_protocol::api::{AnsweredBy, Api, AskedBy, Needs};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::Peer;
 use crate::api::login;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows this API. The connection ends after a refusal.
-pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), Refusal> {
+pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), ApiError> {
     let message = match api {
         Api::Hello | Api::Authenticate => return Ok(()),
         _ if login::is_required(&shared.security, peer) => {
@@ -30,12 +30,12 @@ pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), 
         }
         _ => return Ok(()),
     };
-    Err(refusal(ErrorCode::AuthenticationRequired, message))
+    Err(api_error(ErrorCode::AuthenticationRequired, message))
 }
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
 /// client.
-pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(), Refusal> {
+pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(), ApiError> {
     match (api.asked_by(), node) {
         (AskedBy::Both, _) | (AskedBy::Clients, None) | (AskedBy::Brokers, Some(_)) => {}
         // The controller receives it from the broker that forwards it.
@@ -59,7 +59,7 @@ pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(
 
 /// Checks that a request comes from the broker that it names as its sender. `node` is the node that
 /// Hello named.
-pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), Refusal> {
+pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), ApiError> {
     match node {
         Some(node) if node == named => Ok(()),
         Some(node) => Err(refused(format!(
@@ -71,8 +71,8 @@ pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), Re
     }
 }
 
-fn refused(message: String) -> Refusal {
-    refusal(ErrorCode::InvalidRequest, message)
+fn refused(message: String) -> ApiError {
+    api_error(ErrorCode::InvalidRequest, message)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use highwater_coordinator::shard::host::{Outcome, not_coordinator};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
 use super::queues::{is_queue, reminders};
@@ -17,9 +17,9 @@ use super::transactions::{first_active, leaders, not_begun};
 use super::{Answer, Call, Handle, Peer};
 use crate::access::undescribed::undescribed_group;
 use crate::auth::caller::Caller;
+use crate::service::api_error;
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -28,7 +28,7 @@ macro_rules! reply {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
             Ok(GroupReply::$kind(reply)) => Ok(reply),
-            Ok(GroupReply::Refused(refusal)) => Err(Refusal {
+            Ok(GroupReply::Refused(refusal)) => Err(ApiError {
                 code: refusal.code,
                 message: refusal.message,
             }),
@@ -79,7 +79,7 @@ impl CoordinatorRequest for m::GroupHeartbeatRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::GroupHeartbeatResponse, Refusal> {
+    ) -> Result<m::GroupHeartbeatResponse, ApiError> {
         reply!(only(outcomes), Heartbeat)
     }
 }
@@ -98,7 +98,7 @@ impl CoordinatorRequest for m::OffsetCommitRequest {
     fn respond(
         shared: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::OffsetCommitResponse, Refusal> {
+    ) -> Result<m::OffsetCommitResponse, ApiError> {
         let response = reply!(only(outcomes), Commit)?;
         let results = response.topics.iter().flat_map(|topic| &topic.partitions);
         let committed = results.filter(|result| result.error == ErrorCode::None);
@@ -145,12 +145,12 @@ impl CoordinatorRequest for m::OffsetFetchRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::OffsetFetchResponse, Refusal> {
+    ) -> Result<m::OffsetFetchResponse, ApiError> {
         let groups = outcomes.into_iter().map(|(group_id, outcome)| {
-            reply!(outcome, Fetch).unwrap_or_else(|refusal| m::OffsetFetchGroupResult {
+            reply!(outcome, Fetch).unwrap_or_else(|error| m::OffsetFetchGroupResult {
                 group_id,
-                error: refusal.code,
-                message: Some(refusal.message),
+                error: error.code,
+                message: Some(error.message),
                 topics: Vec::new(),
             })
         });
@@ -173,9 +173,9 @@ impl CoordinatorRequest for m::DescribeGroupsRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::DescribeGroupsResponse, Refusal> {
+    ) -> Result<m::DescribeGroupsResponse, ApiError> {
         let groups = outcomes.into_iter().map(|(group_id, outcome)| {
-            reply!(outcome, Describe).unwrap_or_else(|refusal| undescribed_group(group_id, refusal))
+            reply!(outcome, Describe).unwrap_or_else(|error| undescribed_group(group_id, error))
         });
         Ok(m::DescribeGroupsResponse {
             groups: groups.collect(),
@@ -196,12 +196,12 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::DeleteGroupsResponse, Refusal> {
+    ) -> Result<m::DeleteGroupsResponse, ApiError> {
         let groups = outcomes.into_iter().map(|(group_id, outcome)| {
-            reply!(outcome, Delete).unwrap_or_else(|refusal| m::DeletedGroup {
+            reply!(outcome, Delete).unwrap_or_else(|error| m::DeletedGroup {
                 group_id,
-                error: refusal.code,
-                message: Some(refusal.message),
+                error: error.code,
+                message: Some(error.message),
             })
         });
         Ok(m::DeleteGroupsResponse {
@@ -252,7 +252,7 @@ impl CoordinatorRequest for m::OffsetDeleteRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::OffsetDeleteResponse, Refusal> {
+    ) -> Result<m::OffsetDeleteResponse, ApiError> {
         reply!(only(outcomes), DeleteOffsets)
     }
 }
@@ -275,14 +275,14 @@ impl Handle for m::ListGroupsRequest {
 }
 
 /// The entries of a list, and the number of coordinators whose entries are missing.
-type Listed<T> = Result<(Vec<T>, u32), Refusal>;
+type Listed<T> = Result<(Vec<T>, u32), ApiError>;
 
 /// Asks every coordinator of groups on this broker for a list, at once.
 pub(super) fn list<T: Send>(
     shared: &Arc<Shared>,
     request: &GroupRequest,
-    take: fn(Outcome<Groups>) -> Result<Vec<T>, Refusal>,
-) -> Result<impl Future<Output = Listed<T>> + Send + use<T>, Refusal> {
+    take: fn(Outcome<Groups>) -> Result<Vec<T>, ApiError>,
+) -> Result<impl Future<Output = Listed<T>> + Send + use<T>, ApiError> {
     let now = Now::of(shared);
     let shards = shared.coordinators.groups().all();
     let begun: Vec<_> = shards
@@ -300,7 +300,7 @@ pub(super) fn list<T: Send>(
     let bytes_max = shared.resources.limits.memory.list_bytes_max();
     for shard in shards {
         match ask(shared, &shard, request.clone(), &now) {
-            Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,
+            Err(error) if error.code == ErrorCode::CoordinatorLoading => loading += 1,
             asked => {
                 reply_bytes += asked.as_ref().map_or(0, |asked| asked.reply_bytes);
                 accepted.push(asked);
@@ -311,7 +311,7 @@ pub(super) fn list<T: Send>(
                 "this broker's list of groups or queues would exceed {bytes_max} bytes: list the groups in some states only, \
                  or delete what is not used"
             );
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(api_error(ErrorCode::InvalidRequest, message));
         }
     }
     let shared = Arc::clone(shared);
@@ -326,11 +326,11 @@ pub(super) fn list<T: Send>(
             match take(outcome) {
                 Ok(listed) => all.extend(listed),
                 // Another broker is loading them, or they cannot be read now. The other groups are listed.
-                Err(Refusal {
+                Err(ApiError {
                     code: ErrorCode::NotCoordinator | ErrorCode::CoordinatorUnavailable,
                     ..
                 }) => loading += 1,
-                Err(refusal) => return Err(refusal),
+                Err(error) => return Err(error),
             }
         }
         Ok((all, loading))

@@ -20,7 +20,7 @@ use crate::shared::Shared;
 const NAME_BYTES_MAX: usize = 256;
 
 /// The names of the operator's tools, which may exceed the limits of connections. Any client can take such a name, so it
-/// gives no rights, and only one of a few places that are taken away again for newer connections.
+/// gives no permissions, and only one of a few places that are taken away again for newer connections.
 const COMMAND_LINE: &str = "highwater-cli";
 const TOOLS: [&str; 2] = [COMMAND_LINE, "highwater-console"];
 
@@ -51,7 +51,7 @@ impl Peer {
     /// A client that waits for quotas fetches one second's allowance at a time. After a larger response, the heartbeats of
     /// its group could be held back for longer than its session lasts.
     pub(crate) fn fetch_bytes_max(&self) -> u32 {
-        let rate = self.payers.lowest(QuotaLimit::FetchBytes);
+        let rate = self.quota_accounts.lowest(QuotaLimit::FetchBytes);
         let rate = rate.filter(|_| self.wants_hold_notices());
         rate.and_then(|rate| u32::try_from(rate).ok())
             .unwrap_or(u32::MAX)
@@ -85,11 +85,11 @@ fn greet(
         return Answer::Last(reply.error(shared, ErrorCode::MalformedRequest, message));
     }
     if request.node_id.is_some()
-        && let Err(refusal) =
+        && let Err(error) =
             super::nodes::check_claim(&shared.metrics, &shared.security, peer, request.node_id)
     {
         peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
-        return Answer::Last(reply.refuse(shared, refusal));
+        return Answer::Last(reply.refuse(shared, error));
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
     // metadata.
@@ -113,11 +113,10 @@ fn greet(
     }
     if peer.is_beyond_limits && request.node_id.is_none() {
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
-        if let Err(refusal) =
-            super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
+        if let Err(error) = super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
         {
             peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
-            return Answer::Last(reply.refuse(shared, refusal));
+            return Answer::Last(reply.refuse(shared, error));
         }
         if !TOOLS.contains(&request.client_name.as_str()) {
             shared.metrics.connection_refused();

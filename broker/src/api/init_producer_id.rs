@@ -9,7 +9,7 @@ use highwater_protocol::ids::ProducerEpoch;
 use highwater_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use highwater_protocol::principal::Principal;
 use highwater_protocol::producer_owner::ProducerOwner;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 
 use super::{Answer, Call, Handle};
@@ -30,10 +30,10 @@ impl Handle for InitProducerIdRequest {
 async fn next_id(
     shared: Arc<Shared>,
     caller: Arc<Caller>,
-) -> Result<InitProducerIdResponse, Refusal> {
+) -> Result<InitProducerIdResponse, ApiError> {
     let serial = timeout(WAIT_MAX, shared.cluster.producer_ids.next())
         .await
-        .map_err(|_| Refusal {
+        .map_err(|_| ApiError {
             code: ErrorCode::RequestTimedOut,
             message: "the controller did not assign producer ids in time; try again".to_owned(),
         })??;

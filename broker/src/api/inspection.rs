@@ -15,23 +15,23 @@ use highwater_protocol::messages::{
 };
 
 use self::scrape::scrape;
-use super::{Answer, Call, Handle, Refusal, log_level};
+use super::{Answer, ApiError, Call, Handle, log_level};
 use crate::resources::spawn;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
 
 /// Longest wait for lags that have to be measured first. The console gives a broker 2 s to describe its load, while a support
 /// bundle, like Prometheus, gives it 10 s for its metrics.
-const LOAD_PATIENCE: Duration = Duration::from_millis(500);
-pub(crate) const SCRAPE_PATIENCE: Duration = Duration::from_secs(2);
+const LOAD_TIME_LIMIT: Duration = Duration::from_millis(500);
+pub(crate) const SCRAPE_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 impl Handle for DescribeLoadRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             if self.metrics {
-                shared.coordinators.ask_for_lags(LOAD_PATIENCE).await;
+                shared.coordinators.ask_for_lags(LOAD_TIME_LIMIT).await;
             }
             inspect(shared, move |shared| load::describe(shared, &self)).await
         })
@@ -53,7 +53,7 @@ impl Handle for DumpDiagnosticsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
         call.later(async move {
-            shared.coordinators.ask_for_lags(SCRAPE_PATIENCE).await;
+            shared.coordinators.ask_for_lags(SCRAPE_TIME_LIMIT).await;
             let dump = inspect(shared, |shared| DumpDiagnosticsResponse {
                 log: RecentLog::text().into(),
                 metrics: shared.metrics.render(scrape(shared)).into(),
@@ -68,7 +68,7 @@ impl Handle for DumpDiagnosticsRequest {
 async fn inspect<T: Send + 'static>(
     shared: Arc<Shared>,
     look: impl FnOnce(&Shared) -> T + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     let turn = Arc::clone(&shared.telemetry.inspection_turn)
         .lock_owned()
         .await;
@@ -77,7 +77,7 @@ async fn inspect<T: Send + 'static>(
         look(&shared)
     });
     seen.await
-        .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))
+        .map_err(|error| api_error(ErrorCode::Internal, error.to_string()))
 }
 
 /// The settings in force.

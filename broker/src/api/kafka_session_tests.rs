@@ -44,10 +44,10 @@ fn outline(response: &FetchResponse) -> Vec<Outline> {
 }
 
 async fn response(answer: Answer, version: i16) -> FetchResponse {
-    let patience = Duration::from_secs(10);
+    let time_limit = Duration::from_secs(10);
     let response = match answer {
         Answer::Now(response) => response,
-        Answer::Later(response) => tokio::time::timeout(patience, response).await.unwrap(),
+        Answer::Later(response) => tokio::time::timeout(time_limit, response).await.unwrap(),
         other => panic!("{other:?}"),
     };
     let frame = Bytes::from(response.into_slices().concat()).slice(4..);

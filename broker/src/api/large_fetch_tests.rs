@@ -13,7 +13,7 @@ use highwater_replica::fetch::Outlook;
 use tokio::time::timeout;
 
 use super::compacted_topic_tests::{batch, create, produce};
-use super::surveys::is_survey;
+use super::offload::is_offloaded;
 use super::test_peer::{FOLLOWER, call_as, take_barrier};
 use super::{dispatch, test_requests};
 use crate::EmbeddedBroker;
@@ -21,7 +21,7 @@ use crate::access::tests::{decoded, frame, peer};
 use crate::auth::caller::Caller;
 use crate::resources::spawn::RequestClass;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// A partition counts each time that it is named, which saves the tests from creating so many.
 fn fetch_of(topic_id: TopicId, partitions: usize) -> FetchRequest {
@@ -35,7 +35,7 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, _) = create(shared, "delete").await;
-    assert!(!is_survey(shared, &frame(&fetch_of(topic_id, 1_000))));
+    assert!(!is_offloaded(shared, &frame(&fetch_of(topic_id, 1_000))));
     let mut request = fetch_of(topic_id, 5_000);
     request.wait_ms_max = 300_000;
     let mut polls = Vec::new();
@@ -43,18 +43,18 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
         .resources
         .worker_pools
         .of(RequestClass::Consumers)
-        .free_places()
+        .free_permits()
     {
         let mut consumer = peer(Caller::default(), None);
         let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
         let handled = take_barrier(&mut answer).unwrap();
         polls.push(tokio::spawn(answer.into_response()));
-        timeout(PATIENCE, handled).await.unwrap();
+        timeout(TIME_LIMIT, handled).await.unwrap();
     }
     let records = batch(shared, Compression::None, &[None], b"3.20");
     produce(shared, topic_id, records).await;
     for poll in polls {
-        let response = timeout(PATIENCE, poll).await.unwrap().unwrap();
+        let response = timeout(TIME_LIMIT, poll).await.unwrap().unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let fetched = decoded::<FetchRequest>(response).unwrap();
         let mut results = fetched.topics.iter().flat_map(|topic| &topic.partitions);
@@ -72,7 +72,7 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     let (mut blocked, mut releases) = (Vec::new(), Vec::new());
     for class in [RequestClass::Consumers, RequestClass::Lists] {
         let pool = shared.resources.worker_pools.of(class);
-        for _ in 0..pool.free_places() {
+        for _ in 0..pool.free_permits() {
             let (release, released) = mpsc::channel::<()>();
             let mut work = Box::pin(pool.run(move || released.recv()));
             let begun = tokio::task::unconstrained(&mut work).now_or_never();
@@ -85,7 +85,7 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     let mut link = peer(Caller::default(), Some(FOLLOWER));
     let mut answer = dispatch(shared, &mut link, frame(&request), Instant::now());
     assert!(take_barrier(&mut answer).is_some());
-    let fetched = timeout(PATIENCE, call_as(Some(FOLLOWER), shared, &request)).await;
+    let fetched = timeout(TIME_LIMIT, call_as(Some(FOLLOWER), shared, &request)).await;
     assert!(!fetched.unwrap().unwrap().topics.is_empty());
     drop((releases, blocked));
     broker.shutdown().await.unwrap();
@@ -118,7 +118,7 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
         let mut consumer = peer(Caller::default(), None);
         let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
         assert_eq!(take_barrier(&mut answer).is_some(), goes_aside);
-        let response = timeout(PATIENCE, answer.into_response()).await.unwrap();
+        let response = timeout(TIME_LIMIT, answer.into_response()).await.unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let fetched = decoded::<FetchRequest>(response).unwrap();
         assert_eq!(fetched.topics[0].partitions.len(), count);

@@ -24,7 +24,7 @@ use crate::service::coordinators::ask_one;
 use crate::service::produce::FEW_PARTITIONS;
 use crate::shared::coordinators::Coordinators;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn many_partitions_are_appended_aside_and_before_the_next_request_begins() {
@@ -48,10 +48,10 @@ async fn many_partitions_are_appended_aside_and_before_the_next_request_begins()
         let barrier = take_barrier(&mut answer);
         let response = tokio::spawn(answer.into_response());
         if let Some(barrier) = barrier {
-            timeout(PATIENCE, barrier).await.unwrap();
+            timeout(TIME_LIMIT, barrier).await.unwrap();
         }
         assert_eq!(end(), after, "the next request may begin");
-        let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+        let response = timeout(TIME_LIMIT, response).await.unwrap().unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let topics = decoded::<m::ProduceRequest>(response).unwrap().topics;
         let offsets = topics.iter().map(|topic| topic.partitions[0].base_offset);
@@ -73,7 +73,7 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
     let holder = std::thread::spawn(move || {
         shard.look(|_| {
             lock.send(()).unwrap();
-            is_released.recv_timeout(PATIENCE)
+            is_released.recv_timeout(TIME_LIMIT)
         })
     });
     is_locked.recv().unwrap();
@@ -115,8 +115,8 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
 
     release.send(()).unwrap();
     assert_eq!(holder.join().unwrap(), Some(Ok(())));
-    assert!(timeout(PATIENCE, described).await.unwrap().is_ok());
-    let response = timeout(PATIENCE, committed).await.unwrap();
+    assert!(timeout(TIME_LIMIT, described).await.unwrap().is_ok());
+    let response = timeout(TIME_LIMIT, committed).await.unwrap();
     assert!(barrier.now_or_never().is_some());
     let response = Bytes::from(response.into_slices().concat()).slice(4..);
     let response = decoded::<m::OffsetCommitRequest>(response).unwrap();

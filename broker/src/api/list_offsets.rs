@@ -10,10 +10,10 @@ use highwater_protocol::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResult, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResult, OffsetSpec,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error;
 use highwater_tier::Wanted;
 use tokio::sync::{Mutex, Notify};
@@ -87,12 +87,12 @@ async fn list(
     own: Arc<Mutex<()>>,
     asker: Asker,
     request: ListOffsetsRequest,
-) -> Result<ListOffsetsResponse, Refusal> {
+) -> Result<ListOffsetsResponse, ApiError> {
     check(&request)?;
     let all = lookups(&request).map(|lookup| (lookup, asker));
     let mut results = shared
         .replicas
-        .disk_turns
+        .disk_slices
         .run_all(&shared, &own, all, one)
         .await?;
     let (loaded, mut watches) = (Arc::new(Notify::new()), HashMap::new());
@@ -124,7 +124,7 @@ async fn list(
         let again: Vec<_> = open.iter().map(|(lookup, _)| (*lookup, asker)).collect();
         let again = shared
             .replicas
-            .disk_turns
+            .disk_slices
             .run_all(&shared, &own, again.into_iter(), one)
             .await?;
         for ((_, result), new) in open.iter_mut().zip(again) {
@@ -171,7 +171,7 @@ fn is_in_memory(request: &ListOffsetsRequest) -> bool {
 }
 
 /// Limits the number of different look-ups in one partition.
-fn check(request: &ListOffsetsRequest) -> Result<(), Refusal> {
+fn check(request: &ListOffsetsRequest) -> Result<(), ApiError> {
     let mut lookups: HashMap<Key, Vec<OffsetSpec>> = HashMap::new();
     for topic in &request.topics {
         let mut last = None;
@@ -185,7 +185,7 @@ fn check(request: &ListOffsetsRequest) -> Result<(), Refusal> {
                 continue;
             }
             if of_partition.len() == LOOKUPS_MAX {
-                return Err(Refusal {
+                return Err(ApiError {
                     code: ErrorCode::InvalidRequest,
                     message: format!(
                         "more than {LOOKUPS_MAX} different look-ups in partition {} of topic {}: \
@@ -226,10 +226,10 @@ fn one(
                 .filter(|_| matches!(spec, OffsetSpec::FromOffset(_)))
                 .map(|timestamp| age_ms(timestamp, shared.clock.stamp())),
         },
-        Err(refusal) => ListOffsetsPartitionResult {
+        Err(error) => ListOffsetsPartitionResult {
             partition: key.1,
-            error: refusal.code,
-            message: Some(refusal.message),
+            error: error.code,
+            message: Some(error.message),
             offset: None,
             timestamp: None,
             leader_epoch: LeaderEpoch::ZERO,
@@ -251,11 +251,11 @@ fn find(
     partition: &Arc<Partition>,
     spec: OffsetSpec,
     asker: Asker,
-) -> Result<Found, Refusal> {
+) -> Result<Found, ApiError> {
     if !matches!(spec, OffsetSpec::Earliest | OffsetSpec::LogEnd)
         && !partition.high_watermark_is_known()
     {
-        return Err(Refusal {
+        return Err(ApiError {
             code: ErrorCode::OffsetNotAvailable,
             message: "the new leader does not know the high watermark yet; try again".to_owned(),
         });

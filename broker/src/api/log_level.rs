@@ -5,8 +5,8 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResponse};
 
-use super::{Answer, Call, Handle, Refusal};
-use crate::service::refusal;
+use super::{Answer, ApiError, Call, Handle};
+use crate::service::api_error;
 use crate::shared::Shared;
 use crate::telemetry::log_filter::LogFilter;
 use crate::telemetry::log_level;
@@ -26,22 +26,22 @@ impl Handle for SetLogLevelRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         match change(&self).map(|()| describe(call.shared)) {
             Ok(level) => call.now(SetLogLevelResponse::new(level)),
-            Err(refusal) => call.refuse(refusal),
+            Err(error) => call.refuse(error),
         }
     }
 }
 
-fn change(change: &SetLogLevelRequest) -> Result<(), Refusal> {
+fn change(change: &SetLogLevelRequest) -> Result<(), ApiError> {
     let filter = change.filter.as_deref().map(LogFilter::parse).transpose();
-    let filter = filter.map_err(|message| refusal(ErrorCode::InvalidConfig, message))?;
+    let filter = filter.map_err(|message| api_error(ErrorCode::InvalidConfig, message))?;
     let duration = Duration::from_millis(change.duration_ms.into());
     if filter.is_some() && (duration.is_zero() || duration > DURATION_MAX) {
         let message = "a temporary log level lasts from 1ms to 24h; for longer, set log.level";
-        return Err(refusal(ErrorCode::InvalidConfig, message));
+        return Err(api_error(ErrorCode::InvalidConfig, message));
     }
     let Some(control) = log_level::control() else {
         let message = "the broker is embedded in a program, which sets the log level";
-        return Err(refusal(ErrorCode::PreconditionFailed, message));
+        return Err(api_error(ErrorCode::PreconditionFailed, message));
     };
     match filter {
         Some(filter) => control.set(filter, duration),

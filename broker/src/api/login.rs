@@ -22,7 +22,7 @@ use highwater_protocol::ids::Timestamp;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateResponse, PasswordKeys};
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_security::jwt::CLOCK_SKEW_MS;
 use highwater_security::sasl::Mechanism;
 use highwater_security::scram::ServerChallenged;
@@ -109,9 +109,9 @@ pub(crate) fn mechanism_names(
 }
 
 /// The mechanism of this name, if the client may use it.
-pub(crate) fn choose(shared: &Shared, peer: &Peer, name: &str) -> Result<Mechanism, Refusal> {
+pub(crate) fn choose(shared: &Shared, peer: &Peer, name: &str) -> Result<Mechanism, ApiError> {
     let mut offered = mechanisms(&shared.config, &shared.security, peer).into_iter();
-    offered.find(|one| one.name() == name).ok_or_else(|| Refusal {
+    offered.find(|one| one.name() == name).ok_or_else(|| ApiError {
         code: ErrorCode::AuthenticationFailed,
         message: format!(
             "this connection offers {}; PLAIN needs TLS and security.plain, OAUTHBEARER needs TLS and oidc.issuer",
@@ -126,7 +126,7 @@ pub(crate) fn step(
     peer: &mut Peer,
     mechanism: Mechanism,
     message: Masked,
-) -> impl Future<Output = Result<AuthenticateResponse, Refusal>> + Send + use<> {
+) -> impl Future<Output = Result<AuthenticateResponse, ApiError>> + Send + use<> {
     let (report, pending) = oneshot::channel();
     let login = &mut peer.login;
     login.pending = Some(pending);

@@ -163,7 +163,7 @@ fn unknown(name: &str) -> TopicMetadata {
 mod tests {
     use super::*;
     use crate::EmbeddedBroker;
-    use crate::api::surveys::FEW_NAMES_BYTES;
+    use crate::api::offload::FEW_NAMES_BYTES;
     use crate::api::test_peer::call;
     use crate::api::test_requests::create_topic;
 

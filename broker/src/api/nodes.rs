@@ -6,10 +6,10 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::Peer;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
 use crate::telemetry::metrics::Metrics;
@@ -20,10 +20,10 @@ pub(super) fn check_claim(
     security: &Security,
     peer: &Peer,
     named: Option<NodeId>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     match (&peer.caller.principal, security.mode) {
         (Principal::Node(own), _) if named == Some(*own) => Ok(()),
-        (Principal::Node(own), _) => Err(Refusal {
+        (Principal::Node(own), _) => Err(ApiError {
             code: ErrorCode::NotAuthorized,
             message: format!("the certificate of node {own} is not valid for another node"),
         }),
@@ -45,7 +45,7 @@ pub(super) fn check_request(
     security: &Security,
     peer: &Peer,
     api: Api,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     match (&peer.caller.principal, api) {
         (Principal::Node(_), Api::Hello | Api::Discover | Api::RegisterBroker) => Ok(()),
         (Principal::Node(_), _) => check_not_removed(cluster, &peer.caller.principal),
@@ -57,9 +57,9 @@ pub(super) fn check_request(
 }
 
 /// Refuses the certificate of a node that was removed from the cluster.
-pub(super) fn check_not_removed(cluster: &Cluster, principal: &Principal) -> Result<(), Refusal> {
+pub(super) fn check_not_removed(cluster: &Cluster, principal: &Principal) -> Result<(), ApiError> {
     match principal {
-        Principal::Node(node) if is_removed(cluster, principal) => Err(Refusal {
+        Principal::Node(node) if is_removed(cluster, principal) => Err(ApiError {
             code: ErrorCode::NodeRefused,
             message: format!(
                 "node {node} was removed from the cluster, and its id cannot be used again"
@@ -74,7 +74,7 @@ pub(crate) fn is_removed(cluster: &Cluster, principal: &Principal) -> bool {
     matches!(principal, Principal::Node(node) if cluster.addresses.was_removed(*node))
 }
 
-fn not_a_broker() -> Refusal {
+fn not_a_broker() -> ApiError {
     let message = "brokers connect to broker.listen, with the certificate of their node; cluster.seeds has to name that port";
-    refusal(ErrorCode::NotAuthorized, message)
+    api_error(ErrorCode::NotAuthorized, message)
 }

@@ -8,12 +8,12 @@ use highwater_protocol::messages::{
     OpenTransactionsTopic, PartitionsOfTopic, ProducerIdentity,
 };
 use highwater_protocol::views::OpenInPartitions;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 
@@ -28,7 +28,7 @@ impl Handle for OpenTransactionsRequest {
             open(&call.shared.cluster, &call.shared.replicas, key)
         }) {
             Ok(topics) => call.now(OpenTransactionsResponse { topics }),
-            Err(refusal) => call.refuse(refusal),
+            Err(error) => call.refuse(error),
         }
     }
 }
@@ -37,8 +37,8 @@ impl Handle for OpenTransactionsRequest {
 /// partition only once.
 fn list(
     topics: &[PartitionsOfTopic],
-    look_up: impl Fn(Key) -> Result<Vec<OpenTransaction>, Refusal>,
-) -> Result<Vec<OpenTransactionsTopic>, Refusal> {
+    look_up: impl Fn(Key) -> Result<Vec<OpenTransaction>, ApiError>,
+) -> Result<Vec<OpenTransactionsTopic>, ApiError> {
     let mut named = HashSet::new();
     let mut left = IN_RESPONSE_MAX;
     let mut listed = Vec::new();
@@ -51,7 +51,7 @@ fn list(
                     "the request names partition {partition} of topic {} more than once",
                     topic.topic_id
                 );
-                return Err(refusal(ErrorCode::InvalidRequest, message));
+                return Err(api_error(ErrorCode::InvalidRequest, message));
             }
             let found = if left < OF_PARTITION_MAX {
                 Err(full())
@@ -78,13 +78,17 @@ fn list(
     Ok(listed)
 }
 
-fn full() -> Refusal {
+fn full() -> ApiError {
     let message =
         format!("a response has at most {IN_RESPONSE_MAX} transactions: request fewer partitions");
-    refusal(ErrorCode::Busy, message)
+    api_error(ErrorCode::Busy, message)
 }
 
-fn open(cluster: &Cluster, replicas: &Replicas, key: Key) -> Result<Vec<OpenTransaction>, Refusal> {
+fn open(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    key: Key,
+) -> Result<Vec<OpenTransaction>, ApiError> {
     let partition = replicas.leader(key, None)?;
     let open = partition.log().open_transactions(OF_PARTITION_MAX);
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.

@@ -14,11 +14,11 @@ use tokio_util::sync::CancellationToken;
 use super::login::Login;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::{Caller, Origin};
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::service::controller::Asker;
 use crate::service::fetch::{ColdReads, Reader};
 use crate::service::produce::Producer;
-use crate::service::produce::producer_turns::ProducerTurns;
+use crate::service::produce::producer_order::ProducerOrder;
 use crate::shared::Shared;
 use crate::shared::used_queues::UsedQueues;
 
@@ -40,7 +40,7 @@ pub(crate) struct Peer {
     /// It is not the other end itself, but a client for which that broker forwards a request.
     pub(crate) is_forwarded: bool,
     /// The accounts of its quotas.
-    pub(crate) payers: Payers,
+    pub(crate) quota_accounts: QuotaAccounts,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
     /// Its login, which sets `caller` when it is complete.
@@ -58,7 +58,7 @@ pub(crate) struct Peer {
     /// Ends the leases of the connection's workers when it is dropped.
     pub(crate) queues: Arc<UsedQueues>,
     /// The order of requests with batches of transactions.
-    pub(crate) producer_turns: Arc<Mutex<ProducerTurns>>,
+    pub(crate) producer_order: Arc<Mutex<ProducerOrder>>,
 }
 
 impl Peer {
@@ -75,8 +75,8 @@ impl Peer {
         Producer {
             origin: self.origin(),
             is_this_broker: false,
-            payers: self.payers.clone(),
-            turns: Arc::clone(&self.producer_turns),
+            quota_accounts: self.quota_accounts.clone(),
+            turns: Arc::clone(&self.producer_order),
             gaps: None,
         }
     }
@@ -85,7 +85,7 @@ impl Peer {
     pub(crate) fn reader(&self) -> Reader {
         Reader {
             origin: self.origin(),
-            payers: self.payers.clone(),
+            quota_accounts: self.quota_accounts.clone(),
             connection: self.connection,
             hurried: Arc::clone(&self.waiting_fetches),
             cold_reads: self.cold_reads.clone(),
@@ -110,14 +110,14 @@ impl Peer {
             connection: self.connection,
             caller: Arc::clone(&self.caller),
             is_encrypted: self.is_encrypted,
-            payers: self.payers.clone(),
+            quota_accounts: self.quota_accounts.clone(),
             client: self.client.clone(),
             waiting_fetches: Arc::clone(&self.waiting_fetches),
             cold_reads: self.cold_reads.clone(),
             hung_up: self.hung_up.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
             queues: Arc::clone(&self.queues),
-            producer_turns: Arc::clone(&self.producer_turns),
+            producer_order: Arc::clone(&self.producer_order),
             is_forwarded: self.is_forwarded,
             is_beyond_limits: false,
             login: Login::default(),

@@ -9,12 +9,12 @@ use highwater_protocol::messages::{
 
 use super::{Answer, Call, Handle, Reply, Response};
 use crate::service::acknowledgement::AckError;
+use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::produce::{
     PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, TransactionParams,
     produce,
 };
-use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
 use crate::service::transactions::TransactionRules;
 use crate::shared::Shared;
@@ -65,7 +65,10 @@ fn respond(shared: &Shared, reply: Reply<ProduceRequest>, produced: Produced) ->
     let mut results = produced.topics.iter().flat_map(|topic| &topic.partitions);
     // This protocol has it as an error of the whole request.
     if results.any(|one| matches!(one.result, Err(ProduceError::TransactionWithoutAcksAll))) {
-        return reply.refuse(shared, ProduceError::TransactionWithoutAcksAll.to_refusal());
+        return reply.refuse(
+            shared,
+            ProduceError::TransactionWithoutAcksAll.to_api_error(),
+        );
     }
     let topics = produced.topics.into_iter().map(|topic| ProduceTopicResult {
         topic_id: topic.topic.into_parts().1,
@@ -107,7 +110,7 @@ fn encode(one: &PartitionResult) -> ProducePartitionResult {
 /// The wire has one code, `NotLeader`, for batches that were appended and for those that were not, and only the message tells
 /// them apart. So the messages of these two errors are part of the protocol.
 pub(crate) fn decode_error(result: ProducePartitionResult) -> ProduceError {
-    let error = refusal(result.error, result.message.unwrap_or_default());
+    let error = api_error(result.error, result.message.unwrap_or_default());
     let mut after_append = [AckError::LeaseExpired, AckError::Deposed].into_iter();
     match after_append.find(|known| known.message() == error.message) {
         Some(known) => ProduceError::Unacknowledged(known),

@@ -2,7 +2,7 @@
 //!
 //! - here: those that coordinators answer
 //! - `work` Lease and Settle, which leaders answer
-//! - `errands` the task that loads and stores a queue for a leader, and appends its dead letters
+//! - `pending_rpcs` the task that loads and stores a queue for a leader, and appends its dead letters
 //! - `peek` lists jobs without leasing them
 //! - `reminders` tell leaders of a change before it is confirmed
 
@@ -16,7 +16,7 @@ use highwater_coordinator::shard::host::{Outcome, not_coordinator};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::coordinated::{self, CoordinatorRequest, only};
 use super::groups::list;
@@ -27,14 +27,14 @@ use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
 
-mod errands;
 mod peek;
+mod pending_rpcs;
 pub(crate) mod reminders;
 #[cfg(test)]
 mod tests;
 pub(crate) mod work;
 
-pub(crate) use errands::ask_broker;
+pub(crate) use pending_rpcs::ask_broker;
 
 /// The reply of the expected kind, or the refusal.
 macro_rules! reply {
@@ -46,10 +46,10 @@ macro_rules! reply {
     };
 }
 
-fn about_queues(outcome: Outcome<Groups>) -> Result<QueueReply, Refusal> {
+fn about_queues(outcome: Outcome<Groups>) -> Result<QueueReply, ApiError> {
     match outcome? {
         GroupReply::Queue(reply) => Ok(*reply),
-        GroupReply::Refused(refusal) => Err(refusal.into()),
+        GroupReply::Refused(error) => Err(error.into()),
         other => Err(unexpected(&other)),
     }
 }
@@ -82,7 +82,7 @@ macro_rules! in_one_part {
                 vec![part(QueueRequest::$kind(self $(, _peer.$of_peer())*))]
             }
 
-            fn respond(_: &Shared, outcomes: Vec<(String, Outcome<Groups>)>) -> Result<Self::Response, Refusal> {
+            fn respond(_: &Shared, outcomes: Vec<(String, Outcome<Groups>)>) -> Result<Self::Response, ApiError> {
                 reply!(only(outcomes), $kind)
             }
         }
@@ -109,7 +109,7 @@ impl CoordinatorRequest for m::AlterQueueRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::AlterQueueResponse, Refusal> {
+    ) -> Result<m::AlterQueueResponse, ApiError> {
         reply!(only(outcomes), Alter)
     }
 
@@ -149,7 +149,7 @@ impl CoordinatorRequest for m::StoreQueueRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Groups>)>,
-    ) -> Result<m::StoreQueueResponse, Refusal> {
+    ) -> Result<m::StoreQueueResponse, ApiError> {
         let mut response = m::StoreQueueResponse {
             definition: None,
             partitions: Vec::new(),

@@ -3,7 +3,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{ReloadCertificatesRequest, ReloadCertificatesResponse};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::{Answer, Call, Handle};
 use crate::auth::certificates::{CertificateError, Certificates};
@@ -17,15 +17,15 @@ impl Handle for ReloadCertificatesRequest {
             // One connection occupies one thread at most.
             let _turn = turn.lock().await;
             let reloaded = spawn::blocking(move || reload(certificates.as_deref()));
-            let refusal = |code, error: &dyn std::error::Error| Refusal {
+            let api_error = |code, error: &dyn std::error::Error| ApiError {
                 code,
                 message: error.to_string(),
             };
             match reloaded.await {
                 Ok(reloaded) => {
-                    reloaded.map_err(|error| refusal(ErrorCode::PreconditionFailed, &error))
+                    reloaded.map_err(|error| api_error(ErrorCode::PreconditionFailed, &error))
                 }
-                Err(error) => Err(refusal(ErrorCode::Internal, &error)),
+                Err(error) => Err(api_error(ErrorCode::Internal, &error)),
             }
         })
     }

@@ -656,7 +656,7 @@ fn check_hold(broker: &Broker, partition: &Partition) -> bool {
     let append_patiently = || {
         let gathering = shared.replicas.engine.gather();
         append();
-        gathering.allow_linger();
+        gathering.allow_commit_delay();
     };
     let is_holding = || shared.replicas.engine.hold_followers().is_some();
     (0..8).for_each(|_| append_patiently());

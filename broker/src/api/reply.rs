@@ -8,10 +8,10 @@ use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_response;
 use highwater_protocol::ids::CorrelationId;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::{Repeatable, Response};
-use crate::access::{Amend, Rights};
+use crate::access::{Amend, Permissions};
 use crate::auth::caller::Origin;
 use crate::shared::Shared;
 
@@ -25,18 +25,18 @@ pub(super) struct Sender {
 
 impl Sender {
     /// An error for the whole request.
-    pub(super) fn refuse(&self, api: Api, shared: &Shared, refusal: &Refusal) -> Response {
-        shared.metrics.request_failed(api, refusal.code);
+    pub(super) fn refuse(&self, api: Api, shared: &Shared, error: &ApiError) -> Response {
+        shared.metrics.request_failed(api, error.code);
         shared
             .metrics
             .request_answered(api, self.received.elapsed());
-        Response::error(refusal.code, &refusal.message, self.correlation)
+        Response::error(error.code, &error.message, self.correlation)
     }
 }
 
 /// Makes a frame of another protocol from the result of a request.
 type Translate<R> =
-    Box<dyn FnOnce(&Shared, Result<<R as Request>::Response, Refusal>) -> Response + Send>;
+    Box<dyn FnOnce(&Shared, Result<<R as Request>::Response, ApiError>) -> Response + Send>;
 
 /// Answers one request.
 pub(crate) struct Reply<R: Request> {
@@ -61,7 +61,7 @@ impl<R: Request> Reply<R> {
 
     /// Hands the result to `translate`.
     pub(crate) fn translated(
-        translate: impl FnOnce(&Shared, Result<R::Response, Refusal>) -> Response + Send + 'static,
+        translate: impl FnOnce(&Shared, Result<R::Response, ApiError>) -> Response + Send + 'static,
     ) -> Self {
         Self {
             to: To::Translator(Box::new(translate)),
@@ -84,7 +84,10 @@ impl<R: Request> Reply<R> {
     /// The response.
     pub(super) fn ok(self, shared: &Shared, mut response: R::Response) -> Response {
         if let Some((origin, amend)) = self.amendment {
-            amend(&Rights::of(&shared, &origin, R::API.name()), &mut response);
+            amend(
+                &Permissions::of(&shared, &origin, R::API.name()),
+                &mut response,
+            );
         }
         let sender = match self.to {
             To::Client(sender) => sender,
@@ -105,19 +108,19 @@ impl<R: Request> Reply<R> {
     }
 
     /// An error for the whole request.
-    pub(super) fn refuse(self, shared: &Shared, refusal: Refusal) -> Response {
+    pub(super) fn refuse(self, shared: &Shared, error: ApiError) -> Response {
         if R::API.answered_by() == AnsweredBy::Coordinator {
-            shared.metrics.coordinator_refused(R::API.name(), &refusal);
+            shared.metrics.coordinator_refused(R::API.name(), &error);
         }
         match self.to {
-            To::Client(sender) => sender.refuse(R::API, shared, &refusal),
-            To::Translator(translate) => translate(shared, Err(refusal)),
+            To::Client(sender) => sender.refuse(R::API, shared, &error),
+            To::Translator(translate) => translate(shared, Err(error)),
         }
     }
 
     /// An error for the whole request.
     pub(super) fn error(self, shared: &Shared, code: ErrorCode, message: &str) -> Response {
         let message = message.to_owned();
-        self.refuse(shared, Refusal { code, message })
+        self.refuse(shared, ApiError { code, message })
     }
 }

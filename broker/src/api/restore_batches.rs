@@ -11,20 +11,20 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{RestoreBatchesRequest, RestoreBatchesResponse, StoredBatch};
 use highwater_protocol::record_batch::verify_batch;
 use highwater_protocol::restored_batch::verify_restored_batch;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error::read_refusal;
 use highwater_tier::Miss;
 use tokio::time::Instant;
 
 use super::{Answer, Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
+use crate::service::api_error;
 use crate::service::produce::preconditions::{
-    append_refusal, check_disk, check_lease, check_storage,
+    append_error, check_disk, check_lease, check_storage,
 };
-use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Bytes of the log that one request reads back.
@@ -56,7 +56,7 @@ impl Handle for RestoreBatchesRequest {
             }
             let mut stored = shared
                 .replicas
-                .disk_turns
+                .disk_slices
                 .run_all(&shared, &own, read.into_iter(), read_back)
                 .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
@@ -69,7 +69,10 @@ impl Handle for RestoreBatchesRequest {
 }
 
 /// Returns the log end, and the condition under which it is committed.
-fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>, Offset), Refusal> {
+fn append(
+    shared: &Shared,
+    request: &RestoreBatchesRequest,
+) -> Result<(Wait<()>, Offset), ApiError> {
     let partition = shared
         .replicas
         .leader((request.topic_id, request.partition), None)?;
@@ -83,7 +86,7 @@ fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>,
     }
     let (appended, end) = partition
         .append_at(first, &request.records, shared.clock.stamp())
-        .map_err(|error| append_refusal(&partition, &error))?;
+        .map_err(|error| append_error(&partition, &error))?;
     if !appended.is_duplicate {
         shared.metrics.produced(request.records.len());
     }
@@ -96,7 +99,7 @@ fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>,
     Ok((wait, end))
 }
 
-fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), Refusal> {
+fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), ApiError> {
     let config = partition.config();
     let problem = match config.restore_id.or(config.mirror_id) {
         Some(id) if id == restore_id => return Ok(()),
@@ -104,20 +107,20 @@ fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), Refusal
         None => "is not being restored or mirrored",
     };
     let message = format!("topic {} {problem}", partition.topic());
-    Err(refusal(ErrorCode::PreconditionFailed, message))
+    Err(api_error(ErrorCode::PreconditionFailed, message))
 }
 
 /// Verifies all batches, and returns the first offset if there is one.
-fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, Refusal> {
+fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, ApiError> {
     let (mut first, mut next) = (None, None);
     while !records.is_empty() {
-        let header = verify_restored_batch(records, bytes_max).map_err(|error| Refusal {
+        let header = verify_restored_batch(records, bytes_max).map_err(|error| ApiError {
             code: error.code(),
             message: error.to_string(),
         })?;
         if let Some(next) = next.filter(|next| *next != header.base_offset) {
             let message = format!("a batch begins at {}, not at {next}", header.base_offset);
-            return Err(refusal(ErrorCode::InvalidBatch, message));
+            return Err(api_error(ErrorCode::InvalidBatch, message));
         }
         first = first.or(Some(header.base_offset));
         next = Some(header.next_offset());
@@ -129,7 +132,7 @@ fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, Refusal>
 fn read_back(
     shared: &Shared,
     (key, from, end, reader): &(Key, Offset, Offset, u64),
-) -> Result<Vec<StoredBatch>, Refusal> {
+) -> Result<Vec<StoredBatch>, ApiError> {
     let partition = shared.replicas.leader(*key, None)?;
     let log = partition.log();
     let local = log
@@ -152,7 +155,7 @@ fn read_back(
     };
     let (mut rest, mut stored) = (&records[..], Vec::new());
     while !rest.is_empty() {
-        let header = verify_batch(rest).map_err(|error| Refusal {
+        let header = verify_batch(rest).map_err(|error| ApiError {
             code: ErrorCode::CorruptBatch,
             message: format!("the log of topic {} is damaged: {error}", partition.topic()),
         })?;

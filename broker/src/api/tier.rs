@@ -9,13 +9,13 @@ use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
     CheckTierRequest, DescribeTierRequest, DescribeTierResponse, TierAction, TierCheck,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::record_protection;
-use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::resources::spawn;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
@@ -29,31 +29,32 @@ impl Handle for DescribeTierRequest {
             let described = spawn::blocking(move || describe(&shared, self.topic_id));
             described
                 .await
-                .map_err(|error| refusal(ErrorCode::Internal, error.to_string()))
+                .map_err(|error| api_error(ErrorCode::Internal, error.to_string()))
         })
     }
 }
 
 /// Looks at every replica, which is too much for a network thread.
 pub(crate) fn describe(shared: &Shared, topic: Option<TopicId>) -> DescribeTierResponse {
-    let (tier, mut keepers) = (&shared.replicas.tier, shared.replicas.tier.keepers());
-    keepers.retain(|keeper| topic.is_none_or(|topic| topic == keeper.partition().topic_id()));
-    keepers.sort_unstable_by_key(|keeper| keeper.partition().key());
+    let (tier, mut tier_tasks) = (&shared.replicas.tier, shared.replicas.tier.tier_tasks());
+    tier_tasks
+        .retain(|tier_task| topic.is_none_or(|topic| topic == tier_task.partition().topic_id()));
+    tier_tasks.sort_unstable_by_key(|tier_task| tier_task.partition().key());
     let store = &tier.any_host.store;
     let waits = tier.reads.cache.waits(&tier.manifests, lease::now());
     let counts = store.counts();
     DescribeTierResponse {
         store: store.url.clone(),
-        store_problem: store_problem(&shared.replicas, !keepers.is_empty()),
+        store_problem: store_problem(&shared.replicas, !tier_tasks.is_empty()),
         is_owner: !tier.owner.is_owned_elsewhere(),
         catalog_time: tier.owner.catalog_time(),
         puts: counts.puts,
         gets: counts.gets,
         lists: counts.lists,
         deletes: counts.deletes,
-        replicas: keepers
+        replicas: tier_tasks
             .iter()
-            .map(|keeper| waits.added_to(keeper.status()))
+            .map(|tier_task| waits.added_to(tier_task.status()))
             .collect(),
     }
 }
@@ -69,24 +70,24 @@ fn store_problem(replicas: &Replicas, is_needed: bool) -> Option<String> {
 }
 
 pub(super) fn scrape(shared: &Shared) -> TierScrape {
-    let (tier, keepers, now) = (
+    let (tier, tier_tasks, now) = (
         &shared.replicas.tier,
-        shared.replicas.tier.keepers(),
+        shared.replicas.tier.tier_tasks(),
         shared.clock.stamp(),
     );
     let image = shared.cluster.metadata.image();
     let recovering = image.topics().filter(|topic| topic.is_being_recovered());
     let mut scrape = TierScrape {
         counts: tier.any_host.store.counts(),
-        is_failing: store_problem(&shared.replicas, !keepers.is_empty()).is_some(),
+        is_failing: store_problem(&shared.replicas, !tier_tasks.is_empty()).is_some(),
         is_owned_elsewhere: tier.owner.is_owned_elsewhere(),
         recovering_topics: recovering.count() as u64,
         cache_bytes: tier.reads.cache.bytes(),
         ..TierScrape::default()
     };
     let waits = tier.reads.cache.waits(&tier.manifests, lease::now());
-    for keeper in keepers {
-        let replica = waits.added_to(keeper.status());
+    for tier_task in tier_tasks {
+        let replica = waits.added_to(tier_task.status());
         scrape.problems.push(replica.problem);
         if !replica.is_leader {
             continue;
@@ -99,7 +100,7 @@ pub(super) fn scrape(shared: &Shared) -> TierScrape {
             } else {
                 1
             };
-            let due = keeper.partition().config().tier_upload_interval * intervals;
+            let due = tier_task.partition().config().tier_upload_interval * intervals;
             let age = now.millis().saturating_sub(since.millis()) as f64 / 1000.0;
             scrape.overdue_seconds = scrape.overdue_seconds.max(age - due.as_secs_f64());
         }
@@ -113,31 +114,31 @@ impl Handle for CheckTierRequest {
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;
             let checked = spawn::returning(&runtime, check(shared, self)).await;
-            checked.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
+            checked.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
 
-async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, Refusal> {
+async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, ApiError> {
     let (tier, key) = (&shared.replicas.tier, (request.topic_id, request.partition));
-    let unfit = |message: &str| refusal(ErrorCode::PreconditionFailed, message);
+    let unfit = |message: &str| api_error(ErrorCode::PreconditionFailed, message);
     let partition = shared.replicas.leader(key, None)?;
     if matches!(request.action, TierAction::GiveUp | TierAction::UseStore) {
         record_protection::check(&partition, "a repair that gives up records")?;
     }
-    let keeper = tier
-        .keeper(key)
+    let tier_task = tier
+        .tier_task(key)
         .ok_or_else(|| unfit("the topic is not tiered"))?;
     let host = tier.host().ok_or_else(|| unfit(NO_STORE))?;
     // A check outlives its connection, so none may queue up.
     let _turn = tier
         .checks
         .try_acquire()
-        .map_err(|_| refusal(ErrorCode::Busy, "too many checks are running"))?;
+        .map_err(|_| api_error(ErrorCode::Busy, "too many checks are running"))?;
     // A store that has just been emptied or replaced must not pass for lost objects.
     tier.owner
         .look(host)
         .await
         .map_err(highwater_tier::TierError::from)?;
-    keeper.check(&**host, &tier.manifests, &request).await
+    tier_task.check(&**host, &tier.manifests, &request).await
 }

@@ -9,12 +9,12 @@ use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
     ListedObject, RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_tier::{Host, StoreError};
 
 use super::{Answer, Call, Handle};
 use crate::resources::spawn;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 
@@ -24,7 +24,7 @@ impl Handle for RecoverTierRequest {
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;
             let answered = spawn::returning(&runtime, take_step(shared, self)).await;
-            answered.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
+            answered.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
@@ -40,23 +40,23 @@ fn is_of_tier(name: &str) -> bool {
         && !name.contains("..")
 }
 
-fn unavailable(error: impl std::fmt::Display) -> Refusal {
-    refusal(ErrorCode::TierUnavailable, error.to_string())
+fn unavailable(error: impl std::fmt::Display) -> ApiError {
+    api_error(ErrorCode::TierUnavailable, error.to_string())
 }
 
 async fn take_step(
     shared: Arc<Shared>,
     request: RecoverTierRequest,
-) -> Result<RecoverTierResponse, Refusal> {
+) -> Result<RecoverTierResponse, ApiError> {
     let (tier, name) = (&shared.replicas.tier, &request.name);
     let host = tier
         .host()
-        .ok_or_else(|| refusal(ErrorCode::PreconditionFailed, NO_STORE))?;
+        .ok_or_else(|| api_error(ErrorCode::PreconditionFailed, NO_STORE))?;
     // A request outlives its connection, so none may queue up.
     let _turn = tier
         .checks
         .try_acquire()
-        .map_err(|_| refusal(ErrorCode::Busy, "too many requests wait for the store"))?;
+        .map_err(|_| api_error(ErrorCode::Busy, "too many requests wait for the store"))?;
     let (mut listed, mut bytes) = (BTreeMap::new(), None);
     match request.step {
         RecoveryStep::List if is_of_tier(name) => {
@@ -73,7 +73,7 @@ async fn take_step(
         }
         RecoveryStep::List | RecoveryStep::Read => {
             let message = "only objects of tiered storage can be read, up to 4 MiB at once";
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(api_error(ErrorCode::InvalidRequest, message));
         }
         RecoveryStep::ListTopics => {
             for (name, size) in host.list("").await.map_err(unavailable)? {

@@ -11,11 +11,11 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::{Transaction, TransactionVersion};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::coordinated::{CoordinatorRequest, only};
 use super::{Answer, Call, Handle, Peer};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::access::undescribed::undescribed_transaction;
 use crate::auth::caller::Origin;
 use crate::service::coordinators::{outcomes, unexpected};
@@ -32,7 +32,7 @@ const LISTED_BYTES_MAX: usize = 1 << 20;
 /// The identity that a producer uses from now on.
 fn new_identity(
     outcomes: Vec<(String, Outcome<Transactions>)>,
-) -> Result<m::ProducerIdentity, Refusal> {
+) -> Result<m::ProducerIdentity, ApiError> {
     match done(only(outcomes))? {
         Reply::Identity(identity) => Ok(m::ProducerIdentity {
             producer_id: identity.producer_id,
@@ -79,7 +79,7 @@ impl CoordinatorRequest for m::InitTransactionsRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Transactions>)>,
-    ) -> Result<m::InitTransactionsResponse, Refusal> {
+    ) -> Result<m::InitTransactionsResponse, ApiError> {
         let identity = new_identity(outcomes)?;
         Ok(m::InitTransactionsResponse { identity })
     }
@@ -104,7 +104,7 @@ impl CoordinatorRequest for m::EndTransactionRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Transactions>)>,
-    ) -> Result<m::EndTransactionResponse, Refusal> {
+    ) -> Result<m::EndTransactionResponse, ApiError> {
         let identity = new_identity(outcomes)?;
         Ok(m::EndTransactionResponse { identity })
     }
@@ -123,7 +123,7 @@ impl CoordinatorRequest for m::AbortTransactionRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Transactions>)>,
-    ) -> Result<m::AbortTransactionResponse, Refusal> {
+    ) -> Result<m::AbortTransactionResponse, ApiError> {
         match done(only(outcomes))? {
             Reply::Done => Ok(m::AbortTransactionResponse { reserved: false }),
             other => Err(unexpected(&other)),
@@ -145,7 +145,7 @@ impl CoordinatorRequest for m::VerifyTransactionRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Transactions>)>,
-    ) -> Result<m::VerifyTransactionResponse, Refusal> {
+    ) -> Result<m::VerifyTransactionResponse, ApiError> {
         match done(only(outcomes))? {
             Reply::Done => Ok(m::VerifyTransactionResponse {
                 error: ErrorCode::None,
@@ -168,13 +168,13 @@ impl CoordinatorRequest for m::DescribeTransactionsRequest {
     fn respond(
         _: &Shared,
         outcomes: Vec<(String, Outcome<Transactions>)>,
-    ) -> Result<m::DescribeTransactionsResponse, Refusal> {
+    ) -> Result<m::DescribeTransactionsResponse, ApiError> {
         let transactions = outcomes.into_iter().map(|(id, outcome)| {
             let described = done(outcome).and_then(|reply| match reply {
                 Reply::Described(mut described) => described
                     .pop()
                     .and_then(|(_, state)| state)
-                    .ok_or_else(|| Refusal {
+                    .ok_or_else(|| ApiError {
                         code: ErrorCode::TransactionNotFound,
                         message: "no producer has this transactional id, or it has expired"
                             .to_owned(),
@@ -191,7 +191,7 @@ impl CoordinatorRequest for m::DescribeTransactionsRequest {
 
 fn describe(
     transactional_id: String,
-    described: Result<Transaction, Refusal>,
+    described: Result<Transaction, ApiError>,
 ) -> m::TransactionDescription {
     match described {
         Ok(state) => m::TransactionDescription {
@@ -207,7 +207,7 @@ fn describe(
             begun: state.begun,
             topics: state.topics,
         },
-        Err(refusal) => undescribed_transaction(transactional_id, refusal),
+        Err(error) => undescribed_transaction(transactional_id, error),
     }
 }
 
@@ -225,20 +225,20 @@ async fn list_visible(
     shared: Arc<Shared>,
     origin: Origin,
     mut request: m::ListTransactionsRequest,
-) -> Result<m::ListTransactionsResponse, Refusal> {
+) -> Result<m::ListTransactionsResponse, ApiError> {
     loop {
         let mut page = list(Arc::clone(&shared), request.clone()).await?;
         request.after = page
             .transactions
             .last()
             .map(|last| last.transactional_id.clone());
-        let rights = Rights::of(&shared, &origin, "ListTransactions");
+        let permissions = Permissions::of(&shared, &origin, "ListTransactions");
         page.transactions.retain(|one| {
             let id = (
                 m::ResourceKind::TransactionalId,
                 one.transactional_id.as_str(),
             );
-            origin.link.is_some() || rights.may(m::AclOperation::Describe, id)
+            origin.link.is_some() || permissions.may(m::AclOperation::Describe, id)
         });
         if !page.has_more || !page.transactions.is_empty() {
             return Ok(page);
@@ -285,7 +285,7 @@ pub(super) fn not_begun(
 pub(super) async fn list(
     shared: Arc<Shared>,
     request: m::ListTransactionsRequest,
-) -> Result<m::ListTransactionsResponse, Refusal> {
+) -> Result<m::ListTransactionsResponse, ApiError> {
     let now = Now::of(&shared);
     let open_since = request.open_ms_min.map(|open_ms| {
         let open_ms = i64::try_from(open_ms).unwrap_or(i64::MAX);
@@ -321,7 +321,7 @@ pub(super) async fn list(
             }
             Some(Ok(other)) => return Err(unexpected(&other)),
             // Another broker is loading them, or they cannot be read now. The others are listed.
-            Some(Err(Refusal {
+            Some(Err(ApiError {
                 code:
                     ErrorCode::CoordinatorLoading
                     | ErrorCode::NotCoordinator
@@ -329,7 +329,7 @@ pub(super) async fn list(
                 ..
             }))
             | None => unavailable += 1,
-            Some(Err(refusal)) => return Err(refusal),
+            Some(Err(error)) => return Err(error),
         }
         listed.sort_unstable_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
         listed.truncate(LISTED_MAX + 1);

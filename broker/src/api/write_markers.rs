@@ -10,21 +10,23 @@ use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
 use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordinator::shard::host::{Accepted, Outcome, not_coordinator};
-use highwater_coordinator::transactions::markers::write::{self as markers, MarkerWrite, Place};
+use highwater_coordinator::transactions::markers::write::{
+    self as markers, MarkerWrite, ResultIndex,
+};
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Timestamp};
 use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
 use highwater_protocol::transaction_record::TransactionVersion;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
+use crate::service::api_error;
 use crate::service::coordinators::{check_not_internal, unexpected};
 use crate::service::decisions::{Now, ask};
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 
@@ -78,8 +80,8 @@ pub(crate) fn write(
     let shared = Arc::clone(shared);
     async move {
         let deadline = Instant::now() + timeout;
-        for (place, refusal) in not_committed(&shared.cluster, waits, of_groups, deadline).await {
-            markers::fail(&mut response, place, refusal);
+        for (place, error) in not_committed(&shared.cluster, waits, of_groups, deadline).await {
+            markers::fail(&mut response, place, error);
         }
         if !shared.cluster.lease.is_valid() {
             let over = AckError::LeaseExpired.into();
@@ -92,10 +94,10 @@ pub(crate) fn write(
 /// Waits for the commits of markers until the deadline, or until [`COMMIT_TIMEOUT`] after the first. Returns what has failed.
 async fn not_committed(
     cluster: &Cluster,
-    waits: Vec<Wait<Place>>,
-    of_groups: Vec<(Place, Accepted<Groups>)>,
+    waits: Vec<Wait<ResultIndex>>,
+    of_groups: Vec<(ResultIndex, Accepted<Groups>)>,
     mut deadline: Instant,
-) -> Vec<(Place, Refusal)> {
+) -> Vec<(ResultIndex, ApiError)> {
     let mut open = BTreeSet::new();
     let mut commits = FuturesUnordered::new();
     for wait in waits {
@@ -132,8 +134,8 @@ fn append(
     marker: &Marker,
     version: TransactionVersion,
     (decided, now): (Timestamp, Timestamp),
-    place: Place,
-) -> Result<Wait<Place>, Refusal> {
+    place: ResultIndex,
+) -> Result<Wait<ResultIndex>, ApiError> {
     let partition = shared.replicas.leader(key, epoch)?;
     check_not_internal(partition.topic())?;
     // A marker would take an offset that belongs to a record of the backup, or of the mirror's source.
@@ -141,7 +143,7 @@ fn append(
     partition.check_not_mirror()?;
     if !shared.cluster.lease.is_valid() {
         let message = "this broker's lease has expired";
-        return Err(refusal(ErrorCode::NotLeader, message));
+        return Err(api_error(ErrorCode::NotLeader, message));
     }
     match partition.append_marker_in(epoch, marker, version, decided, now) {
         Ok(appended) => Ok(Wait {
@@ -150,23 +152,23 @@ fn append(
             when: appended.ack,
             place,
         }),
-        Err(error) => Err(refusal(error.code(), error.to_string())),
+        Err(error) => Err(api_error(error.code(), error.to_string())),
     }
 }
 
-fn refused(outcome: Outcome<Groups>) -> Option<Refusal> {
+fn refused(outcome: Outcome<Groups>) -> Option<ApiError> {
     match outcome {
         Ok(GroupReply::EndTransaction) => None,
-        Ok(GroupReply::Refused(refusal)) => Some(Refusal {
-            code: refusal.code,
-            message: refusal.message,
+        Ok(GroupReply::Refused(error)) => Some(ApiError {
+            code: error.code,
+            message: error.message,
         }),
         Ok(other) => Some(unexpected(&other)),
-        Err(refusal) => Some(refusal),
+        Err(error) => Some(error),
     }
 }
 
-fn not_in_time() -> Refusal {
+fn not_in_time() -> ApiError {
     let message = "the marker was not committed in time";
-    refusal(ErrorCode::RequestTimedOut, message)
+    api_error(ErrorCode::RequestTimedOut, message)
 }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use highwater_config::{AuditConfig, BrokerConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde::Serialize;
 
@@ -253,11 +253,11 @@ impl Audit {
     }
 
     /// With `audit.required`, refuses a change while lines cannot be written.
-    pub(crate) fn check_writable(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_writable(&self) -> Result<(), ApiError> {
         let backlog = self.mailbox.backlog.lock();
         let is_stuck = backlog.is_failing || backlog.changes.len() > QUEUED_BYTES_MAX;
         if is_stuck && self.config.is_required == Switch::On {
-            return Err(Refusal {
+            return Err(ApiError {
                 code: ErrorCode::Busy,
                 message: "the audit log cannot be written, and audit.required is on; see the broker's log".to_owned(),
             });
@@ -377,9 +377,9 @@ mod tests {
     #[test]
     fn identical_denials_are_aggregated_into_one_audit_entry_per_minute() {
         let (mut backlog, start) = (Backlog::default(), Instant::now());
-        backlog.count(refusal(0), 0);
+        backlog.count(api_error(0), 0);
         assert_eq!(counts(&mut backlog, start), [1]);
-        (0..500).for_each(|_| assert!(backlog.count(refusal(0), 0)));
+        (0..500).for_each(|_| assert!(backlog.count(api_error(0), 0)));
         assert!(counts(&mut backlog, start + WINDOW / 2).is_empty());
         assert_eq!(counts(&mut backlog, start + WINDOW), [500]);
         assert!(counts(&mut backlog, start + WINDOW * 2).is_empty());
@@ -389,7 +389,7 @@ mod tests {
     #[test]
     fn the_audit_backlog_stays_bounded_under_a_flood_of_distinct_denials() {
         let mut backlog = Backlog::default();
-        (0..3 * COUNTED_MAX).for_each(|topic| assert!(backlog.count(refusal(topic), 0)));
+        (0..3 * COUNTED_MAX).for_each(|topic| assert!(backlog.count(api_error(topic), 0)));
         let written = counts(&mut backlog, Instant::now());
         assert_eq!(written.len(), COUNTED_MAX / 2 + 1);
         assert_eq!(written.iter().sum::<u64>(), 3 * COUNTED_MAX as u64);

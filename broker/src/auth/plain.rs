@@ -39,7 +39,9 @@ struct Right {
 }
 
 /// The right to derive keys.
-pub(crate) struct Turn(#[expect(dead_code, reason = "it is held")] Option<OwnedSemaphorePermit>);
+pub(crate) struct DerivationPermit(
+    #[expect(dead_code, reason = "it is held")] Option<OwnedSemaphorePermit>,
+);
 
 impl PlainPasswords {
     pub(crate) fn new() -> Self {
@@ -66,15 +68,15 @@ impl PlainPasswords {
     }
 
     /// Waits until keys may be derived.
-    pub(crate) async fn turn(&self) -> Turn {
+    pub(crate) async fn turn(&self) -> DerivationPermit {
         // The semaphore is never closed.
-        Turn(Arc::clone(&self.turns).acquire_owned().await.ok())
+        DerivationPermit(Arc::clone(&self.turns).acquire_owned().await.ok())
     }
 
     /// Whether the password fits the keys.
     pub(crate) async fn derive(
         &self,
-        turn: Turn,
+        turn: DerivationPermit,
         user: &str,
         keys: &PasswordKeys,
         password: Secret,

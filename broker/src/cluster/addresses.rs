@@ -34,11 +34,11 @@ pub(crate) struct Addresses {
 #[derive(Debug, Default)]
 struct Known {
     /// Addresses from the metadata: the listeners for clients, and those for brokers.
-    registered: BTreeMap<NodeId, Place>,
+    registered: BTreeMap<NodeId, NodeAddress>,
     for_brokers: BTreeMap<NodeId, String>,
     /// Addresses at which nodes have responded, with the broker epoch that was registered at that
     /// time.
-    found: BTreeMap<NodeId, Place>,
+    found: BTreeMap<NodeId, NodeAddress>,
     /// The controller, according to a seed.
     controller: Option<NodeId>,
     /// A seed says that the controller has this broker's node id.
@@ -50,7 +50,7 @@ struct Known {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct NodeAddress {
     epoch: Option<BrokerEpoch>,
     address: String,
 }
@@ -158,7 +158,7 @@ impl Addresses {
         let places = applied.image.brokers().map(|(node, broker)| {
             let (epoch, listener) = (broker.epoch(), broker.for_clients());
             let address = address(&listener.host, listener.port);
-            (node, Place { epoch, address })
+            (node, NodeAddress { epoch, address })
         });
         let now: BTreeMap<_, _> = places.collect();
         if self.known.read().registered != now {
@@ -188,7 +188,7 @@ impl Addresses {
         // A node's own response takes precedence over the reports of others.
         for (node, address) in controllers.into_iter().chain(themselves) {
             let epoch = known.epoch(node);
-            known.found.insert(node, Place { epoch, address });
+            known.found.insert(node, NodeAddress { epoch, address });
         }
     }
 }
@@ -225,11 +225,11 @@ mod tests {
         }
     }
 
-    fn registered(places: &[(u32, u64, &str)]) -> BTreeMap<NodeId, Place> {
+    fn registered(places: &[(u32, u64, &str)]) -> BTreeMap<NodeId, NodeAddress> {
         let place = |(node, epoch, address): &(u32, u64, &str)| {
             let epoch = Some(BrokerEpoch::new(*epoch));
             let address = (*address).to_owned();
-            (NodeId::new(*node), Place { epoch, address })
+            (NodeId::new(*node), NodeAddress { epoch, address })
         };
         places.iter().map(place).collect()
     }

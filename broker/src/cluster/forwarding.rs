@@ -43,7 +43,7 @@ pub(crate) const fn is_wrapped(api: Api) -> bool {
     )
 }
 
-/// Sends a request to a node. If it has an origin, the node applies the rights of that caller.
+/// Sends a request to a node. If it has an origin, the node applies the permissions of that caller.
 pub(crate) async fn forward<R: Request + Sync>(
     peers: &Peers,
     node: NodeId,

@@ -206,8 +206,8 @@ impl Lease {
     /// The broker may have been fenced and unfenced in the meantime. So the caller must check its leader epochs afterwards,
     /// and must not answer with what it has read before.
     pub(crate) async fn regained(&self, deadline: Instant) -> bool {
-        let patience = Duration::from_millis(self.timeout_ms.unwrap_or(0) / 3);
-        let until = deadline.min(Instant::now() + patience);
+        let time_limit = Duration::from_millis(self.timeout_ms.unwrap_or(0) / 3);
+        let until = deadline.min(Instant::now() + time_limit);
         loop {
             // Before the check, so that no change is missed.
             let changed = self.changed.notified();

@@ -48,13 +48,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The connection to a node that a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Lane {
+enum ConnectionKind {
     Control,
     Records,
     Markers,
 }
 
-impl Lane {
+impl ConnectionKind {
     const fn of(api: Api) -> Self {
         match api {
             Api::Fetch | Api::Produce => Self::Records,
@@ -70,7 +70,7 @@ pub(crate) struct Peers {
     dialing: Dialing,
     addresses: AddressBook,
     runtime: Handle,
-    links: Mutex<HashMap<(NodeId, Lane), Link>>,
+    links: Mutex<HashMap<(NodeId, ConnectionKind), Link>>,
 }
 
 impl fmt::Debug for Peers {
@@ -209,11 +209,11 @@ impl Peers {
         api: Api,
         timeout: Duration,
     ) -> Result<Arc<Opened>, RequestError> {
-        let (lane, deadline) = (Lane::of(api), Instant::now() + timeout);
+        let (connection_kind, deadline) = (ConnectionKind::of(api), Instant::now() + timeout);
         loop {
             let address =
                 (self.addresses)(node).ok_or(ConnectError::UnknownBroker { node_id: node })?;
-            match self.next(node, lane, &address) {
+            match self.next(node, connection_kind, &address) {
                 Next::Ready(opened) => return Ok(opened),
                 Next::Fail(error) => return Err(error),
                 Next::Wait(mut attempt) => {
@@ -239,9 +239,9 @@ impl Peers {
         }
     }
 
-    fn next(&self, node: NodeId, lane: Lane, address: &str) -> Next {
+    fn next(&self, node: NodeId, connection_kind: ConnectionKind, address: &str) -> Next {
         let mut links = self.links.lock();
-        let link = links.entry((node, lane)).or_insert(Link::Idle);
+        let link = links.entry((node, connection_kind)).or_insert(Link::Idle);
         link.settle();
         let failures = match link {
             Link::Up(opened, since, at) if at == address && self.dialing.trusts(opened) => {

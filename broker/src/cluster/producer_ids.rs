@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::ProducerId;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ pub(crate) struct ProducerIdBlock {
 
 /// Requests a block. The future must complete within a limited time.
 pub(crate) type BlockSource =
-    Box<dyn Fn() -> BoxFuture<'static, Result<ProducerIdBlock, Refusal>> + Send + Sync>;
+    Box<dyn Fn() -> BoxFuture<'static, Result<ProducerIdBlock, ApiError>> + Send + Sync>;
 
 /// A broker that coordinates transactions requests the next block when fewer ids than this are left.
 const LEFT_MIN: u64 = 100;
@@ -67,7 +67,7 @@ impl ProducerIds {
     }
 
     /// Returns the next id. All callers wait for the same pending block.
-    pub(crate) async fn next(&self) -> Result<ProducerId, Refusal> {
+    pub(crate) async fn next(&self) -> Result<ProducerId, ApiError> {
         loop {
             if let Some(id) = self.take() {
                 return Ok(id);
@@ -94,8 +94,8 @@ impl ProducerIds {
     pub(crate) async fn keep_some(&self) {
         loop {
             self.few_left.notified().await;
-            while let Err(refusal) = self.request(LEFT_MIN).await {
-                debug!(code = %refusal.code, message = refusal.message, "no producer ids for transactions; trying again");
+            while let Err(error) = self.request(LEFT_MIN).await {
+                debug!(code = %error.code, message = error.message, "no producer ids for transactions; trying again");
                 sleep(RETRY_AFTER).await;
             }
         }
@@ -118,7 +118,7 @@ impl ProducerIds {
     }
 
     /// Requests a block, unless this many ids are left.
-    async fn request(&self, enough: u64) -> Result<(), Refusal> {
+    async fn request(&self, enough: u64) -> Result<(), ApiError> {
         let _requesting = self.requesting.lock().await;
         if self.count() < enough {
             let block = ids((self.source)().await?)?;
@@ -128,11 +128,11 @@ impl ProducerIds {
     }
 }
 
-fn ids(block: ProducerIdBlock) -> Result<Range<u64>, Refusal> {
+fn ids(block: ProducerIdBlock) -> Result<Range<u64>, ApiError> {
     let first = block.first.get();
     match first.checked_add(block.count.into()) {
         Some(end) if first < end && i64::try_from(end).is_ok() => Ok(first..end),
-        _ => Err(Refusal {
+        _ => Err(ApiError {
             code: ErrorCode::Internal,
             message: format!("there is no producer id in {block:?}"),
         }),
@@ -156,7 +156,7 @@ mod tests {
                 tokio::task::yield_now().await;
                 if call == fail_at {
                     let (code, message) = (ErrorCode::Busy, "not now".to_owned());
-                    return Err(Refusal { code, message });
+                    return Err(ApiError { code, message });
                 }
                 let first = ProducerId::new(call * 100);
                 Ok(ProducerIdBlock { first, count })

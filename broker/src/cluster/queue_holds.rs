@@ -8,7 +8,7 @@ use highwater_coordinator::queues::Holds;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::messages::{CoordinatorKind, QueueHold, QueueHoldsRequest};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::peers::Peers;
 
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// One coordinator has not answered. The code is `Unsupported` if its build is too old.
-pub(crate) async fn gather(peers: &Peers, image: &ClusterImage) -> Result<Holds, Refusal> {
+pub(crate) async fn gather(peers: &Peers, image: &ClusterImage) -> Result<Holds, ApiError> {
     let mut asking = Vec::new();
     if let Some(topic) = image.topic(CoordinatorKind::Group.topic()) {
         for (partition, index) in topic.partitions.iter().zip(0..) {
@@ -33,11 +33,11 @@ async fn ask(
     peers: &Peers,
     leader: Option<NodeId>,
     shard: PartitionId,
-) -> Result<Vec<QueueHold>, Refusal> {
+) -> Result<Vec<QueueHold>, ApiError> {
     let failed = |code, reason: &str| {
         let message =
             format!("the coordinator of __offsets/{shard} has not listed its queues: {reason}");
-        Refusal { code, message }
+        ApiError { code, message }
     };
     let Some(leader) = leader else {
         return Err(failed(

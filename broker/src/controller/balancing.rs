@@ -8,7 +8,7 @@ use highwater_protocol::messages::BalanceResponse;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::upkeep::log;
+use super::periodic_work::log;
 use super::{ChangeError, Controller, now_ms, policy_settings, when_free};
 use crate::resources::spawn;
 
@@ -70,7 +70,7 @@ impl Controller {
         if !plan.moves.is_empty() {
             info!(moves = plan.moves.len(), "balancing on request");
             when_free(&self.policy, |policy| policy.run_balancing(plan)).await;
-            self.upkeep_soon();
+            self.periodic_work_soon();
         }
         Ok(response)
     }
@@ -91,7 +91,7 @@ impl Controller {
         };
         if let Some(event) = when_free(&self.policy, |policy| policy.begin_shares(shares)).await {
             log(&event);
-            self.upkeep_soon();
+            self.periodic_work_soon();
         }
     }
 }

@@ -15,10 +15,12 @@ use highwater_protocol::messages::{
     RegisterBrokerResponse, RemoveNodeRequest, ReportDeathRequest, SessionEnd,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tracing::{info, warn};
 
-use super::{ChangeError, Controller, now_ms, or_not_controller, refusal, upkeep, when_free};
+use super::{
+    ChangeError, Controller, api_error, now_ms, or_not_controller, periodic_work, when_free,
+};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl Controller {
@@ -36,14 +38,14 @@ impl Controller {
 
     /// Refuses the first registration of a node as long as the leader of the quorum has not seen it store any
     /// metadata: it may not exist.
-    fn check_newcomer(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_newcomer(&self, node: NodeId) -> Result<(), ApiError> {
         let image = self.image();
         let is_newcomer = decide::newcomers(&image).any(|newcomer| newcomer == node);
         if is_newcomer && self.quorum.stored_index(node) == 0 {
             let message = format!(
                 "node {node} has not stored the metadata of the cluster yet; it will try again"
             );
-            return Err(refusal(ErrorCode::Busy, message));
+            return Err(api_error(ErrorCode::Busy, message));
         }
         Ok(())
     }
@@ -103,7 +105,7 @@ impl ControllerRequest for JoinClusterRequest {
         let joined = join.await?;
         let image = controller.image();
         if let Some(at) = image.broker(joined.node_id).map(BrokerImage::for_clients) {
-            // If this fails, upkeep tries again: every node of the cluster is a learner of the metadata log.
+            // If this fails, periodic work tries again: every node of the cluster is a learner of the metadata log.
             let quorum = &controller.quorum;
             if let Err(error) = quorum.add_learner(joined.node_id, &at.host, at.port).await {
                 warn!(node = %joined.node_id, %error, "a new node does not learn the metadata log yet");
@@ -138,10 +140,10 @@ impl ControllerRequest for RegisterBrokerRequest {
         let broker_epoch = match registered {
             decide::Registered::As(epoch) => epoch,
             decide::Registered::Deferred => {
-                controller.upkeep_soon();
+                controller.periodic_work_soon();
                 let message = "other brokers may have failed at the same time, and the controller waits for them for at \
                                most a broker session";
-                return Err(refusal(ErrorCode::Busy, message));
+                return Err(api_error(ErrorCode::Busy, message));
             }
             decide::Registered::Outdated { by } => {
                 info!(node = %self.node_id, start = %self.start, registered = %by, "a registration of an earlier start, or from a copied directory, was refused");
@@ -194,7 +196,7 @@ fn log_fenced(restarted: NodeId, fenced: &[(NodeId, BrokerEpoch)]) {
         if node == restarted {
             info!(%node, %epoch, "broker fenced: it was started again");
         } else {
-            upkeep::log(&Event::Fenced { node });
+            periodic_work::log(&Event::Fenced { node });
         }
     }
 }
@@ -218,8 +220,8 @@ impl ControllerRequest for ReportDeathRequest {
         let ((response, fenced), _) = change.await?;
         log_fenced(self.node_id, &fenced);
         if response.is_registered {
-            // The upkeep completes a fencing that was deferred.
-            controller.upkeep_soon();
+            // The periodic work completes a fencing that was deferred.
+            controller.periodic_work_soon();
         }
         Ok(response)
     }
@@ -238,11 +240,13 @@ pub(super) async fn answer_heartbeat(
     request.metadata_index = request.metadata_index.min(stored);
     // The answer renews a lease, so it must not come from a controller that was replaced without knowing
     // it.
-    let patience_ms = controller.policy.try_lock().map_or(0, |mut policy| {
-        controller.ask(&mut policy, |policy, now| policy.patience_ms(now, &request))
+    let time_limit_ms = controller.policy.try_lock().map_or(0, |mut policy| {
+        controller.ask(&mut policy, |policy, now| {
+            policy.time_limit_ms(now, &request)
+        })
     });
-    let patience = Duration::from_millis(patience_ms);
-    or_not_controller(controller.quorum.confirm_leadership(patience).await)?;
+    let time_limit = Duration::from_millis(time_limit_ms);
+    or_not_controller(controller.quorum.confirm_leadership(time_limit).await)?;
     if let Some(answer) = controller.hear(&request).await? {
         return Ok(answer);
     }
@@ -266,7 +270,7 @@ impl ControllerRequest for DrainNodeRequest {
         let change = controller.change_image(move |image| decide::drain_node(image, &request));
         let response = change.await?;
         info!(node = %self.node_id, drain = self.drain, replicas = response.replicas_left, "draining changed");
-        controller.upkeep_soon();
+        controller.periodic_work_soon();
         Ok(response)
     }
 }

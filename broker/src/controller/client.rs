@@ -16,7 +16,7 @@ use highwater_protocol::api::{Api, AskedBy, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_transport::RequestError;
 use tokio::time::Instant;
 
@@ -24,7 +24,7 @@ use crate::auth::caller::{Caller, Origin};
 use crate::cluster::addresses::Addresses;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::peers::Peers;
-use crate::controller::{Controller, refusal};
+use crate::controller::{Controller, api_error};
 use crate::resources::spawn::{Erased, erase, restore};
 
 /// Pause between two attempts.
@@ -41,7 +41,7 @@ const LAST_ANSWER_WAIT: Duration = Duration::from_secs(2);
 pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
 
 /// The response to a request of this type, or its refusal.
-pub(crate) type Outcome<R> = Result<<R as Request>::Response, Refusal>;
+pub(crate) type Outcome<R> = Result<<R as Request>::Response, ApiError>;
 
 /// A request that only the active controller answers.
 pub(crate) trait ControllerRequest:
@@ -74,10 +74,10 @@ pub(crate) trait ControllerRequest:
 }
 
 /// A [`ControllerRequest`] without its type, so that the search for the controller is compiled once.
-trait Errand: Sync {
+trait PendingRpc: Sync {
     fn api(&self) -> Api;
 
-    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>>;
+    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, ApiError>>;
 
     /// With an origin, the request is wrapped.
     fn send<'a>(
@@ -89,12 +89,12 @@ trait Errand: Sync {
     ) -> BoxFuture<'a, Result<Erased, RequestError>>;
 }
 
-impl<R: ControllerRequest> Errand for R {
+impl<R: ControllerRequest> PendingRpc for R {
     fn api(&self) -> Api {
         R::API
     }
 
-    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>> {
+    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, ApiError>> {
         let work = self.clone().carry_out(controller);
         Box::pin(async move { work.await.map(erase) })
     }
@@ -146,9 +146,9 @@ impl ControllerClient {
     async fn deliver(
         &self,
         origin: Option<&Origin>,
-        request: &dyn Errand,
+        request: &dyn PendingRpc,
         timeout: Duration,
-    ) -> Result<Erased, Refusal> {
+    ) -> Result<Erased, ApiError> {
         let deadline = Instant::now() + timeout;
         let api = request.api();
         // With raised time-outs, a controller that was found in time gets longer to answer. The limit of a heartbeat follows the
@@ -162,7 +162,7 @@ impl ControllerClient {
                 .saturating_sub(timeout),
         };
         let is_change = api.asked_by() == AskedBy::Clients && api.repeat() == Repeat::Harmless;
-        let mut last: Option<Refusal> = None;
+        let mut last: Option<ApiError> = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -180,7 +180,7 @@ impl ControllerClient {
                 Attempt::Done(outcome) => return outcome,
                 // `NotController` would tell the client that nothing was changed.
                 Attempt::Again(_) if is_in_doubt => {}
-                Attempt::Again(refusal) => last = Some(refusal),
+                Attempt::Again(error) => last = Some(error),
             }
             tokio::time::sleep(RETRY_PAUSE.min(left)).await;
         }
@@ -194,7 +194,7 @@ impl ControllerClient {
     async fn attempt(
         &self,
         origin: Option<&Origin>,
-        request: &dyn Errand,
+        request: &dyn PendingRpc,
         left: Duration,
     ) -> Attempt {
         let (api, me) = (request.api(), self.controller.me);
@@ -232,7 +232,7 @@ impl ControllerClient {
                 // A joining broker asks again by itself, and tells its operator what it waits for.
                 let is_busy = code == ErrorCode::Busy && api != Api::JoinCluster;
                 let is_passing = may_go_elsewhere(api, code) || is_busy;
-                Attempt::failed(Refusal { code, message }, is_passing)
+                Attempt::failed(ApiError { code, message }, is_passing)
             }
             Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
             Err(error) => Attempt::failed(in_doubt(&error.to_string()), may_repeat(api)),
@@ -254,7 +254,7 @@ impl ControllerClient {
         &self,
         node: NodeId,
         origin: Option<&Origin>,
-        request: &dyn Errand,
+        request: &dyn PendingRpc,
         timeout: Duration,
     ) -> Result<Erased, RequestError> {
         let (api, peers) = (request.api(), &self.controller.peers);
@@ -298,24 +298,24 @@ fn may_go_elsewhere(api: Api, code: ErrorCode) -> bool {
 }
 
 enum Attempt {
-    Done(Result<Erased, Refusal>),
-    Again(Refusal),
+    Done(Result<Erased, ApiError>),
+    Again(ApiError),
 }
 
 impl Attempt {
-    fn failed(refusal: Refusal, may_try_again: bool) -> Self {
+    fn failed(error: ApiError, may_try_again: bool) -> Self {
         match may_try_again {
-            true => Self::Again(refusal),
-            false => Self::Done(Err(refusal)),
+            true => Self::Again(error),
+            false => Self::Done(Err(error)),
         }
     }
 }
 
-fn nobody(message: &str) -> Refusal {
-    refusal(ErrorCode::NotController, message)
+fn nobody(message: &str) -> ApiError {
+    api_error(ErrorCode::NotController, message)
 }
 
-fn in_doubt(message: &str) -> Refusal {
+fn in_doubt(message: &str) -> ApiError {
     let message = format!("{message}; the change may have been made all the same");
-    refusal(ErrorCode::RequestTimedOut, message)
+    api_error(ErrorCode::RequestTimedOut, message)
 }

@@ -1,6 +1,6 @@
 //! Elects the leaders of partitions with an empty ISR: asks their candidates for their logs, and lets
 //! `broker/cluster/src/controller/active/comparisons.rs` decide. A task of its own, because a broker that does not answer
-//! must not hold up the upkeep.
+//! must not hold up the periodic work.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The credentials and rights with which a client's request was admitted.
+//! The credentials and permissions with which a client's request was admitted.
 //!
 //! A request can wait long for its turn. Without a second check in that turn, an attacker who keeps requests in flight could undo
 //! the reset of a stolen password, the deletion of its user, or the removal of a rule.
@@ -66,7 +66,7 @@ impl Mandate {
         }
     }
 
-    /// Refuses a decision if the client has lost its credentials or its rights. Called in the turn, with its image.
+    /// Refuses a decision if the client has lost its credentials or its permissions. Called in the turn, with its image.
     pub(super) fn check(&self, image: &ClusterImage) -> Result<(), ChangeError> {
         let has_lapsed = self.caller.is_outdated(image)
             || self.was_administrator && !self.caller.is_administrator(image);

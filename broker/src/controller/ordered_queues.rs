@@ -15,7 +15,7 @@ use super::{ChangeError, Controller};
 use crate::cluster::queue_holds::gather;
 
 /// A coordinator that moves or loads is asked again for this time.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIME_LIMIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Controller {
@@ -41,13 +41,13 @@ impl Controller {
         {
             return Ok(());
         }
-        let deadline = Instant::now() + self.peers.stretched(PATIENCE);
+        let deadline = Instant::now() + self.peers.stretched(TIME_LIMIT);
         let holds = loop {
             match gather(&self.peers, &self.image()).await {
                 Ok(holds) => break holds,
-                Err(refusal) if refusal.code == ErrorCode::Unsupported => return Ok(()),
+                Err(error) if error.code == ErrorCode::Unsupported => return Ok(()),
                 Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
-                Err(refusal) => return Err(ChangeError::QueuesUnknown(refusal.message)),
+                Err(error) => return Err(ChangeError::QueuesUnknown(error.message)),
             }
         };
         for hold in holds.of(&topic.name).iter().filter(|hold| hold.is_ordered) {

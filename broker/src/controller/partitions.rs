@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
-use super::{ChangeError, Controller, refusal, when_free};
+use super::{ChangeError, Controller, api_error, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 /// How long an unclean election waits for empty logs in place of lost ones, and how often it looks for them.
@@ -32,9 +32,9 @@ impl ControllerRequest for AlterPartitionRequest {
         let was_copying = moves_in_flight(&controller.image()) > 0;
         let change = controller.change_image(move |image| decide::alter_partition(image, &self));
         let response = change.await?;
-        // A round of upkeep may visit all partitions, so only the last move of a wave starts one.
+        // A round of periodic work may visit all partitions, so only the last move of a wave starts one.
         if was_copying && moves_in_flight(&controller.image()) == 0 {
-            controller.upkeep_soon();
+            controller.periodic_work_soon();
         }
         Ok(response)
     }
@@ -100,7 +100,7 @@ impl ControllerRequest for ElectLeadersRequest {
         };
         if self.kind == ElectionKind::Node && self.node_id.is_none() {
             let message = "the request does not say which node to elect";
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(api_error(ErrorCode::InvalidRequest, message));
         }
         let (request, before) = (self.clone(), controller.image());
         let change = controller.change_image(move |image| {

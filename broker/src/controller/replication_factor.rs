@@ -23,8 +23,8 @@ impl Controller {
     /// Waits for a heartbeat of every active broker, and returns those that have sent none. A broker that has just failed
     /// counts as in sync until its session ends; its replica must not be kept in place of a live one.
     async fn silent_brokers(&self) -> Vec<NodeId> {
-        let patience = (3 * self.settings.cluster.heartbeat_interval).min(HEARTBEATS_WAIT_MAX);
-        let (since_ms, deadline) = (now_ms(), Instant::now() + patience);
+        let time_limit = (3 * self.settings.cluster.heartbeat_interval).min(HEARTBEATS_WAIT_MAX);
+        let (since_ms, deadline) = (now_ms(), Instant::now() + time_limit);
         loop {
             let silent = self
                 .ask_policy(|policy, now| policy.registry().silent_since(now.image, since_ms))
@@ -81,7 +81,7 @@ impl ControllerRequest for SetReplicasRequest {
         if !self.validate_only {
             let (topic, before, replicas) = (&self.topic, set.before, self.replicas);
             info!(topic, before, replicas, "replication factor set");
-            controller.upkeep_soon();
+            controller.periodic_work_soon();
         }
         Ok(SetReplicasResponse {
             error: ErrorCode::None,

@@ -1,5 +1,5 @@
 //! Fences silent brokers before their sessions end: asks their witnesses, and lets
-//! `broker/cluster/src/controller/active/silence.rs` decide. A task of its own, because the upkeep may wait long for a
+//! `broker/cluster/src/controller/active/silence.rs` decide. A task of its own, because the periodic work may wait long for a
 //! change of the voters.
 
 use std::sync::Arc;

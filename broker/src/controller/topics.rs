@@ -17,8 +17,8 @@ use highwater_protocol::messages::{
     DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, RecoverTopicRequest,
     RecoverTopicResponse, TopicResult,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::record_protection::{PINNED, guard_changes, guard_new};
-use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
 use highwater_security::random;
 use tracing::info;
@@ -272,7 +272,7 @@ pub(super) fn known<'a>(
 fn or_elsewhere<T>(
     outcome: Result<T, ChangeError>,
     is_first: bool,
-) -> Result<Result<T, ChangeError>, Refusal> {
+) -> Result<Result<T, ChangeError>, ApiError> {
     match outcome {
         Err(error @ ChangeError::NotController) if is_first => Err(error.into()),
         outcome => Ok(outcome),
@@ -281,13 +281,13 @@ fn or_elsewhere<T>(
 
 /// Refuses a request that changes a topic twice. The second entry would be checked against the result of the first, so that one
 /// request could lift a protection and make use of that.
-fn check_named_once<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_named_once<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
     let mut seen = HashSet::new();
     let Some(name) = names.find(|name| !seen.insert(*name)) else {
         return Ok(());
     };
     let name = &name[..name.floor_char_boundary(255)];
-    Err(Refusal {
+    Err(ApiError {
         code: ErrorCode::InvalidRequest,
         message: format!("the request names the topic {name:?} more than once"),
     })

@@ -21,7 +21,7 @@ use highwater_protocol::messages::{
 };
 
 use super::{Call, Translate};
-use crate::access::{Resource, Rights};
+use crate::access::{Permissions, Resource};
 use crate::api::Answer;
 
 /// Kafka's name of the cluster in rules.
@@ -119,12 +119,12 @@ const fn operations_on(kind: ResourceKind) -> &'static [AclOperation] {
 
 /// What the caller may do with a resource, as a bit at each operation's number; nothing if it may not describe the resource.
 /// The caller attempts none of them, so a missing right is neither counted nor logged.
-pub(super) fn authorized_operations(rights: &Rights<'_>, resource: Resource<'_>) -> i32 {
-    if !rights.may(AclOperation::Describe, resource) {
+pub(super) fn authorized_operations(permissions: &Permissions<'_>, resource: Resource<'_>) -> i32 {
+    if !permissions.may(AclOperation::Describe, resource) {
         return 0;
     }
     let operations = operations_on(resource.0).iter().copied();
-    let allowed = operations.filter(|operation| rights.may(*operation, resource));
+    let allowed = operations.filter(|operation| permissions.may(*operation, resource));
     allowed.fold(0, |bits, operation| bits | (1_i32 << operation.number()))
 }
 
@@ -227,9 +227,9 @@ impl Translate for DescribeAclsRequest {
                     resources: by_resource(listed.acls),
                     ..DescribeAclsResponse::default()
                 },
-                Err(refusal) => DescribeAclsResponse {
-                    error_code: to.code::<Self>(refusal.code),
-                    error_message: Some(refusal.message),
+                Err(error) => DescribeAclsResponse {
+                    error_code: to.code::<Self>(error.code),
+                    error_message: Some(error.message),
                     ..DescribeAclsResponse::default()
                 },
             },
@@ -282,9 +282,7 @@ impl Translate for CreateAclsRequest {
         call.translated::<Self, _>(m::CreateAclsRequest { acls }, move |result| {
             let results = wanted.into_iter().map(|wanted| {
                 let (error_code, error_message) = match (&result, wanted) {
-                    (Err(refusal), _) => {
-                        (to.code::<Self>(refusal.code), Some(refusal.message.clone()))
-                    }
+                    (Err(error), _) => (to.code::<Self>(error.code), Some(error.message.clone())),
                     (Ok(_), Err(message)) => (INVALID_REQUEST, Some(message)),
                     (Ok(_), Ok(_)) => (NONE, None),
                 };
@@ -340,10 +338,10 @@ impl Translate for DeleteAclsRequest {
                     });
                     results.collect()
                 }
-                Err(refusal) => {
+                Err(error) => {
                     let failed = DeleteAclsFilterResult {
-                        error_code: to.code::<Self>(refusal.code),
-                        error_message: Some(refusal.message),
+                        error_code: to.code::<Self>(error.code),
+                        error_message: Some(error.message),
                         matching_acls: Vec::new(),
                     };
                     vec![failed; count]

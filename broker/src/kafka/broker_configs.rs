@@ -151,8 +151,8 @@ fn node_named(name: &str) -> Result<Option<NodeId>, Refused> {
 }
 
 fn check(handlers: &Handlers, operation: AclOperation) -> Result<(), Refused> {
-    let checked = handlers.rights().check(operation, CLUSTER);
-    checked.map_err(|refusal| (CLUSTER_AUTHORIZATION_FAILED, refusal.message))
+    let checked = handlers.permissions().check(operation, CLUSTER);
+    checked.map_err(|error| (CLUSTER_AUTHORIZATION_FAILED, error.message))
 }
 
 fn synonym(name: &str, value: Option<String>, source: i8) -> DescribeConfigsSynonym {
@@ -376,7 +376,10 @@ fn translate(
     validate_only: bool,
 ) -> Result<AlterThrottlesRequest, Refused> {
     // The translated request is checked again, and recorded as a change then.
-    if !handlers.rights().may(AclOperation::AlterConfigs, CLUSTER) {
+    if !handlers
+        .permissions()
+        .may(AclOperation::AlterConfigs, CLUSTER)
+    {
         check(handlers, AclOperation::AlterConfigs)?;
     }
     let node_id = node_named(broker)?;

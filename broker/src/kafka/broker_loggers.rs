@@ -78,7 +78,7 @@ async fn alter(
     let answer = handlers.ask(request).await;
     answer
         .map(drop)
-        .map_err(|refusal| (INVALID_REQUEST, refusal.message))
+        .map_err(|error| (INVALID_REQUEST, error.message))
 }
 
 fn edit(filter: &mut LogFilter, config: &AlterableConfig) -> Result<(), Refused> {
@@ -101,9 +101,9 @@ fn edit(filter: &mut LogFilter, config: &AlterableConfig) -> Result<(), Refused>
 
 /// Records only a refusal: the translated request is checked again, and recorded as a change then.
 fn check(handlers: &Handlers, operation: AclOperation, broker: &str) -> Result<(), Refused> {
-    if !handlers.rights().may(operation, CLUSTER) {
-        let checked = handlers.rights().check(operation, CLUSTER);
-        checked.map_err(|refusal| (CLUSTER_AUTHORIZATION_FAILED, refusal.message))?;
+    if !handlers.permissions().may(operation, CLUSTER) {
+        let checked = handlers.permissions().check(operation, CLUSTER);
+        checked.map_err(|error| (CLUSTER_AUTHORIZATION_FAILED, error.message))?;
     }
     let own = handlers.shared.cluster.node_id.to_string();
     if broker != own {

@@ -35,14 +35,14 @@ pub(super) struct Endpoint {
 
 /// The way by which a client has reached this broker, and reaches the others.
 #[derive(Debug, Clone)]
-pub(super) struct Entrance {
+pub(super) struct ClientListener {
     /// The address of this broker.
     local: Option<SocketAddr>,
     /// The name of the listener.
     listener: Option<Arc<str>>,
 }
 
-impl Entrance {
+impl ClientListener {
     pub(super) fn of(peer: &Peer, connection: &KafkaConnection) -> Self {
         Self {
             local: peer.local,
@@ -52,24 +52,24 @@ impl Entrance {
 }
 
 /// All active brokers that have the client's listener.
-pub(super) fn endpoints(shared: &Shared, entrance: &Entrance) -> Vec<Endpoint> {
-    endpoints_with_failed(&shared.cluster, entrance, Duration::ZERO)
+pub(super) fn endpoints(shared: &Shared, client_listener: &ClientListener) -> Vec<Endpoint> {
+    endpoints_with_failed(&shared.cluster, client_listener, Duration::ZERO)
 }
 
 /// The same, and the brokers that have failed less than this time ago.
 pub(super) fn endpoints_with_failed(
     cluster: &Cluster,
-    entrance: &Entrance,
+    client_listener: &ClientListener,
     within: Duration,
 ) -> Vec<Endpoint> {
     let has_failed = |node_id| cluster.metadata.has_failed_within(node_id, within);
-    endpoints_with(cluster, entrance, has_failed)
+    endpoints_with(cluster, client_listener, has_failed)
 }
 
 /// The active brokers that have the client's listener, and the other ones that `is_listed` selects.
 fn endpoints_with(
     cluster: &Cluster,
-    entrance: &Entrance,
+    client_listener: &ClientListener,
     is_listed: impl Fn(NodeId) -> bool,
 ) -> Vec<Endpoint> {
     let image = cluster.metadata.image();
@@ -77,11 +77,11 @@ fn endpoints_with(
     let brokers = brokers.filter(|(node_id, broker)| broker.is_active() || is_listed(*node_id));
     let endpoints = brokers.filter_map(|(node_id, broker)| {
         let mut listeners = broker.listeners().iter();
-        let listener =
-            listeners.find(|listener| Some(&*listener.name) == entrance.listener.as_deref())?;
+        let listener = listeners
+            .find(|listener| Some(&*listener.name) == client_listener.listener.as_deref())?;
         Some(Endpoint {
             node_id: node_number(node_id),
-            host: reachable_host(cluster, entrance.local, node_id, &listener.host),
+            host: reachable_host(cluster, client_listener.local, node_id, &listener.host),
             port: listener.port.into(),
             rack: broker.rack().map(str::to_owned),
             is_active: broker.is_active(),
@@ -120,8 +120,8 @@ impl Translate for DescribeClusterRequest {
                 ..DescribeClusterResponse::default()
             });
         }
-        let entrance = call.entrance();
-        let brokers = endpoints_with(&call.shared.cluster, &entrance, |_| {
+        let client_listener = call.client_listener();
+        let brokers = endpoints_with(&call.shared.cluster, &client_listener, |_| {
             self.include_fenced_brokers
         })
         .into_iter();
@@ -139,7 +139,8 @@ impl Translate for DescribeClusterRequest {
             ..DescribeClusterResponse::default()
         };
         if self.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = authorized_operations(&call.rights(), CLUSTER);
+            response.cluster_authorized_operations =
+                authorized_operations(&call.permissions(), CLUSTER);
         }
         call.now::<Self>(&response)
     }

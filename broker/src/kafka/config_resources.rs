@@ -31,7 +31,7 @@ impl Deferred for ListConfigResourcesRequest {
             return response;
         }
         if wanted.contains(&BROKER) {
-            let brokers = endpoints(&handlers.shared, &handlers.entrance).into_iter();
+            let brokers = endpoints(&handlers.shared, &handlers.client_listener).into_iter();
             let brokers = brokers.map(|broker| ConfigResource {
                 resource_name: broker.node_id.to_string(),
                 resource_type: BROKER,
@@ -68,12 +68,12 @@ impl Deferred for ListConfigResourcesRequest {
                 }
             }
         }
-        let rights = handlers.rights();
+        let permissions = handlers.permissions();
         response
             .config_resources
             .retain(|one| match one.resource_type {
-                TOPIC => !rights.is_hidden((ResourceKind::Topic, &one.resource_name)),
-                GROUP => !rights.is_hidden((ResourceKind::Group, &one.resource_name)),
+                TOPIC => !permissions.is_hidden((ResourceKind::Topic, &one.resource_name)),
+                GROUP => !permissions.is_hidden((ResourceKind::Group, &one.resource_name)),
                 _ => true,
             });
         response

@@ -24,7 +24,7 @@ use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
 use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 
 /// Clients of this protocol leave the session timeout to the broker.
@@ -223,7 +223,7 @@ impl Deferred for ConsumerGroupDescribeRequest {
         for ids in all.chunks(PARTS_MAX) {
             let described = if bytes > RESPONSE_BYTES_MAX {
                 let message = "too many groups: send several requests";
-                Err(refusal(ErrorCode::InvalidRequest, message))
+                Err(api_error(ErrorCode::InvalidRequest, message))
             } else {
                 let groups = ids.to_vec();
                 handlers.ask(m::DescribeGroupsRequest { groups }).await
@@ -248,10 +248,10 @@ impl Deferred for ConsumerGroupDescribeRequest {
             }
         }
         if self.include_authorized_operations {
-            let rights = handlers.rights();
+            let permissions = handlers.permissions();
             for group in groups.iter_mut().filter(|group| group.error_code == NONE) {
                 let resource = (m::ResourceKind::Group, group.group_id.as_str());
-                group.authorized_operations = authorized_operations(&rights, resource);
+                group.authorized_operations = authorized_operations(&permissions, resource);
             }
         }
         ConsumerGroupDescribeResponse {

@@ -17,7 +17,7 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId};
 use highwater_protocol::messages as m;
 use highwater_replica::key::Key;
 
-use super::cluster::{Entrance, node_number};
+use super::cluster::{ClientListener, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
 use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time, uuid};
@@ -45,14 +45,14 @@ const TOPIC_IDS_FROM: i16 = 13;
 
 impl Translate for FetchRequest {
     fn answer(self, call: Call<'_>) -> Answer {
-        let (shared, to, entrance) = (call.shared, call.to, call.entrance());
+        let (shared, to, client_listener) = (call.shared, call.to, call.client_listener());
         let (sessions, principal) = (
             &shared.replicas.consumer_sessions,
             &call.peer.caller.principal,
         );
         if self.session_epoch == NO_SESSION {
             sessions.close(self.session_id, principal);
-            return without_session(shared, call.reader(), to, entrance, self)
+            return without_session(shared, call.reader(), to, client_listener, self)
                 .0
                 .into();
         }
@@ -68,7 +68,7 @@ impl Translate for FetchRequest {
             if let Ok(fetched) = &fetched {
                 last_session.store(fetched.session_id.unwrap_or(0), Ordering::Relaxed);
             }
-            respond(shared, to, &entrance, isolation, fetched)
+            respond(shared, to, &client_listener, isolation, fetched)
         };
         fetched.map(shared, respond).into()
     }
@@ -79,14 +79,14 @@ pub(super) fn without_session(
     shared: &Arc<Shared>,
     reader: Reader,
     to: Recipient,
-    entrance: Entrance,
+    client_listener: ClientListener,
     request: FetchRequest,
 ) -> (Eventual<Response>, bool) {
     let params = params(request, to.version);
     let isolation = params.limits.isolation;
     let begun = fetch(shared, reader, params);
     let respond =
-        move |shared: &Shared, fetched| respond(shared, to, &entrance, isolation, fetched);
+        move |shared: &Shared, fetched| respond(shared, to, &client_listener, isolation, fetched);
     (begun.fetched.map(shared, respond), begun.is_long_poll)
 }
 
@@ -186,7 +186,7 @@ fn leave_out(
 fn respond(
     shared: &Shared,
     to: Recipient,
-    entrance: &Entrance,
+    client_listener: &ClientListener,
     isolation: m::Isolation,
     fetched: Result<Fetched, FetchError>,
 ) -> Response {
@@ -217,7 +217,7 @@ fn respond(
             .collect(),
         ..FetchResponse::default()
     };
-    response.node_endpoints = name_leaders(shared, entrance, moved(&mut response.responses));
+    response.node_endpoints = name_leaders(shared, client_listener, moved(&mut response.responses));
     let mut transfer = fetched.transfer;
     transfer.shareable.take_if(|_| is_personal(&response));
     to.respond::<FetchRequest>(shared, &response)
@@ -319,7 +319,7 @@ fn encode_error(to: Recipient, partition: PartitionId, error: ErrorCode) -> Part
     }
 }
 
-/// Whether a response may depend on the rights, the quota or the address of its client.
+/// Whether a response may depend on the permissions, the quota or the address of its client.
 fn is_personal(response: &FetchResponse) -> bool {
     let mut partitions = response
         .responses

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{self as m, AclOperation};
 use highwater_protocol::queue_settings::check_key;
 use highwater_protocol::queue_settings::kafka::{Form, SETTINGS, native_key, to_native};
 use highwater_protocol::units::parse_duration;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::Handlers;
 use super::configs::{DEFAULT, DELETE, SET, entry};
@@ -50,31 +50,31 @@ fn show_age(ms: u128) -> String {
     }
 }
 
-fn refused(handlers: &Handlers, refusal: Refusal) -> Refused {
+fn refused(handlers: &Handlers, error: ApiError) -> Refused {
     (
-        code(refusal.code, handlers.api, handlers.to.version),
-        refusal.message,
+        code(error.code, handlers.api, handlers.to.version),
+        error.message,
     )
 }
 
-/// The way to the coordinator, for a caller with this right. Questions go there with the rights of this broker.
+/// The way to the coordinator, for a caller with this right. Questions go there with the permissions of this broker.
 fn cluster(
     handlers: &Handlers,
     operation: AclOperation,
     group: &str,
 ) -> Result<ClusterClient, Refused> {
-    let (rights, resource) = (handlers.rights(), (m::ResourceKind::Group, group));
+    let (permissions, resource) = (handlers.permissions(), (m::ResourceKind::Group, group));
     // The coordinator checks a change again, and records it.
-    if operation == AclOperation::DescribeConfigs || !rights.may(operation, resource) {
-        let checked = rights.check(operation, resource);
-        checked.map_err(|refusal| (GROUP_AUTHORIZATION_FAILED, refusal.message))?;
+    if operation == AclOperation::DescribeConfigs || !permissions.may(operation, resource) {
+        let checked = permissions.check(operation, resource);
+        checked.map_err(|error| (GROUP_AUTHORIZATION_FAILED, error.message))?;
     }
     if group.is_empty() {
         return Err((INVALID_REQUEST, "the group must have a name".to_owned()));
     }
     ClusterClient::for_request(&handlers.shared)
         .on_behalf_of(&handlers.shared, handlers.origin.clone())
-        .map_err(|refusal| refused(handlers, refusal))
+        .map_err(|error| refused(handlers, error))
 }
 
 async fn definition(
@@ -90,7 +90,7 @@ async fn definition(
     };
     match cluster.ask_coordinator(Group, group, &request, Ok).await {
         Ok(queue) => Ok(queue.definition),
-        Err(refusal) if refusal.code != ErrorCode::GroupNotFound => Err(refused(handlers, refusal)),
+        Err(error) if error.code != ErrorCode::GroupNotFound => Err(refused(handlers, error)),
         Err(_) => Ok(m::QueueDefinition::new(m::QueueKind::Reserved)),
     }
 }
@@ -159,7 +159,7 @@ pub(super) async fn alter(
         let mut request = m::AlterQueueRequest::new(group, m::QueueAction::Reserve);
         (request.settings, request.validate_only) = (changes?, validate_only);
         if replaces {
-            // Only those that are set: a change of the dead letters needs further rights.
+            // Only those that are set: a change of the dead letters needs further permissions.
             for m::ConfigEntry { key, .. } in definition(handlers, &cluster, group).await?.settings
             {
                 if SETTINGS.iter().any(|one| one.0 == key) {
@@ -169,7 +169,7 @@ pub(super) async fn alter(
             }
         }
         let altered = cluster.ask_coordinator(Group, group, &request, Ok).await;
-        altered.map_err(|refusal| refused(handlers, refusal))
+        altered.map_err(|error| refused(handlers, error))
     };
     match altered.await {
         Ok(_) => (NONE, None),

@@ -318,7 +318,7 @@ async fn fetch(
             )
         });
         let used = Use::Translated(m::AclOperation::Describe);
-        Plan::new(&image, (&handlers.rights(), used), topics).once()
+        Plan::new(&image, (&handlers.permissions(), used), topics).once()
     });
     let wanted = plan.as_ref().map(Plan::partitions);
     let asked = m::OffsetFetchGroup {
@@ -505,7 +505,7 @@ mod tests {
         let before = world.state();
         let answer = {
             let gathering = world.shared().replicas.engine.gather();
-            gathering.allow_linger();
+            gathering.allow_commit_delay();
             let sender = peer(administrator(), None);
             let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
             assert_ne!(world.state(), before, "the dispatch appends the offset");

@@ -41,15 +41,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::ClassicProtocol;
 use highwater_protocol::ids::{GroupEpoch, NodeId};
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
 use super::acls::authorized_operations;
 use super::cluster::{endpoints, node_number};
 use super::{Deferred, Handlers, epoch_number, known};
 use crate::api::coordinated::PARTS_MAX;
+use crate::service::api_error;
 use crate::service::coordinators::ask_one;
-use crate::service::refusal;
 use crate::shared::coordinators::Coordinators;
 
 /// Time for a response on its way, besides the time for which it is held.
@@ -62,14 +62,14 @@ impl Handlers {
         group_id: &str,
         request: GroupRequest,
         held_max: Duration,
-    ) -> Result<GroupReply, Refusal> {
+    ) -> Result<GroupReply, ApiError> {
         let groups = Coordinators::groups;
         match ask_one(&self.shared, groups, group_id, request, held_max).await? {
-            GroupReply::Refused(refusal) => {
-                let (code, message) = (refusal.code, refusal.message);
-                let refusal = Refusal { code, message };
-                self.shared.metrics.coordinator_refused("groups", &refusal);
-                Err(refusal)
+            GroupReply::Refused(error) => {
+                let (code, message) = (error.code, error.message);
+                let error = ApiError { code, message };
+                self.shared.metrics.coordinator_refused("groups", &error);
+                Err(error)
             }
             reply => Ok(reply),
         }
@@ -104,12 +104,12 @@ impl Deferred for FindCoordinatorRequest {
         };
         let found = match kind {
             Some(kind) => find_all(handlers, kind, &keys).await,
-            None => Err(refusal(
+            None => Err(api_error(
                 ErrorCode::InvalidRequest,
                 "only groups and transactional ids have coordinators",
             )),
         };
-        let brokers = endpoints(&handlers.shared, &handlers.entrance).into_iter();
+        let brokers = endpoints(&handlers.shared, &handlers.client_listener).into_iter();
         let brokers: HashMap<i32, _> = brokers.map(|broker| (broker.node_id, broker)).collect();
         let coordinator = |key: String, node: Result<NodeId, (i16, Option<String>)>| {
             let node = node.and_then(|node| {
@@ -183,7 +183,7 @@ async fn find_all(
     handlers: &Handlers,
     kind: m::CoordinatorKind,
     ids: &[String],
-) -> Result<Vec<m::Coordinator>, Refusal> {
+) -> Result<Vec<m::Coordinator>, ApiError> {
     let mut all = Vec::with_capacity(ids.len());
     for ids in ids.chunks(PARTS_MAX) {
         let ids = ids.to_vec();
@@ -220,8 +220,8 @@ impl Deferred for JoinGroupRequest {
     async fn respond(self, handlers: &Handlers) -> JoinGroupResponse {
         let member_id = self.member_id.clone();
         let joined = join(handlers, self).await;
-        joined.unwrap_or_else(|refusal| JoinGroupResponse {
-            error_code: handlers.to.code::<Self>(refusal.code),
+        joined.unwrap_or_else(|error| JoinGroupResponse {
+            error_code: handlers.to.code::<Self>(error.code),
             member_id,
             ..JoinGroupResponse::default()
         })
@@ -230,19 +230,19 @@ impl Deferred for JoinGroupRequest {
 
 /// A topic in a consumer's subscription that the client may not describe.
 fn hidden_topic(handlers: &Handlers, join: &ClassicJoin) -> Option<String> {
-    let rights = handlers.rights();
+    let permissions = handlers.permissions();
     let protocols = join.protocols.iter();
     let protocols = protocols.filter(|_| join.protocol_type == PROTOCOL_TYPE);
     let mut names = protocols.flat_map(|protocol| topic_names(&protocol.metadata));
     let may_describe =
-        |name: &str| rights.may(m::AclOperation::Describe, (m::ResourceKind::Topic, name));
+        |name: &str| permissions.may(m::AclOperation::Describe, (m::ResourceKind::Topic, name));
     names.find(|name| !may_describe(name)).map(str::to_owned)
 }
 
 async fn join(
     handlers: &Handlers,
     request: JoinGroupRequest,
-) -> Result<JoinGroupResponse, Refusal> {
+) -> Result<JoinGroupResponse, ApiError> {
     let version = handlers.to.version;
     let session_timeout_ms = known(request.session_timeout_ms).unwrap_or(0);
     // Version 0 has no time for rebalances.
@@ -279,12 +279,14 @@ async fn join(
         None => GroupRequest::JoinClassic(join),
     };
     let reply = handlers.ask_group(&request.group_id, join, held_max).await;
-    if let (Err(refusal), Some(name)) = (&reply, &hidden)
-        && refusal.code == ErrorCode::NotAuthorized
+    if let (Err(error), Some(name)) = (&reply, &hidden)
+        && error.code == ErrorCode::NotAuthorized
     {
         // Counts and logs the refusal.
         let topic = (m::ResourceKind::Topic, name.as_str());
-        let _ = handlers.rights().check(m::AclOperation::Describe, topic);
+        let _ = handlers
+            .permissions()
+            .check(m::AclOperation::Describe, topic);
         return Ok(JoinGroupResponse {
             error_code: TOPIC_AUTHORIZATION_FAILED,
             member_id,
@@ -322,8 +324,8 @@ fn joined_response(joined: ClassicJoined) -> JoinGroupResponse {
     }
 }
 
-pub(super) fn wrong_reply() -> Refusal {
-    refusal(WRONG_REPLY, "unexpected response from the coordinator")
+pub(super) fn wrong_reply() -> ApiError {
+    api_error(WRONG_REPLY, "unexpected response from the coordinator")
 }
 
 /// A member in a generation. A negative one becomes one that no group has.
@@ -332,10 +334,10 @@ fn sender(
     generation: i32,
     member_id: String,
     instance_id: Option<String>,
-) -> Result<ClassicSender, Refusal> {
+) -> Result<ClassicSender, ApiError> {
     if group_id.is_empty() {
         let message = "the group id must not be empty";
-        return Err(refusal(ErrorCode::InvalidGroupId, message));
+        return Err(api_error(ErrorCode::InvalidGroupId, message));
     }
     let generation = known(generation).unwrap_or(u32::MAX);
     Ok(ClassicSender {
@@ -349,8 +351,8 @@ fn sender(
 impl Deferred for SyncGroupRequest {
     async fn respond(self, handlers: &Handlers) -> SyncGroupResponse {
         let synced = sync(handlers, self).await;
-        synced.unwrap_or_else(|refusal| SyncGroupResponse {
-            error_code: handlers.to.code::<Self>(refusal.code),
+        synced.unwrap_or_else(|error| SyncGroupResponse {
+            error_code: handlers.to.code::<Self>(error.code),
             ..SyncGroupResponse::default()
         })
     }
@@ -362,12 +364,12 @@ const SYNC_MAX: Duration = Duration::from_secs(5 * 60);
 async fn sync(
     handlers: &Handlers,
     request: SyncGroupRequest,
-) -> Result<SyncGroupResponse, Refusal> {
+) -> Result<SyncGroupResponse, ApiError> {
     if handlers.to.version >= 5
         && (request.protocol_type.is_none() || request.protocol_name.is_none())
     {
         let message = "the member must name its protocol";
-        return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+        return Err(api_error(ErrorCode::InconsistentGroupProtocol, message));
     }
     let group_id = request.group_id;
     let assignments = request.assignments.into_iter();
@@ -506,7 +508,8 @@ impl Deferred for DescribeGroupsRequest {
             };
             if self.include_authorized_operations && group.error_code == NONE {
                 let resource = (m::ResourceKind::Group, group.group_id.as_str());
-                group.authorized_operations = authorized_operations(&handlers.rights(), resource);
+                group.authorized_operations =
+                    authorized_operations(&handlers.permissions(), resource);
             }
             let members = group.members.iter();
             bytes += members
@@ -533,12 +536,14 @@ const fn state_name(state: ClassicState) -> &'static str {
 async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
     let request = GroupRequest::DescribeClassic(group_id.clone());
     let resource = (m::ResourceKind::Group, group_id.as_str());
-    let allowed = handlers.rights().check(m::AclOperation::Describe, resource);
+    let allowed = handlers
+        .permissions()
+        .check(m::AclOperation::Describe, resource);
     let described = match allowed {
         Ok(()) => handlers.ask_group(&group_id, request, Duration::ZERO).await,
-        Err(refusal) => Err(refusal),
+        Err(error) => Err(error),
     };
-    let refusal = match described {
+    let error = match described {
         Ok(GroupReply::DescribeClassic(group)) => {
             let protocol = &group.value.assignor;
             let is_stable = group.state == ClassicState::Stable;
@@ -569,23 +574,23 @@ async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
             };
         }
         Ok(_) => wrong_reply(),
-        Err(refusal) if refusal.code == ErrorCode::GroupNotFound => {
+        Err(error) if error.code == ErrorCode::GroupNotFound => {
             match describe_consumers(handlers, &group_id).await {
                 Ok(group) => return group,
-                Err(refusal) => refusal,
+                Err(error) => error,
             }
         }
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
     // A group that does not exist is a dead one, which is no error before version 6.
-    let is_dead = refusal.code == ErrorCode::GroupNotFound;
+    let is_dead = error.code == ErrorCode::GroupNotFound;
     DescribedGroup {
         error_code: if is_dead && handlers.to.version < 6 {
             NONE
         } else {
-            handlers.to.code::<DescribeGroupsRequest>(refusal.code)
+            handlers.to.code::<DescribeGroupsRequest>(error.code)
         },
-        error_message: Some(refusal.message),
+        error_message: Some(error.message),
         group_id,
         group_state: if is_dead { "Dead" } else { "" }.to_owned(),
         ..DescribedGroup::default()
@@ -597,12 +602,12 @@ async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
 async fn describe_consumers(
     handlers: &Handlers,
     group_id: &str,
-) -> Result<DescribedGroup, Refusal> {
+) -> Result<DescribedGroup, ApiError> {
     let groups = vec![group_id.to_owned()];
     let mut described = handlers.ask(m::DescribeGroupsRequest { groups }).await?;
     let group = described.groups.pop().ok_or_else(wrong_reply)?;
     if group.error != ErrorCode::None {
-        return Err(Refusal {
+        return Err(ApiError {
             code: group.error,
             message: group.message.unwrap_or_default(),
         });
@@ -687,7 +692,7 @@ impl Deferred for ListGroupsRequest {
         let mut response = ListGroupsResponse::default();
         match list(handlers, states_with_names(&states)).await {
             Ok(groups) => response.groups = groups,
-            Err(refusal) => response.error_code = handlers.to.code::<Self>(refusal.code),
+            Err(error) => response.error_code = handlers.to.code::<Self>(error.code),
         }
         response.groups.retain(|group| {
             passes(&states, &group.group_state) && passes(&types, &group.group_type)
@@ -700,12 +705,15 @@ impl Deferred for ListGroupsRequest {
 async fn list(
     handlers: &Handlers,
     states: Vec<m::GroupState>,
-) -> Result<Vec<ListedGroup>, Refusal> {
+) -> Result<Vec<ListedGroup>, ApiError> {
     let groups = handlers.ask(m::ListGroupsRequest { states }).await?;
     let with_reserved = false;
     let queues = handlers.ask(m::ListQueuesRequest { with_reserved }).await?;
     if groups.loading + queues.loading > 0 {
-        return Err(refusal(ErrorCode::CoordinatorLoading, "groups are missing"));
+        return Err(api_error(
+            ErrorCode::CoordinatorLoading,
+            "groups are missing",
+        ));
     }
     let groups = groups.groups.into_iter().map(|group| {
         // Kafka counts groups that never had members among the classic ones.

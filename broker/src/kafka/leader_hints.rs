@@ -7,7 +7,7 @@ use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER}
 use highwater_kafka::messages::leaders::{LeaderIdAndEpoch, NodeEndpoint};
 use highwater_protocol::ids::NodeId;
 
-use super::cluster::{Entrance, endpoints, node_number};
+use super::cluster::{ClientListener, endpoints, node_number};
 use super::epoch_number;
 use super::partitions::Topic;
 use crate::api::knows_leaders;
@@ -29,7 +29,7 @@ pub(super) struct Moved<'a> {
 /// Adds the new leaders of partitions that this broker does not lead any more. Returns their addresses.
 pub(super) fn name_leaders<'a>(
     shared: &Shared,
-    entrance: &Entrance,
+    client_listener: &ClientListener,
     partitions: impl Iterator<Item = Moved<'a>>,
 ) -> Vec<NodeEndpoint> {
     let mut partitions = partitions.peekable();
@@ -47,7 +47,7 @@ pub(super) fn name_leaders<'a>(
     if leaders.is_empty() {
         return Vec::new();
     }
-    let endpoints = endpoints(shared, entrance).into_iter();
+    let endpoints = endpoints(shared, client_listener).into_iter();
     let endpoints = endpoints.filter(|broker| leaders.contains(&broker.node_id));
     let endpoints = endpoints.map(|broker| NodeEndpoint {
         node_id: broker.node_id,

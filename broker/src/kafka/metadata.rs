@@ -15,7 +15,7 @@ use highwater_kafka::messages::metadata::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId, TopicName};
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ use super::acls::authorized_operations;
 use super::cluster::{endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
-use crate::access::{CLUSTER, Rights};
+use crate::access::{CLUSTER, Permissions};
 use crate::api::Answer;
 use crate::cluster::identity::kafka_cluster_id;
 use crate::shared::cluster::Cluster;
@@ -43,10 +43,10 @@ impl Translate for MetadataRequest {
             let mut response = respond(&handlers, self).await;
             if of_cluster {
                 response.cluster_authorized_operations =
-                    authorized_operations(&handlers.rights(), CLUSTER);
+                    authorized_operations(&handlers.permissions(), CLUSTER);
             }
             if of_topics {
-                add_operations(&handlers.rights(), &mut response.topics);
+                add_operations(&handlers.permissions(), &mut response.topics);
             }
             response
         })
@@ -54,13 +54,13 @@ impl Translate for MetadataRequest {
 }
 
 /// As in Kafka, a topic that does not exist has authorized operations too, but not one that is refused.
-fn add_operations(rights: &Rights<'_>, topics: &mut [MetadataResponseTopic]) {
+fn add_operations(permissions: &Permissions<'_>, topics: &mut [MetadataResponseTopic]) {
     for topic in topics {
         if let Some(name) = topic.name.as_deref()
             && topic.error_code != TOPIC_AUTHORIZATION_FAILED
         {
             topic.topic_authorized_operations =
-                authorized_operations(rights, (m::ResourceKind::Topic, name));
+                authorized_operations(permissions, (m::ResourceKind::Topic, name));
         }
     }
 }
@@ -71,7 +71,7 @@ fn add_operations(rights: &Rights<'_>, topics: &mut [MetadataResponseTopic]) {
 const FAILED_LISTED: Duration = Duration::from_secs(10);
 
 /// A topic that a client asked for.
-enum Asked {
+enum RequestedTopic {
     Name(String),
     /// The id of a topic, and its name if there is one.
     Id(Uuid, Option<String>),
@@ -83,19 +83,19 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         let image = shared.cluster.metadata.image();
         let asked = topics.into_iter().map(|topic| match topic.name {
             // Java's clients send an empty name with an id.
-            Some(name) if topic.topic_id.is_nil() => Asked::Name(name),
+            Some(name) if topic.topic_id.is_nil() => RequestedTopic::Name(name),
             _ => {
                 let id = TopicId::from_bytes(topic.topic_id.into_bytes());
                 let name = image.topic_by_id(id).map(|topic| topic.name.as_str());
-                Asked::Id(topic.topic_id, name.map(str::to_owned))
+                RequestedTopic::Id(topic.topic_id, name.map(str::to_owned))
             }
         });
         asked.collect::<Vec<_>>()
     });
     let names = asked.as_ref().map(|asked| {
         let names = asked.iter().filter_map(|asked| match asked {
-            Asked::Name(name) => Some(name.clone()),
-            Asked::Id(_, name) => name.clone(),
+            RequestedTopic::Name(name) => Some(name.clone()),
+            RequestedTopic::Id(_, name) => name.clone(),
         });
         names.collect::<Vec<_>>()
     });
@@ -106,10 +106,11 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         Some(names) if request.allow_auto_topic_creation => create_missing(handlers, names).await,
         _ => Vec::new(),
     };
-    let entrance = handlers.entrance.clone();
-    let active = endpoints(shared, &entrance);
+    let client_listener = handlers.client_listener.clone();
+    let active = endpoints(shared, &client_listener);
     let nodes: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
-    let failed_ones = endpoints_with_failed(&shared.cluster, &entrance, FAILED_LISTED).into_iter();
+    let failed_ones =
+        endpoints_with_failed(&shared.cluster, &client_listener, FAILED_LISTED).into_iter();
     let failed_ones = failed_ones.filter(|broker| !nodes.contains(&broker.node_id));
     let brokers: Vec<_> = active.into_iter().chain(failed_ones).collect();
     let found = handlers.ask(m::MetadataRequest { topics: names }).await;
@@ -122,8 +123,8 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
             }
             topics(found.topics, asked, &nodes)
         }
-        Err(refusal) => {
-            let error_code = handlers.to.code::<MetadataRequest>(refusal.code);
+        Err(error) => {
+            let error_code = handlers.to.code::<MetadataRequest>(error.code);
             let asked = asked.unwrap_or_default().into_iter();
             asked.map(|asked| failed(asked, error_code)).collect()
         }
@@ -178,7 +179,9 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
         image.topic(name).is_none()
             && TopicName::new(name).is_ok()
             && !KAFKAS_OWN_TOPICS.contains(&name.as_str())
-            && handlers.rights().may(m::AclOperation::Describe, resource)
+            && handlers
+                .permissions()
+                .may(m::AclOperation::Describe, resource)
     });
     let missing = missing.map(|name| m::NewTopic {
         name: name.clone(),
@@ -200,7 +203,7 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
                 let refused = topics.filter(|topic| topic.error == ErrorCode::NotAuthorized);
                 return refused.map(|topic| topic.name).collect();
             }
-            Ok(Err(Refusal { message, .. })) => {
+            Ok(Err(ApiError { message, .. })) => {
                 tracing::debug!(message, "topics of a Kafka client were not created");
             }
             Err(_) => {}
@@ -211,7 +214,7 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
 
 fn topics(
     found: Vec<m::TopicMetadata>,
-    asked: Option<Vec<Asked>>,
+    asked: Option<Vec<RequestedTopic>>,
     nodes: &HashSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
     let Some(asked) = asked else {
@@ -228,22 +231,22 @@ fn topics(
         .map(|topic| (topic.name.clone(), topic))
         .collect();
     let topics = asked.into_iter().filter_map(|asked| match &asked {
-        Asked::Id(_, None) => Some(failed(asked, UNKNOWN_TOPIC_ID)),
+        RequestedTopic::Id(_, None) => Some(failed(asked, UNKNOWN_TOPIC_ID)),
         // Who knows the id of a topic does not learn its name this way, nor by guesses beside it.
-        Asked::Id(_, Some(name)) if refused.contains(name) => {
+        RequestedTopic::Id(_, Some(name)) if refused.contains(name) => {
             Some(failed(asked, TOPIC_AUTHORIZATION_FAILED))
         }
-        Asked::Name(name) | Asked::Id(_, Some(name)) => {
+        RequestedTopic::Name(name) | RequestedTopic::Id(_, Some(name)) => {
             found.remove(name).map(|topic| described(topic, nodes))
         }
     });
     topics.collect()
 }
 
-fn failed(asked: Asked, error_code: i16) -> MetadataResponseTopic {
+fn failed(asked: RequestedTopic, error_code: i16) -> MetadataResponseTopic {
     let (name, topic_id) = match asked {
-        Asked::Name(name) => (Some(name), Uuid::nil()),
-        Asked::Id(id, _) => (None, id),
+        RequestedTopic::Name(name) => (Some(name), Uuid::nil()),
+        RequestedTopic::Id(id, _) => (None, id),
     };
     MetadataResponseTopic {
         error_code,
@@ -305,7 +308,7 @@ mod tests {
     use crate::api::Peer;
     use crate::api::compacted_topic_tests::create;
     use crate::kafka::KafkaConnection;
-    use crate::kafka::cluster::Entrance;
+    use crate::kafka::cluster::ClientListener;
     use crate::kafka::test_client::{frame_in, send_frame};
 
     /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.
@@ -314,7 +317,7 @@ mod tests {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let (index, image) = shared.cluster.metadata.with_index();
-        let entrance = Entrance::of(&Peer::default(), &KafkaConnection::new("kafka"));
+        let client_listener = ClientListener::of(&Peer::default(), &KafkaConnection::new("kafka"));
         let change = |fenced, shutting_down| {
             let broker_epoch = image
                 .broker(shared.cluster.node_id)
@@ -332,8 +335,9 @@ mod tests {
             let mut next = (*image).clone();
             next.apply(&changed).unwrap();
             shared.cluster.metadata.publish(index, Arc::new(next));
-            [Duration::ZERO, Duration::MAX]
-                .map(|within| endpoints_with_failed(&shared.cluster, &entrance, within).len())
+            [Duration::ZERO, Duration::MAX].map(|within| {
+                endpoints_with_failed(&shared.cluster, &client_listener, within).len()
+            })
         };
         assert_eq!(change(false, true), [0, 0]);
         assert_eq!(change(true, false), [0, 0], "after a controlled shutdown");

@@ -110,7 +110,7 @@ impl Translate for ElectLeadersRequest {
         call.translated::<Self, _>(request, move |result| {
             let results = match result {
                 Ok(response) => response.results,
-                Err(refusal) => return no_election(&self, to.code::<Self>(refusal.code)),
+                Err(error) => return no_election(&self, to.code::<Self>(error.code)),
             };
             let mut topics: Vec<ReplicaElectionResult> = Vec::new();
             for (place, result) in results.into_iter().enumerate() {

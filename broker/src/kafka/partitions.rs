@@ -7,11 +7,11 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
 use super::{Call, Handlers};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::shared::topic_ref::TopicRef;
 
 /// A topic as the client has named it: one of the two is empty.
@@ -70,7 +70,7 @@ impl Use {
         self,
         topic: &Topic,
         image: &ClusterImage,
-        rights: &Rights<'_>,
+        permissions: &Permissions<'_>,
     ) -> Result<TopicId, ErrorCode> {
         let found = topic.find(image);
         let name = match topic.id.is_nil() {
@@ -81,10 +81,10 @@ impl Use {
         };
         let resource = (ResourceKind::Topic, name);
         match self {
-            Self::Translated(operation) if rights.may(operation, resource) => found,
-            Self::Translated(operation) | Self::Direct(operation) => rights
+            Self::Translated(operation) if permissions.may(operation, resource) => found,
+            Self::Translated(operation) | Self::Direct(operation) => permissions
                 .check(operation, resource)
-                .map_err(|refusal| refusal.code)
+                .map_err(|error| error.code)
                 .and(found),
         }
     }
@@ -110,10 +110,10 @@ fn number(index: i32) -> Option<PartitionId> {
 
 /// The results of each topic, as [`Plan::respond`] takes them.
 pub(super) fn by_topic<T, I>(
-    topics: Result<Vec<T>, Refusal>,
+    topics: Result<Vec<T>, ApiError>,
     partitions: impl Fn(T) -> I,
 ) -> Result<impl Iterator<Item = I>, ErrorCode> {
-    let topics = topics.map_err(|refusal| refusal.code)?;
+    let topics = topics.map_err(|error| error.code)?;
     Ok(topics.into_iter().map(partitions))
 }
 
@@ -125,7 +125,7 @@ impl Call<'_> {
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Plan<P> {
         let image = self.shared.cluster.metadata.published().load();
-        Plan::new(&image, (&self.rights(), used), topics)
+        Plan::new(&image, (&self.permissions(), used), topics)
     }
 }
 
@@ -137,18 +137,18 @@ impl Handlers {
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Plan<P> {
         let image = self.shared.cluster.metadata.image();
-        Plan::new(&image, (&self.rights(), used), topics)
+        Plan::new(&image, (&self.permissions(), used), topics)
     }
 }
 
 impl<P> Plan<P> {
     pub(super) fn new<I: IntoIterator<Item = (i32, P)>>(
         image: &ClusterImage,
-        (rights, used): (&Rights<'_>, Use),
+        (permissions, used): (&Permissions<'_>, Use),
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Self {
         let topics = topics.into_iter().map(|(topic, partitions)| PlannedTopic {
-            found: used.find(&topic, image, rights),
+            found: used.find(&topic, image, permissions),
             topic,
             partitions: partitions.into_iter().collect(),
         });

@@ -20,11 +20,11 @@ use super::partitions::{Topic, partition_id, topic_ref};
 use super::transactions::transaction_rules;
 use super::{Call, Recipient, Translate, offset_number, throttle_time, uuid};
 use crate::api::{Answer, Response};
+use crate::service::api_error;
 use crate::service::produce::{
     Malformed, PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, Producer,
     TransactionParams, produce,
 };
-use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -47,7 +47,7 @@ impl Translate for ProduceRequest {
             0 | 1 => Acks::Leader,
             _ => return refuse_acks(self, call),
         };
-        let (gaps, entrance) = (Arc::clone(&call.connection.gaps), call.entrance());
+        let (gaps, client_listener) = (Arc::clone(&call.connection.gaps), call.client_listener());
         let producer = Producer {
             gaps: Some(Arc::clone(&gaps)),
             ..call.peer.producer()
@@ -64,7 +64,7 @@ impl Translate for ProduceRequest {
             }
             let mut response = encode(shared, to, produced);
             response.node_endpoints =
-                name_leaders(shared, &entrance, moved(&mut response.responses));
+                name_leaders(shared, &client_listener, moved(&mut response.responses));
             let mut response = to.respond::<Self>(shared, &response);
             response.closes = gaps.lock().has_overflowed();
             response
@@ -111,7 +111,7 @@ fn params(request: ProduceRequest, acks: Acks, version: i16) -> ProduceParams {
 
 #[cold]
 fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Answer {
-    let invalid = refusal(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
+    let invalid = api_error(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
     let responses = request.topic_data.into_iter().map(|topic| {
         let name = topic_ref(topic.name.clone(), topic.topic_id).to_string();
         let partitions = topic.partition_data.iter().map(|one| {

@@ -33,9 +33,9 @@ impl Deferred for DescribeQuorumRequest {
         let request = m::DescribeQuorumRequest { reserved: false };
         match handlers.ask(request).await {
             Ok(quorum) => described(&handlers.shared.clock, &handlers.shared.cluster, &quorum),
-            Err(refusal) => DescribeQuorumResponse {
-                error_code: handlers.to.code::<Self>(refusal.code),
-                error_message: Some(refusal.message),
+            Err(error) => DescribeQuorumResponse {
+                error_code: handlers.to.code::<Self>(error.code),
+                error_message: Some(error.message),
                 ..DescribeQuorumResponse::default()
             },
         }

@@ -75,9 +75,9 @@ impl Translate for describe::DescribeClientQuotasRequest {
                     entries: Some(entries(&self, &listed.quotas)),
                     ..describe::DescribeClientQuotasResponse::default()
                 },
-                Err(refusal) => describe::DescribeClientQuotasResponse {
-                    error_code: to.code::<Self>(refusal.code),
-                    error_message: Some(refusal.message),
+                Err(error) => describe::DescribeClientQuotasResponse {
+                    error_code: to.code::<Self>(error.code),
+                    error_message: Some(error.message),
                     ..describe::DescribeClientQuotasResponse::default()
                 },
             },
@@ -173,9 +173,7 @@ impl Translate for alter::AlterClientQuotasRequest {
         call.translated::<Self, _>(request, move |result| {
             let entries = self.entries.into_iter().zip(wanted).map(|(entry, wanted)| {
                 let (error_code, error_message) = match (&result, wanted) {
-                    (Err(refusal), _) => {
-                        (to.code::<Self>(refusal.code), Some(refusal.message.clone()))
-                    }
+                    (Err(error), _) => (to.code::<Self>(error.code), Some(error.message.clone())),
                     (Ok(_), Err(message)) => (INVALID_REQUEST, Some(message)),
                     (Ok(_), Ok(_)) => (NONE, None),
                 };

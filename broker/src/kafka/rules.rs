@@ -16,17 +16,21 @@ use highwater_protocol::messages::AclOperation::{
 };
 use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
 
-use crate::access::{CLUSTER, Resource, Rights};
+use crate::access::{CLUSTER, Permissions, Resource};
 
 /// An API with its rule.
 pub(super) trait Guarded: Request {
     /// The response, if the whole request is refused. Not called in the mode `off`.
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response>;
+    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response>;
 }
 
 /// Kafka's error code, if the operation is refused.
-fn denied(rights: &Rights<'_>, operation: AclOperation, resource: Resource<'_>) -> Option<i16> {
-    rights.check(operation, resource).err()?;
+fn denied(
+    permissions: &Permissions<'_>,
+    operation: AclOperation,
+    resource: Resource<'_>,
+) -> Option<i16> {
+    permissions.check(operation, resource).err()?;
     Some(match resource.0 {
         Cluster => CLUSTER_AUTHORIZATION_FAILED,
         Topic => TOPIC_AUTHORIZATION_FAILED,
@@ -35,21 +39,21 @@ fn denied(rights: &Rights<'_>, operation: AclOperation, resource: Resource<'_>) 
     })
 }
 
-fn as_member(rights: &Rights<'_>, group: &str) -> Option<i16> {
-    denied(rights, Read, (Group, group))
+fn as_member(permissions: &Permissions<'_>, group: &str) -> Option<i16> {
+    denied(permissions, Read, (Group, group))
 }
 
-fn as_producer(rights: &Rights<'_>, transactional_id: &str) -> Option<i16> {
-    denied(rights, Write, (TransactionalId, transactional_id))
+fn as_producer(permissions: &Permissions<'_>, transactional_id: &str) -> Option<i16> {
+    denied(permissions, Write, (TransactionalId, transactional_id))
 }
 
-/// APIs whose responses have an error of the whole request: `module::Request => |request, rights| code;`
+/// APIs whose responses have an error of the whole request: `module::Request => |request, permissions| code;`
 macro_rules! whole {
-    ($( $($module:ident::$name:ident),+ => |$request:pat_param, $rights:pat_param| $code:expr; )*) => {$($(
+    ($( $($module:ident::$name:ident),+ => |$request:pat_param, $permissions:pat_param| $code:expr; )*) => {$($(
         impl Guarded for k::$module::$name {
-            fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+            fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
                 type Response = <k::$module::$name as Request>::Response;
-                let ($request, $rights) = (self, rights);
+                let ($request, $permissions) = (self, permissions);
                 Some(Response { error_code: $code?, ..Response::default() })
             }
         }
@@ -59,38 +63,38 @@ macro_rules! whole {
 whole! {
     join_group::JoinGroupRequest, sync_group::SyncGroupRequest, heartbeat::HeartbeatRequest,
     leave_group::LeaveGroupRequest
-        => |request, rights| as_member(rights, &request.group_id);
+        => |request, permissions| as_member(permissions, &request.group_id);
     share_fetch::ShareFetchRequest, share_acknowledge::ShareAcknowledgeRequest
-        => |request, rights| denied(rights, Read, (Group, request.group_id.as_deref().unwrap_or_default()));
-    alter_share_group_offsets::AlterShareGroupOffsetsRequest => |request, rights| denied(rights, Read, (Group, &request.group_id));
-    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, share_group_heartbeat::ShareGroupHeartbeatRequest => |request, rights| {
+        => |request, permissions| denied(permissions, Read, (Group, request.group_id.as_deref().unwrap_or_default()));
+    alter_share_group_offsets::AlterShareGroupOffsetsRequest => |request, permissions| denied(permissions, Read, (Group, &request.group_id));
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, share_group_heartbeat::ShareGroupHeartbeatRequest => |request, permissions| {
         let mut topics = request.subscribed_topic_names.iter().flatten();
-        denied(rights, Read, (Group, &request.group_id))
-            .or_else(|| topics.find_map(|name| denied(rights, Describe, (Topic, name))))
+        denied(permissions, Read, (Group, &request.group_id))
+            .or_else(|| topics.find_map(|name| denied(permissions, Describe, (Topic, name))))
     };
     // The translated request is checked again, and recorded as a change then.
-    offset_delete::OffsetDeleteRequest, delete_share_group_offsets::DeleteShareGroupOffsetsRequest => |request, rights| {
+    offset_delete::OffsetDeleteRequest, delete_share_group_offsets::DeleteShareGroupOffsetsRequest => |request, permissions| {
         let group = (Group, request.group_id.as_str());
-        (!rights.may(Delete, group)).then(|| denied(rights, Delete, group)).flatten()
+        (!permissions.may(Delete, group)).then(|| denied(permissions, Delete, group)).flatten()
     };
-    end_txn::EndTxnRequest => |request, rights| as_producer(rights, &request.transactional_id);
-    add_offsets_to_txn::AddOffsetsToTxnRequest => |request, rights| {
-        as_producer(rights, &request.transactional_id).or_else(|| as_member(rights, &request.group_id))
+    end_txn::EndTxnRequest => |request, permissions| as_producer(permissions, &request.transactional_id);
+    add_offsets_to_txn::AddOffsetsToTxnRequest => |request, permissions| {
+        as_producer(permissions, &request.transactional_id).or_else(|| as_member(permissions, &request.group_id))
     };
     describe_log_dirs::DescribeLogDirsRequest, list_partition_reassignments::ListPartitionReassignmentsRequest
-        => |_, rights| denied(rights, Describe, CLUSTER);
-    describe_quorum::DescribeQuorumRequest => |_, rights| denied(rights, Describe, CLUSTER);
-    list_config_resources::ListConfigResourcesRequest => |_, rights| denied(rights, DescribeConfigs, CLUSTER);
+        => |_, permissions| denied(permissions, Describe, CLUSTER);
+    describe_quorum::DescribeQuorumRequest => |_, permissions| denied(permissions, Describe, CLUSTER);
+    list_config_resources::ListConfigResourcesRequest => |_, permissions| denied(permissions, DescribeConfigs, CLUSTER);
     // DescribeCluster tells no more than Metadata does, and Java's admin client needs it.
     metadata::MetadataRequest, describe_cluster::DescribeClusterRequest
-        => |_, rights| rights.check_logged_in().err().map(|_| CLUSTER_AUTHORIZATION_FAILED);
+        => |_, permissions| permissions.check_logged_in().err().map(|_| CLUSTER_AUTHORIZATION_FAILED);
 }
 
 /// APIs that are never refused as a whole here.
 macro_rules! in_parts {
     ($($module:ident::$name:ident),+ $(,)?) => {$(
         impl Guarded for k::$module::$name {
-            fn refusal(&self, _: &Rights<'_>) -> Option<Self::Response> {
+            fn refusal(&self, _: &Permissions<'_>) -> Option<Self::Response> {
                 None
             }
         }
@@ -143,18 +147,18 @@ in_parts! {
 }
 
 impl Guarded for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
-        let error_code = denied(rights, Alter, CLUSTER)?;
+    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+        let error_code = denied(permissions, Alter, CLUSTER)?;
         Some(super::log_dirs::results(self, |_, _, _| error_code))
     }
 }
 
 impl Guarded for k::offset_commit::OffsetCommitRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::offset_commit::{
             OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
         };
-        let error_code = as_member(rights, &self.group_id)?;
+        let error_code = as_member(permissions, &self.group_id)?;
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(|asked| OffsetCommitResponsePartition {
@@ -175,12 +179,12 @@ impl Guarded for k::offset_commit::OffsetCommitRequest {
 }
 
 impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::txn_offset_commit::{
             TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
         };
-        let error_code = as_producer(rights, &self.transactional_id)
-            .or_else(|| as_member(rights, &self.group_id))?;
+        let error_code = as_producer(permissions, &self.transactional_id)
+            .or_else(|| as_member(permissions, &self.group_id))?;
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(|asked| TxnOffsetCommitResponsePartition {
@@ -200,12 +204,12 @@ impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
 }
 
 impl Guarded for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::add_partitions_to_txn::{
             AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse,
             AddPartitionsToTxnTopicResult,
         };
-        let partition_error_code = as_producer(rights, &self.transactional_id)?;
+        let partition_error_code = as_producer(permissions, &self.transactional_id)?;
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
             let partitions = partitions.map(|index| AddPartitionsToTxnPartitionResult {

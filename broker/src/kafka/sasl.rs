@@ -48,9 +48,9 @@ impl Translate for SaslHandshakeRequest {
                 call.peer.login.handshake = Some(Handshake { mechanism, is_bare });
                 NONE
             }
-            Err(refusal) => {
+            Err(error) => {
                 if let Some(remote) = call.peer.remote {
-                    let reason = format!("its SASL mechanism is refused: {}", refusal.message);
+                    let reason = format!("its SASL mechanism is refused: {}", error.message);
                     call.shared.telemetry.foreign.note(remote, &reason);
                 }
                 UNSUPPORTED_SASL_MECHANISM
@@ -102,8 +102,8 @@ impl Translate for SaslAuthenticateRequest {
                     to.respond::<Self>(&shared, &response)
                 }
                 // Clients give up after any error, and come back after a lost connection.
-                Err(refusal) if refusal.code == ErrorCode::Busy => Response::closing(),
-                Err(refusal) => refuse(&shared, to.code::<Self>(refusal.code), refusal.message),
+                Err(error) if error.code == ErrorCode::Busy => Response::closing(),
+                Err(error) => refuse(&shared, to.code::<Self>(error.code), error.message),
             }
         };
         Answer::later(answer, call.held)

@@ -270,7 +270,7 @@ impl Exchange {
             return sleep(Duration::from_millis(request.wait_ms_max.into()).min(LIMIT_WAIT)).await;
         }
         // The client has given up the requests of a session that has ended, so their records would lose an attempt without being
-        // tried. Such a request is still checked for its rights.
+        // tried. Such a request is still checked for its permissions.
         let records_max = if self.session_ended.is_cancelled() {
             0
         } else {
@@ -292,12 +292,10 @@ impl Exchange {
                 leased.partitions
             }
             // Clients would take an error of the whole response for that of their acknowledgements.
-            Err(refusal) => {
+            Err(error) => {
                 sleep(LIMIT_WAIT).await;
                 let asked = self.lease.partitions.iter();
-                asked
-                    .map(|at| Poll::refused(*at, refusal.clone()))
-                    .collect()
+                asked.map(|at| Poll::refused(*at, error.clone())).collect()
             }
         };
         for one in partitions {
@@ -325,8 +323,8 @@ impl Exchange {
                 leader: &mut one.current_leader,
             })
         });
-        let entrance = self.handlers.entrance.clone();
-        self.response.node_endpoints = name_leaders(&self.handlers.shared, &entrance, moved);
+        let client_listener = self.handlers.client_listener.clone();
+        self.response.node_endpoints = name_leaders(&self.handlers.shared, &client_listener, moved);
         let results = self.results.values_mut();
         let messages =
             results.flat_map(|one| [&mut one.error_message, &mut one.acknowledge_error_message]);

@@ -9,13 +9,13 @@ use highwater_kafka::messages::share_group_heartbeat::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::acls::authorized_operations;
 use super::consumer_groups::{JOIN, LEAVE, assignment, described_assignment, valid_names};
 use super::groups::{RESPONSE_BYTES_MAX, distinct, state_of_queue};
 use super::{Deferred, Handlers, epoch_number, known};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 
 impl Handlers {
@@ -24,10 +24,10 @@ impl Handlers {
         &self,
         name: &str,
         bytes: &mut usize,
-    ) -> Result<m::DescribeQueueResponse, Refusal> {
+    ) -> Result<m::DescribeQueueResponse, ApiError> {
         *bytes += 500;
         if *bytes > RESPONSE_BYTES_MAX {
-            return Err(refusal(ErrorCode::InvalidRequest, "too many groups"));
+            return Err(api_error(ErrorCode::InvalidRequest, "too many groups"));
         }
         let (queue, pages_of) = (name.to_owned(), Vec::new());
         let queue = self
@@ -48,7 +48,7 @@ impl Handlers {
         }
         match queue.definition.kind {
             m::QueueKind::Reserved => {
-                Err(refusal(ErrorCode::GroupNotFound, "it has only settings"))
+                Err(api_error(ErrorCode::GroupNotFound, "it has only settings"))
             }
             _ => Ok(queue),
         }
@@ -66,7 +66,7 @@ impl Deferred for ShareGroupHeartbeatRequest {
             topics: self.subscribed_topic_names.as_deref().map(valid_names),
             rack: self.rack_id.filter(|rack| !rack.is_empty()),
         };
-        let invalid = |message| Err(refusal(ErrorCode::InvalidRequest, message));
+        let invalid = |message| Err(api_error(ErrorCode::InvalidRequest, message));
         let result = match self.member_epoch {
             _ if request.queue.is_empty() => invalid("the group id must not be empty"),
             epoch if epoch < LEAVE => invalid("the member epoch must be -1 or more"),
@@ -79,12 +79,12 @@ impl Deferred for ShareGroupHeartbeatRequest {
             Ok(member) => {
                 response.member_epoch = epoch_number(member.epoch);
                 response.heartbeat_interval_ms = member.interval_ms.cast_signed();
-                // Always sent: it also changes with the member's rights, without a new epoch.
+                // Always sent: it also changes with the member's permissions, without a new epoch.
                 response.assignment = Some(assignment(&member.assigned));
             }
-            Err(refusal) => {
-                response.error_code = handlers.to.code::<Self>(refusal.code);
-                response.error_message = Some(refusal.message);
+            Err(error) => {
+                response.error_code = handlers.to.code::<Self>(error.code);
+                response.error_message = Some(error.message);
             }
         }
         response.member_id = Some(self.member_id);
@@ -98,15 +98,16 @@ impl Deferred for ShareGroupDescribeRequest {
         for group_id in distinct(self.group_ids) {
             let mut group = match handlers.describe_queue(&group_id, &mut bytes).await {
                 Ok(queue) => described(&handlers.shared.cluster, queue.members),
-                Err(refusal) => DescribedGroup {
-                    error_code: handlers.to.code::<Self>(refusal.code),
-                    error_message: Some(refusal.message),
+                Err(error) => DescribedGroup {
+                    error_code: handlers.to.code::<Self>(error.code),
+                    error_message: Some(error.message),
                     ..DescribedGroup::default()
                 },
             };
             if self.include_authorized_operations && group.error_message.is_none() {
                 let resource = (m::ResourceKind::Group, group_id.as_str());
-                group.authorized_operations = authorized_operations(&handlers.rights(), resource);
+                group.authorized_operations =
+                    authorized_operations(&handlers.permissions(), resource);
             }
             response.groups.push(DescribedGroup { group_id, ..group });
         }

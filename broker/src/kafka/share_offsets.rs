@@ -29,7 +29,7 @@ fn find(
     name: &str,
 ) -> (Result<Arc<TopicImage>, i16>, Uuid) {
     let resource = (m::ResourceKind::Topic, name);
-    if handlers.rights().check(operation, resource).is_err() {
+    if handlers.permissions().check(operation, resource).is_err() {
         return (Err(TOPIC_AUTHORIZATION_FAILED), Uuid::nil());
     }
     match handlers.shared.cluster.metadata.image().topic(name) {
@@ -44,9 +44,9 @@ impl Deferred for describe::DescribeShareGroupOffsetsRequest {
         for describe::RequestGroup { group_id, topics } in self.groups {
             let mut group = describe::GroupResult::default();
             match handlers.describe_queue(&group_id, &mut bytes).await {
-                Err(refusal) if refusal.code != ErrorCode::GroupNotFound => {
-                    group.error_code = handlers.to.code::<Self>(refusal.code);
-                    group.error_message = Some(refusal.message);
+                Err(error) if error.code != ErrorCode::GroupNotFound => {
+                    group.error_code = handlers.to.code::<Self>(error.code);
+                    group.error_message = Some(error.message);
                 }
                 queue => {
                     let partitions = queue.map(|queue| queue.partitions).unwrap_or_default();
@@ -169,9 +169,9 @@ impl Deferred for alter::AlterShareGroupOffsetsRequest {
         // A request without a valid offset creates no group.
         (request.needs_no_members, request.validate_only) = (true, positions.is_empty());
         request.positions = positions.into_values().collect();
-        if let Err(refusal) = handlers.ask(request).await {
-            response.error_code = handlers.to.code::<Self>(refusal.code);
-            response.error_message = Some(refusal.message);
+        if let Err(error) = handlers.ask(request).await {
+            response.error_code = handlers.to.code::<Self>(error.code);
+            response.error_message = Some(error.message);
             for topic in &mut response.responses {
                 topic.partitions.retain(|one| one.error_code != NONE);
             }
@@ -206,13 +206,13 @@ impl Deferred for delete::DeleteShareGroupOffsetsRequest {
                 error_message,
             });
         }
-        let refusal = match queue {
+        let error = match queue {
             Ok(_) if !request.remove_topics.is_empty() => handlers.ask(request).await.err(),
             queue => queue.err(),
         };
-        if let Some(refusal) = refusal {
-            response.error_code = handlers.to.code::<Self>(refusal.code);
-            response.error_message = Some(refusal.message);
+        if let Some(error) = error {
+            response.error_code = handlers.to.code::<Self>(error.code);
+            response.error_message = Some(error.message);
             response.responses.retain(|one| one.error_code != NONE);
         }
         response

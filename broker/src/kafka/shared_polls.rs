@@ -28,11 +28,11 @@ use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{AclOperation, QuotaLimit};
 use tokio::sync::Notify;
 
-use super::cluster::Entrance;
+use super::cluster::ClientListener;
 use super::fetch::{NO_SESSION, without_session};
 use super::partitions::topic_ref;
 use super::{Call, Recipient, decoded, known};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::api::{Answer, Peer, Response};
 use crate::auth::caller::Origin;
 use crate::service::eventual::Eventual;
@@ -95,7 +95,7 @@ pub(super) fn answer(body: Reader, call: Call<'_>) -> Answer {
 
 /// Such a client pays for its records, and has its own throttle time in the response.
 fn has_quota(peer: &Peer) -> bool {
-    let is_limited = |limit| peer.payers.lowest(limit).is_some();
+    let is_limited = |limit| peer.quota_accounts.lowest(limit).is_some();
     is_limited(QuotaLimit::FetchBytes) || is_limited(QuotaLimit::Requests)
 }
 
@@ -119,7 +119,7 @@ fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
         shared,
         call.reader(),
         call.to,
-        call.entrance(),
+        call.client_listener(),
         request.clone(),
     ) {
         (Eventual::Pending(pending), true) => pending,
@@ -169,20 +169,20 @@ impl SharedPoll {
             && self.version == call.to.version
             && self.listener == call.connection.listener
             && Arc::ptr_eq(&self.shared, call.shared)
-            && (!self.checks_rights() || self.readable_topics(&call.rights()).is_some())
+            && (!self.checks_permissions() || self.readable_topics(&call.permissions()).is_some())
     }
 
-    fn checks_rights(&self) -> bool {
+    fn checks_permissions(&self) -> bool {
         self.shared.security.mode != SecurityMode::Off
     }
 
     /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
-    fn readable_topics(&self, rights: &Rights<'_>) -> Option<Vec<TopicId>> {
+    fn readable_topics(&self, permissions: &Permissions<'_>) -> Option<Vec<TopicId>> {
         let image = self.shared.cluster.metadata.published().load();
         let find = |asked: &FetchTopic| {
             readable(
                 &image,
-                rights,
+                permissions,
                 &topic_ref(asked.topic.clone(), asked.topic_id),
             )
         };
@@ -191,12 +191,12 @@ impl SharedPoll {
 
     /// Whether a guest may have the records. Its read goes to the audit log here, and a refusal when it fetches alone.
     fn authorizes(&self, origin: &Origin) -> bool {
-        if !self.checks_rights() {
+        if !self.checks_permissions() {
             return true;
         }
-        let rights = Rights::of(&self.shared, origin, ApiKey::Fetch.name());
-        let passes = |id: TopicId| rights.check_topic(AclOperation::Read, id).is_ok();
-        let topics = self.readable_topics(&rights);
+        let permissions = Permissions::of(&self.shared, origin, ApiKey::Fetch.name());
+        let passes = |id: TopicId| permissions.check_topic(AclOperation::Read, id).is_ok();
+        let topics = self.readable_topics(&permissions);
         topics.is_some_and(|topics| topics.into_iter().all(passes))
     }
 
@@ -233,7 +233,7 @@ struct Guest {
     poll: Arc<SharedPoll>,
     to: Recipient,
     reader: fetch::Reader,
-    entrance: Entrance,
+    client_listener: ClientListener,
 }
 
 impl Guest {
@@ -242,7 +242,7 @@ impl Guest {
             poll,
             to: call.to,
             reader: call.reader(),
-            entrance: call.entrance(),
+            client_listener: call.client_listener(),
         }
     }
 
@@ -292,7 +292,7 @@ impl Guest {
             &self.poll.shared,
             self.reader,
             self.to,
-            self.entrance,
+            self.client_listener,
             request,
         );
         response.into()

@@ -16,11 +16,11 @@ use highwater_protocol::messages::{Acl, QuotaEntity, ResourceKind};
 use super::*;
 use crate::access::tests::{World, administrator, audit_of, eventually, peer, user};
 use crate::kafka::test_client::send_frame;
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::telemetry::metrics::Scrape;
 
 const VERSION: i16 = 12;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// The topic of a [`World`].
 const TOPIC: &str = "present-topic";
@@ -33,7 +33,9 @@ struct Sent {
 
 impl Sent {
     async fn result(self) -> PartitionData {
-        let response = tokio::time::timeout(PATIENCE, self.response).await.unwrap();
+        let response = tokio::time::timeout(TIME_LIMIT, self.response)
+            .await
+            .unwrap();
         let frame = Bytes::from(response.into_slices().concat()).slice(4..);
         let (id, mut response) = read_response::<FetchRequest>(frame, VERSION, 10).unwrap();
         assert_eq!(id, self.correlation_id);
@@ -319,7 +321,11 @@ async fn a_reader_with_a_quota_or_of_another_broker_does_not_share() {
     limits[QuotaLimit::FetchBytes as usize] = Some(1 << 20);
     let holder = (QuotaEntity::User, "alice".to_owned());
     let sender = Peer {
-        payers: Payers::of(&[world.shared().resources.accounts.enter(holder, limits)]),
+        quota_accounts: QuotaAccounts::of(&[world
+            .shared()
+            .resources
+            .accounts
+            .enter(holder, limits)]),
         ..named("alice")
     };
     let limited = send(&world, sender, &request);

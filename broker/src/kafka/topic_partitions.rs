@@ -54,20 +54,23 @@ fn page(
     start: &Cursor,
     limit: usize,
 ) -> DescribeTopicPartitionsResponse {
-    let (image, rights) = (handlers.shared.cluster.metadata.image(), handlers.rights());
+    let (image, permissions) = (
+        handlers.shared.cluster.metadata.image(),
+        handlers.permissions(),
+    );
     let start_name = start.topic_name.as_str();
     let (allowed, refused): (Vec<&str>, Vec<&str>) = if names.is_empty() {
         let all = image.topics().map(|topic| topic.name.as_str());
         let listed = all.filter(|&name| {
-            name >= start_name && !is_internal(name) && rights.may(Describe, (Topic, name))
+            name >= start_name && !is_internal(name) && permissions.may(Describe, (Topic, name))
         });
         (listed.collect(), Vec::new())
     } else {
         let names = names.iter().map(String::as_str);
         let names = names.filter(|&name| name >= start_name);
-        names.partition(|&name| rights.check(Describe, (Topic, name)).is_ok())
+        names.partition(|&name| permissions.check(Describe, (Topic, name)).is_ok())
     };
-    let active = endpoints(&handlers.shared, &handlers.entrance);
+    let active = endpoints(&handlers.shared, &handlers.client_listener);
     let reachable: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
 
     let mut response = DescribeTopicPartitionsResponse::default();
@@ -82,7 +85,7 @@ fn page(
             break;
         }
         let mut found = entry(name, NONE);
-        found.topic_authorized_operations = authorized_operations(&rights, (Topic, name));
+        found.topic_authorized_operations = authorized_operations(&permissions, (Topic, name));
         match image.topic(name) {
             Some(topic) => {
                 let partitions = topic.partitions.iter().zip(0_i32..);
@@ -106,8 +109,8 @@ fn page(
         }
     }
     for name in refused {
-        let refusal = entry(name, TOPIC_AUTHORIZATION_FAILED);
-        response.topics.push(refusal);
+        let error = entry(name, TOPIC_AUTHORIZATION_FAILED);
+        response.topics.push(error);
     }
     response
 }

@@ -22,7 +22,7 @@ use highwater_kafka::messages::describe_configs::DescribeConfigsResource;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
 use super::cluster::node_ids;
@@ -182,7 +182,7 @@ async fn ask_controller(
 }
 
 /// That a topic exists comes before the faults of its description, because applications that create their topics at each start
-/// take it for success. The controller is asked, so that the client's rights are checked.
+/// take it for success. The controller is asked, so that the client's permissions are checked.
 async fn unless_existing(handlers: &Handlers, name: &str, refused: Refused) -> Refused {
     let is_of_description = matches!(
         refused.0,
@@ -272,7 +272,7 @@ async fn settings(
     planned: Option<Vec<m::ConfigEntry>>,
     replicas: u16,
 ) -> Option<Vec<CreatableTopicConfigs>> {
-    if !handlers.rights().may(
+    if !handlers.permissions().may(
         m::AclOperation::DescribeConfigs,
         (m::ResourceKind::Topic, topic),
     ) {
@@ -300,14 +300,11 @@ async fn settings(
 
 /// The results of a request, and what to say about those that are missing.
 fn split<T>(
-    result: Result<Vec<T>, Refusal>,
+    result: Result<Vec<T>, ApiError>,
 ) -> (std::vec::IntoIter<T>, (ErrorCode, Option<String>)) {
     match result {
         Ok(results) => (results.into_iter(), (ErrorCode::Internal, None)),
-        Err(refusal) => (
-            Vec::new().into_iter(),
-            (refusal.code, Some(refusal.message)),
-        ),
+        Err(error) => (Vec::new().into_iter(), (error.code, Some(error.message))),
     }
 }
 

@@ -39,7 +39,7 @@ use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionVersion,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 
 use super::consumer_groups::indexes;
@@ -49,8 +49,8 @@ use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
 use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
+use crate::service::api_error;
 use crate::service::coordinators::ask_one;
-use crate::service::refusal;
 use crate::service::transactions::{self, TransactionRules, done};
 use crate::shared::coordinators::Coordinators;
 
@@ -58,25 +58,25 @@ use crate::shared::coordinators::Coordinators;
 /// repeat it, which is harmless; Java's would give a connection up after 30 s.
 const HELD_MAX: Duration = Duration::from_secs(3);
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+async fn in_time<T>(work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     timeout(HELD_MAX, work).await.unwrap_or_else(|_| {
         let message = "the last transaction of the producer has not ended yet";
-        Err(refusal(ErrorCode::ConcurrentTransactions, message))
+        Err(api_error(ErrorCode::ConcurrentTransactions, message))
     })
 }
 
 /// The first version of EndTxn and TxnOffsetCommit whose clients leave partitions and epochs to the broker.
 const VERSION_TWO_FROM: i16 = 5;
 
-fn identity(producer_id: i64, producer_epoch: i16) -> Result<m::ProducerIdentity, Refusal> {
+fn identity(producer_id: i64, producer_epoch: i16) -> Result<m::ProducerIdentity, ApiError> {
     let producer_id = known(producer_id).ok_or_else(|| {
-        refusal(
+        api_error(
             ErrorCode::TransactionNotFound,
             "the producer id is negative",
         )
     })?;
     let producer_epoch = known(producer_epoch)
-        .ok_or_else(|| refusal(ErrorCode::ProducerFenced, "the producer epoch is negative"))?;
+        .ok_or_else(|| api_error(ErrorCode::ProducerFenced, "the producer epoch is negative"))?;
     Ok(m::ProducerIdentity {
         producer_id: ProducerId::new(producer_id),
         producer_epoch: ProducerEpoch::new(producer_epoch),
@@ -126,10 +126,10 @@ impl Handlers {
         transactional_id: &str,
         version: TransactionVersion,
         request: ProducerRequest,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ApiError> {
         if transactional_id.is_empty() {
             let message = "the transactional id must not be empty";
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(api_error(ErrorCode::InvalidRequest, message));
         }
         let request = match version {
             TransactionVersion::One => Request::OnConnection {
@@ -158,7 +158,7 @@ impl Deferred for InitProducerIdRequest {
         let initialized = match self.transactional_id {
             _ if (self.producer_id == -1) != (self.producer_epoch == -1) => {
                 let message = "a producer id and its epoch go together";
-                Err(refusal(ErrorCode::InvalidRequest, message))
+                Err(api_error(ErrorCode::InvalidRequest, message))
             }
             None => {
                 let request = m::InitProducerIdRequest { reserved: false };
@@ -182,8 +182,8 @@ impl Deferred for InitProducerIdRequest {
                 producer_epoch: epoch_of_producer(epoch),
                 ..InitProducerIdResponse::default()
             },
-            Err(refusal) => InitProducerIdResponse {
-                error_code: handlers.to.code::<Self>(refusal.code),
+            Err(error) => InitProducerIdResponse {
+                error_code: handlers.to.code::<Self>(error.code),
                 producer_epoch: -1,
                 ..InitProducerIdResponse::default()
             },
@@ -196,7 +196,7 @@ async fn add(
     transactional_id: &str,
     identity: m::ProducerIdentity,
     partitions: Vec<highwater_coordinator::transactions::TopicPartition>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let (identity, version) = (transactions::identity(&identity), TransactionVersion::One);
     let add = ProducerRequest::Add {
         identity,
@@ -276,7 +276,10 @@ impl Translate for AddOffsetsToTxnRequest {
 }
 
 /// Adds the partition in which the coordinator of the group stores its offsets.
-async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> Result<(), Refusal> {
+async fn add_offsets(
+    handlers: &Handlers,
+    request: &AddOffsetsToTxnRequest,
+) -> Result<(), ApiError> {
     let kind = m::CoordinatorKind::Group;
     let metadata = &handlers.shared.cluster.metadata;
     if metadata.image().topic(kind.topic()).is_none() {
@@ -288,7 +291,7 @@ async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> R
     }
     let image = metadata.image();
     let topic = image.topic(kind.topic());
-    let topic = topic.ok_or_else(|| Refusal {
+    let topic = topic.ok_or_else(|| ApiError {
         code: ErrorCode::CoordinatorUnavailable,
         message: "the cluster is creating the coordinators; try again".to_owned(),
     })?;
@@ -318,7 +321,7 @@ impl Translate for EndTxnRequest {
     }
 }
 
-async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, Refusal> {
+async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, ApiError> {
     let identity = identity(request.producer_id, request.producer_epoch)?;
     let version = match handlers.to.version >= VERSION_TWO_FROM {
         true => TransactionVersion::Two,
@@ -333,17 +336,17 @@ async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, R
         },
     };
     let id = &request.transactional_id;
-    let mut refusal = match handlers.ask_transaction(id, version, end).await {
+    let mut error = match handlers.ask_transaction(id, version, end).await {
         Ok(Reply::Identity(next)) => return Ok(next),
         Ok(_) => super::groups::wrong_reply(),
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
     // The rules of version 1 have told a foreign producer id from an old epoch already.
     let has_foreign_id = version == TransactionVersion::Two
-        && refusal.code == ErrorCode::ProducerFenced
+        && error.code == ErrorCode::ProducerFenced
         && is_foreign_to(handlers, id, identity.producer_id).await;
-    refusal.code = kafka_errors::of_end(refusal.code, has_foreign_id);
-    Err(refusal)
+    error.code = kafka_errors::of_end(error.code, has_foreign_id);
+    Err(error)
 }
 
 /// Whether the coordinator confirms that a producer id does not belong to a transactional id.
@@ -406,7 +409,7 @@ impl Translate for TxnOffsetCommitRequest {
                     let transaction = Some((transaction, rules));
                     commit(&handlers, self.group_id, committer, transaction, &plan).await
                 }
-                Err(refusal) => Err(refusal.code),
+                Err(error) => Err(error.code),
             };
             let topics = commit_response::<Self, _, _>(
                 &handlers,
@@ -547,9 +550,9 @@ async fn list<P>(
     request: &ListTransactionsRequest,
     bytes_max: usize,
     page: impl Fn(m::ListTransactionsRequest) -> P,
-) -> Result<Vec<ListedState>, Refusal>
+) -> Result<Vec<ListedState>, ApiError>
 where
-    P: Future<Output = Result<m::ListTransactionsResponse, Refusal>>,
+    P: Future<Output = Result<m::ListTransactionsResponse, ApiError>>,
 {
     let (mut states, mut bytes) = (Vec::new(), 0);
     let mut after = None;
@@ -565,7 +568,7 @@ where
         if page.unavailable > 0 {
             let message =
                 "the list would lack the transactions of coordinators that are offline or loading";
-            return Err(refusal(ErrorCode::CoordinatorLoading, message));
+            return Err(api_error(ErrorCode::CoordinatorLoading, message));
         }
         after = page
             .transactions
@@ -588,7 +591,7 @@ where
             let message = format!(
                 "this broker's list of transactional ids would exceed {bytes_max} bytes: list those in some states only"
             );
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(api_error(ErrorCode::InvalidRequest, message));
         }
         if !page.has_more || after.is_none() {
             return Ok(states);
@@ -613,8 +616,8 @@ mod tests {
             }))
         };
         let all = ListTransactionsRequest::default();
-        let refusal = list(&all, RESPONSE_BYTES_MAX, loading).await.unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::CoordinatorLoading);
+        let error = list(&all, RESPONSE_BYTES_MAX, loading).await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::CoordinatorLoading);
     }
 
     /// A small request must not collect hundreds of megabytes of transactional ids.
@@ -641,8 +644,8 @@ mod tests {
             }))
         };
         let all = ListTransactionsRequest::default();
-        let refusal = list(&all, RESPONSE_BYTES_MAX, endless).await.unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidRequest);
+        let error = list(&all, RESPONSE_BYTES_MAX, endless).await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::InvalidRequest);
         assert!(pages.get() * OF_PAGE * 255 < 2 * RESPONSE_BYTES_MAX);
 
         // What the filters leave out needs no memory.

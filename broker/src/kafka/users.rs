@@ -69,9 +69,9 @@ impl Translate for DescribeUserScramCredentialsRequest {
                     };
                     response.results.extend(missing.into_iter().map(not_found));
                 }
-                Err(refusal) => {
-                    response.error_code = to.code::<Self>(refusal.code);
-                    response.error_message = Some(refusal.message);
+                Err(error) => {
+                    response.error_code = to.code::<Self>(error.code);
+                    response.error_message = Some(error.message);
                 }
             }
             response
@@ -148,8 +148,8 @@ impl Deferred for AlterUserScramCredentialsRequest {
         for (user, change) in changes.0 {
             let refused = match change {
                 Ok(request) => {
-                    let refusal = handlers.ask(request).await.err();
-                    refusal.map(|why| (handlers.to.code::<Self>(why.code), why.message))
+                    let error = handlers.ask(request).await.err();
+                    error.map(|why| (handlers.to.code::<Self>(why.code), why.message))
                 }
                 Err(refused) => Some(refused),
             };

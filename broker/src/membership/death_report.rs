@@ -46,10 +46,10 @@ async fn report(cluster: &Cluster, membership: &Membership, replicas: &Replicas)
                 );
                 return;
             }
-            Err(refusal) if refusal.code.is_retriable() => tokio::time::sleep(REPORT_PAUSE).await,
-            Err(refusal) => {
+            Err(error) if error.code.is_retriable() => tokio::time::sleep(REPORT_PAUSE).await,
+            Err(error) => {
                 debug!(
-                    reason = refusal.message,
+                    reason = error.message,
                     "the controller takes no report about the last incarnation"
                 );
                 return;

@@ -112,8 +112,8 @@ async fn keep_asking(readiness: &Readiness, cluster: &Cluster) {
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
         let client = &cluster.controller_client;
-        if let Err(refusal) = client.call_for(Some(&origin), request, RAISE_TIMEOUT).await {
-            let reason = format!("waiting for metadata.version {FLOOR}: {}", refusal.message);
+        if let Err(error) = client.call_for(Some(&origin), request, RAISE_TIMEOUT).await {
+            let reason = format!("waiting for metadata.version {FLOOR}: {}", error.message);
             if reason != reported {
                 readiness.waits_for(&reason);
                 warn!("{reason}");

@@ -152,7 +152,7 @@ pub enum FormationError {
 
 /// The listeners at which other brokers ask a newcomer.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct NewcomerListeners<'a> {
     /// The listener for clients, unless security is on.
     pub(crate) plain: Option<&'a TcpListener>,
     /// The listener for brokers, unless it is off.
@@ -181,7 +181,7 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn settle(
         &self,
-        asked: Asked<'_>,
+        asked: NewcomerListeners<'_>,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         if self.seeds.is_empty() {
@@ -192,7 +192,7 @@ impl Newcomer {
 
     async fn settle_with(
         &self,
-        asked: Asked<'_>,
+        asked: NewcomerListeners<'_>,
         resolver: &Resolver,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
@@ -210,7 +210,7 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn rejoin(
         &self,
-        asked: Asked<'_>,
+        asked: NewcomerListeners<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
         let me = DiscoverResponse {
@@ -640,7 +640,7 @@ impl Answerer {
 
 /// Answers Discover with `me`, and other requests with `refusal`, until `work` ends.
 pub(super) async fn answering<T>(
-    asked: Asked<'_>,
+    asked: NewcomerListeners<'_>,
     me: DiscoverResponse,
     refusal: &'static str,
     work: impl Future<Output = T>,
@@ -656,7 +656,7 @@ pub(super) async fn answering<T>(
 }
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
-async fn answer_peers(asked: Asked<'_>, me: &Arc<Answerer>) -> ! {
+async fn answer_peers(asked: NewcomerListeners<'_>, me: &Arc<Answerer>) -> ! {
     let (secured, certificates) = asked.secured.unzip();
     let plain = answer_at(asked.plain, None, me);
     join(plain, answer_at(secured, certificates, me)).await.0

@@ -218,7 +218,7 @@ async fn brokers_with_partly_overlapping_dns_results_form_only_one_cluster() {
         };
         let formed = formed.clone();
         spawn::here(async move {
-            let asked = Asked {
+            let asked = NewcomerListeners {
                 plain: Some(&listener),
                 secured: None,
             };

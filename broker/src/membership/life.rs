@@ -15,7 +15,7 @@ use highwater_protocol::ids::{BrokerEpoch, StartNumber};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RegisterBrokerResponse,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_storage::Engine;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -49,7 +49,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn register(
     shared: &Shared,
     mut request: RegisterBrokerRequest,
-) -> Result<(BrokerEpoch, u64), Refusal> {
+) -> Result<(BrokerEpoch, u64), ApiError> {
     let (client, engine) = (&shared.cluster.controller_client, &shared.replicas.engine);
     let mut reported: Option<Instant> = None;
     loop {
@@ -67,34 +67,34 @@ pub(crate) async fn register(
                 );
                 request.restored_directory(take_start_after(engine, start).await?);
             }
-            Err(mut refusal) if refusal.code.is_retriable() => {
-                if refusal.code == ErrorCode::NotController
+            Err(mut error) if error.code.is_retriable() => {
+                if error.code == ErrorCode::NotController
                     && let Some(open) = client.open_members()
                 {
-                    refusal.message =
-                        format!("{}; by the last known metadata, {open}", refusal.message);
+                    error.message =
+                        format!("{}; by the last known metadata, {open}", error.message);
                 }
                 if let Some(awaited) = shared.cluster.quorum.awaited_voter() {
-                    refusal.message = format!("{}; {awaited}", refusal.message);
+                    error.message = format!("{}; {awaited}", error.message);
                 }
-                shared.readiness.waits_for(&refusal.message);
+                shared.readiness.waits_for(&error.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());
-                    let reason = refusal.message;
+                    let reason = error.message;
                     info!(reason, "waiting to register with the controller");
                 }
                 tokio::time::sleep(REGISTER_PAUSE).await;
             }
             // A registration has no broker epoch: the code means that the directory is a copy.
-            Err(mut refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => {
-                let (engine, reason) = (Arc::clone(engine), refusal.message.clone());
+            Err(mut error) if error.code == ErrorCode::StaleBrokerEpoch => {
+                let (engine, reason) = (Arc::clone(engine), error.message.clone());
                 let marking = spawn::blocking(move || stale_copy::mark(&engine, &reason));
                 if let Ok(message) = marking.await {
-                    refusal.message = message;
+                    error.message = message;
                 }
-                return Err(refusal);
+                return Err(error);
             }
-            Err(refusal) => return Err(refusal),
+            Err(error) => return Err(error),
         }
     }
 }
@@ -103,10 +103,10 @@ pub(crate) async fn register(
 pub(crate) async fn join_again(cluster: &Cluster, membership: &Membership) -> bool {
     let request = membership.join_request();
     let joined = cluster.controller_client.call(request, REGISTER_TIMEOUT);
-    let Err(refusal) = joined.await else {
+    let Err(error) = joined.await else {
         return true;
     };
-    let reason = refusal.message;
+    let reason = error.message;
     warn!(reason, "the cluster does not take this node");
     false
 }
@@ -114,7 +114,7 @@ pub(crate) async fn join_again(cluster: &Cluster, membership: &Membership) -> bo
 async fn take_start_after(
     engine: &Arc<Engine>,
     registered: StartNumber,
-) -> Result<StartNumber, Refusal> {
+) -> Result<StartNumber, ApiError> {
     let engine = Arc::clone(engine);
     let taken = spawn::blocking(move || engine.take_start_after(registered)).await;
     let message = match taken {
@@ -123,7 +123,7 @@ async fn take_start_after(
         Err(error) => error.to_string(),
     };
     let code = ErrorCode::Internal;
-    Err(Refusal { code, message })
+    Err(ApiError { code, message })
 }
 
 /// Sends heartbeats until cancelled.
@@ -174,13 +174,13 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
                     info!(fenced, "the controller answered a heartbeat");
                 }
             }
-            Err(refusal) => {
-                if heartbeats.is_over(&refusal) {
+            Err(error) => {
+                if heartbeats.is_over(&error) {
                     return;
                 }
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());
-                    warn!(code = %refusal.code, reason = refusal.message, "no heartbeat was answered");
+                    warn!(code = %error.code, reason = error.message, "no heartbeat was answered");
                 }
             }
         }

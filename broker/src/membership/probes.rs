@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::liveness::health::{
-    Completed, Condition, HealthView, Outlook, ROUNDS_PER_PATIENCE,
+    Completed, Condition, HealthView, Outlook, ROUNDS_PER_TIME_LIMIT,
 };
-use highwater_cluster::liveness::timers::STUCK_PATIENCES;
+use highwater_cluster::liveness::timers::STUCK_TIME_LIMITS;
 use highwater_cluster::moment::Moment;
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
@@ -45,8 +45,9 @@ pub(crate) async fn run(
     // Connections of their own: a large probe that gets stuck must not hold up heartbeats, nor a snapshot the probes.
     let peers = shared.cluster.bulk_peers()(&tokio::runtime::Handle::current());
     let pause_ms = shared.cluster.health.monitor().pause_ms();
-    let patience = Duration::from_millis(pause_ms * ROUNDS_PER_PATIENCE);
-    if let Ok(Err(_)) = tokio::time::timeout(patience * STUCK_PATIENCES, has_joined.changed()).await
+    let time_limit = Duration::from_millis(pause_ms * ROUNDS_PER_TIME_LIMIT);
+    if let Ok(Err(_)) =
+        tokio::time::timeout(time_limit * STUCK_TIME_LIMITS, has_joined.changed()).await
     {
         // The start has failed.
         return;
@@ -65,9 +66,9 @@ pub(crate) async fn run(
         }
         for (node, probe) in round.probes {
             let (shared, peers) = (Arc::clone(&shared), Arc::clone(&peers));
-            spawn::here(
-                async move { call(&shared.cluster, &peers, node, probe, due, patience).await },
-            );
+            spawn::here(async move {
+                call(&shared.cluster, &peers, node, probe, due, time_limit).await
+            });
         }
         if logged != view {
             log_changes(shared.cluster.node_id, &logged, &view);
@@ -126,7 +127,7 @@ fn act(cluster: &Cluster, view: HealthView) {
     cluster.quorum.set_fitness(outlook.fitness);
     cluster.controller.on_health(&outlook);
     if before.view != outlook.view {
-        cluster.controller.upkeep_soon();
+        cluster.controller.periodic_work_soon();
     }
 }
 

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::formation::{
-    Asked, FormationError, Join, NOT_A_MEMBER, Newcomer, Offer, answering,
+    FormationError, Join, NOT_A_MEMBER, Newcomer, NewcomerListeners, Offer, answering,
 };
 use crate::membership::rejoin::{self, Consent, RejoinError, Rejoined, Replicas};
 use crate::shared::readiness::Readiness;
@@ -74,7 +74,11 @@ impl Repair<'_> {
     ///
     /// # Errors
     /// [`Unrepairable`]
-    pub(crate) async fn run(self, flaw: Flaw, asked: Asked<'_>) -> Result<Rejoined, Unrepairable> {
+    pub(crate) async fn run(
+        self,
+        flaw: Flaw,
+        asked: NewcomerListeners<'_>,
+    ) -> Result<Rejoined, Unrepairable> {
         let (newcomer, data_dir) = (self.newcomer, &self.config.data_dir);
         let lock = DirectoryLock::take(data_dir).map_err(RejoinError::from)?;
         let is_secured = newcomer.dialing.certificates.is_some();
@@ -113,11 +117,11 @@ impl Repair<'_> {
             quorum: own.quorum,
             ..newcomer.introduction()
         };
-        let refusal = match flaw {
+        let error = match flaw {
             Flaw::Metadata => NOT_A_MEMBER,
             Flaw::Replaced => WAS_REPLACED,
         };
-        let consent = answering(asked, me, refusal, waiting).await?;
+        let consent = answering(asked, me, error, waiting).await?;
         Ok(rejoin::replace_files(data_dir, &consent, replicas, &lock)?)
     }
 

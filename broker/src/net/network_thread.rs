@@ -3,7 +3,7 @@
 //! A connection stays on one thread, so reading, appending and responding need no hand-over between
 //! cores: a wake-up across cores costs more than an append.
 
-mod doorbell;
+mod wake_queue;
 
 use std::future::poll_fn;
 use std::io;
@@ -21,11 +21,11 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
-use self::doorbell::Doorbell;
+use self::wake_queue::WakeQueue;
 use crate::net::connection::{self, Dialect};
 use crate::net::slots::Slot;
 use crate::resources::machine::cores;
-use crate::resources::spawn::{self, Aside, NETWORK_BLOCKING_THREADS, RequestClass};
+use crate::resources::spawn::{self, NETWORK_BLOCKING_THREADS, RequestClass, WorkerPool};
 use crate::shared::Shared;
 
 /// Maximum number of connections that wait for their thread.
@@ -64,12 +64,12 @@ impl NetworkThread {
         shared: Arc<Shared>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
-        // Full lanes and consumers' cold reads together must leave threads for followers. Threads start only on demand.
-        let for_surveys = RequestClass::COUNT * Aside::survey_threads_max();
+        // Full worker pools and consumers' cold reads together must leave threads for followers. Threads start only on demand.
+        let for_requests = RequestClass::COUNT * WorkerPool::threads_max();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder
             .enable_all()
-            .max_blocking_threads(NETWORK_BLOCKING_THREADS + for_surveys)
+            .max_blocking_threads(NETWORK_BLOCKING_THREADS + for_requests)
             .thread_name(format!("hw-net-{index}-block"));
         let runtime = build_runtime(&mut builder, 0)?;
         shared
@@ -125,8 +125,8 @@ async fn serve_all(
     accepted: &mut mpsc::Receiver<(Handover, Arc<()>)>,
     stop: &CancellationToken,
 ) {
-    let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
-    tokio::spawn(Arc::clone(&doorbell).answer());
+    let (wake_queue, activity) = (WakeQueue::new(), Arc::<Activity>::default());
+    tokio::spawn(Arc::clone(&wake_queue).answer());
     let turns = Arc::new(Notify::new());
     spawn::here(keep_near_timer(Arc::clone(&turns)));
     if shared.config.network.spin == Switch::On && own_cores(&shared.config, cores()) > 1 {
@@ -145,7 +145,7 @@ async fn serve_all(
         match TcpStream::from_std(stream) {
             Ok(stream) => {
                 let (shared, turns) = (Arc::clone(shared), Arc::clone(&turns));
-                let (doorbell, activity) = (Arc::clone(&doorbell), Arc::clone(&activity));
+                let (wake_queue, activity) = (Arc::clone(&wake_queue), Arc::clone(&activity));
                 tokio::spawn(async move {
                     let is_consumer = AtomicBool::new(false);
                     let (stalls, mut latest) = (Arc::clone(shared.metrics.stalls()), "handshake");
@@ -163,7 +163,7 @@ async fn serve_all(
                         turns.notify_one();
                         stalls.time_turn(&mut latest, || served.as_mut().poll(context))
                     }));
-                    doorbell.relay(noted, &is_consumer).await;
+                    wake_queue.relay(noted, &is_consumer).await;
                     drop(open);
                 });
             }

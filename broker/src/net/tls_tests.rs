@@ -111,7 +111,7 @@ impl Closed {
     }
 
     /// Opens a connection that must fail.
-    async fn refusal(
+    async fn api_error(
         &self,
         address: SocketAddr,
         holder: &Holder,
@@ -203,17 +203,17 @@ async fn a_node_certificate_is_valid_only_for_its_own_node_id() {
 async fn the_node_of_another_cluster_is_refused() {
     let closed = Closed::start().await;
     let (address, two) = (closed.for_brokers().to_string().into(), Holder::Node(TWO));
-    let refusal = async |pki: &Pki| {
+    let error = async |pki: &Pki| {
         let dialer = closed.dialer(Some((pki, &two)), Some(TWO));
         dialer.open(&address).await.unwrap_err()
     };
     let (_dir, namesake) = pki("shop");
-    assert_says(&refusal(&namesake).await, "does not trust the authority");
+    assert_says(&api_error(&namesake).await, "does not trust the authority");
     // The same authority, another domain.
     std::fs::write(closed.dir.path().join("ca/domain"), "bank").unwrap();
     let other = Pki::open(closed.dir.path()).unwrap();
     other.issue(&two, &[], end_of(&two, YEAR)).unwrap();
-    assert_says(&refusal(&other).await, "refuses our certificate");
+    assert_says(&api_error(&other).await, "refuses our certificate");
 }
 
 /// The peer at the address of a node must have that node's certificate.

@@ -14,10 +14,10 @@ use highwater_cluster::replication::leader::AlterOutcome;
 use highwater_protocol::api::{Repeat, Request};
 use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, IsrProposal};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::by_topic;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::refusal::Refusal;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ const LINES_MAX: usize = 100;
 const LINES_PERIOD: Duration = Duration::from_secs(10);
 
 /// The pending response of the controller.
-pub(crate) type Altering = BoxFuture<'static, Result<AlterPartitionResponse, Refusal>>;
+pub(crate) type Altering = BoxFuture<'static, Result<AlterPartitionResponse, ApiError>>;
 
 /// Sends a request to the controller on any broker, and waits for the response up to the given
 /// time.
@@ -155,8 +155,8 @@ impl IsrProposer {
         let sent = std::mem::take(&mut undecided.sent);
         match answer {
             Ok(response) => self.apply(sent, &response, lines),
-            Err(refusal) => {
-                debug!(code = %refusal.code, message = refusal.message, "the controller did not decide the ISR proposals; repeating them");
+            Err(error) => {
+                debug!(code = %error.code, message = error.message, "the controller did not decide the ISR proposals; repeating them");
                 self.counters.isr_proposals_failed(sent.len());
                 // Even after a refusal, an earlier attempt to deliver the request may have reached
                 // the controller.

@@ -10,7 +10,7 @@
 //! throttle    limits the bytes per second for partitions that are not in sync, and for moves
 //! ```
 //!
-//! Each lane has its own threads and connections, where its tasks verify and append the records of other brokers. So neither
+//! Each kind of fetcher has its own threads and connections, where its tasks verify and append the records of other brokers. So neither
 //! clients nor heartbeats wait for that, and no acknowledgement waits for a backlog. A task appends an answer before it asks for the next one, because a fetch tells
 //! the leader where the logs end. Several threads append a large answer together, so one fetch session and one connection for
 //! each leader can keep many cores busy.
@@ -24,7 +24,7 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::ReplicationConfig;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
-use highwater_replica::following::{Following, Lane};
+use highwater_replica::following::{FetcherKind, Following};
 use highwater_storage::Engine;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
@@ -75,7 +75,7 @@ pub(crate) struct FetcherDeps {
 /// State that the tasks share.
 struct Shared {
     deps: FetcherDeps,
-    /// By [`Lane`].
+    /// By [`FetcherKind`].
     calls: [FetchCall; 2],
     /// See [`ThreadCounts::appenders`].
     appenders: usize,
@@ -91,12 +91,12 @@ struct Shared {
 pub(crate) struct ReplicaFetchers {
     /// Before the threads, so that a drop cancels the tasks first.
     stop: DropGuard,
-    /// By [`Lane`].
+    /// By [`FetcherKind`].
     threads: [Threads; 2],
 }
 
 impl ReplicaFetchers {
-    /// Starts the threads. `transport` creates the connections of one lane to other brokers, on its runtime.
+    /// Starts the threads. `transport` creates the connections of one kind of fetcher to other brokers, on its runtime.
     ///
     /// # Errors
     /// No thread could be started.
@@ -133,13 +133,17 @@ impl ReplicaFetchers {
 }
 
 /// Starts the tasks for every new leader. They stay: their number follows that of the brokers.
-async fn run(shared: Arc<Shared>, lanes: [Handle; 2]) {
+async fn run(shared: Arc<Shared>, fetcher_kinds: [Handle; 2]) {
     let mut known = std::collections::BTreeSet::new();
     loop {
         for source in shared.deps.following.sources() {
             if known.insert(source.leader()) {
-                for (lane, threads) in Lane::ALL.into_iter().zip(&lanes) {
-                    threads.spawn(source::run(Arc::clone(&shared), Arc::clone(&source), lane));
+                for (fetcher_kind, threads) in FetcherKind::ALL.into_iter().zip(&fetcher_kinds) {
+                    threads.spawn(source::run(
+                        Arc::clone(&shared),
+                        Arc::clone(&source),
+                        fetcher_kind,
+                    ));
                 }
                 tokio::spawn(source::report(Arc::clone(&shared), source));
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use highwater_cluster::metadata::quotas::Limits;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -94,9 +94,9 @@ impl Account {
         state.paid.iter().flatten().any(|paid| *paid > now)
     }
 
-    fn exceeded(&self, what: &str) -> Refusal {
+    fn exceeded(&self, what: &str) -> ApiError {
         let (entity, name) = &self.holder;
-        Refusal {
+        ApiError {
             code: ErrorCode::QuotaExceeded,
             message: format!("{entity:?} {name:?} {what}; `highwater quota list` shows the quotas"),
         }
@@ -149,7 +149,7 @@ impl Seat {
     }
 
     /// Refuses a new connection above the number, or returns the time for which it has to wait.
-    pub(crate) fn admit(&self, now: Instant) -> Result<Duration, Refusal> {
+    pub(crate) fn admit(&self, now: Instant) -> Result<Duration, ApiError> {
         let mut state = self.0.state.lock();
         match state.limits[QuotaLimit::Connections as usize] {
             Some(most) if state.connections > most => Err(self
@@ -168,9 +168,9 @@ impl Drop for Seat {
 
 /// The accounts that pay for the requests of a connection. The strictest decides.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Payers(Option<Arc<[Arc<Account>]>>);
+pub(crate) struct QuotaAccounts(Option<Arc<[Arc<Account>]>>);
 
-impl Payers {
+impl QuotaAccounts {
     pub(crate) fn of(seats: &[Seat]) -> Self {
         Self((!seats.is_empty()).then(|| seats.iter().map(|seat| Arc::clone(&seat.0)).collect()))
     }
@@ -218,7 +218,7 @@ impl Payers {
     }
 
     /// Counts new partitions. Such a request is refused instead of held, because it would have to wait for minutes.
-    pub(crate) fn charge_partitions(&self, count: impl FnOnce() -> usize) -> Result<(), Refusal> {
+    pub(crate) fn charge_partitions(&self, count: impl FnOnce() -> usize) -> Result<(), ApiError> {
         if self.accounts().is_empty() {
             return Ok(());
         }
@@ -250,8 +250,8 @@ mod tests {
     async fn reconnecting_does_not_let_a_client_exceed_its_rate_quota() {
         let (accounts, start) = (Accounts::default(), Instant::now());
         for number in 0..1000 {
-            let wait =
-                Payers::of(&[seat(&accounts, "alice", 1000)]).charge(QuotaLimit::ProduceBytes, 100);
+            let wait = QuotaAccounts::of(&[seat(&accounts, "alice", 1000)])
+                .charge(QuotaLimit::ProduceBytes, 100);
             // Others come and go, and their accounts are removed.
             seat(&accounts, &number.to_string(), 1);
             tokio::time::sleep(wait).await;
@@ -260,10 +260,10 @@ mod tests {
         assert_eq!(start.elapsed().as_millis(), 100_000 - 1000 - 100);
         assert!(accounts.ledger.lock().accounts.len() < 100);
 
-        let payers = Payers::of(&[seat(&accounts, "alice", 1000)]);
-        payers.charge(QuotaLimit::ProduceBytes, 4900);
-        assert_eq!(payers.throttle_ms(QuotaLimit::ProduceBytes), 5000);
+        let quota_accounts = QuotaAccounts::of(&[seat(&accounts, "alice", 1000)]);
+        quota_accounts.charge(QuotaLimit::ProduceBytes, 4900);
+        assert_eq!(quota_accounts.throttle_ms(QuotaLimit::ProduceBytes), 5000);
         seat(&accounts, "alice", 2000);
-        assert_eq!(payers.throttle_ms(QuotaLimit::ProduceBytes), 0);
+        assert_eq!(quota_accounts.throttle_ms(QuotaLimit::ProduceBytes), 0);
     }
 }

@@ -3,9 +3,9 @@
 //! tokio compiles its code for a task again for each type of future or closure. These functions box the work and its result,
 //! so that all callers share one copy.
 
-mod aside;
-mod places;
+mod permits;
 mod request_class;
+mod worker_pool;
 
 use std::any::Any;
 use std::io;
@@ -17,10 +17,10 @@ use highwater_transport::build_runtime;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-pub(crate) use self::aside::{Aside, is_on_worker_pool};
 pub(crate) use self::request_class::{RequestClass, WorkerPools};
+pub(crate) use self::worker_pool::{WorkerPool, is_on_worker_pool};
 
-/// The threads of each network thread for blocking work: reads of cold data and topic changes. Surveys have more on top.
+/// The threads of each network thread for blocking work: reads of cold data and topic changes. Offloaded requests have more on top.
 pub(crate) const NETWORK_BLOCKING_THREADS: usize = 16;
 
 /// A result that passes through code which is not generic.

@@ -17,7 +17,7 @@ use highwater_cluster::metadata::image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};
-use highwater_replica::doubts;
+use highwater_replica::suspect_logs;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -132,7 +132,7 @@ impl ClusterTasks {
         });
         let opened = opened.await?;
         let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
-        let damaged = doubts::to_report(&shared.replicas.engine, &opened);
+        let damaged = suspect_logs::to_report(&shared.replicas.engine, &opened);
         let (joined, has_joined) = watch::channel(false);
         self.register(shared, damaged, has_joined).await?;
         self.run(floor::reach(Arc::clone(shared))).await?;
@@ -252,22 +252,22 @@ async fn register_and_apply(
 ) -> Result<BrokerEpoch, StartError> {
     let mut registered = life::register(&shared, request.clone()).await;
     // It was removed as a node that never registered, unless there is another reason.
-    if matches!(&registered, Err(refusal) if refusal.code == ErrorCode::NodeRefused)
+    if matches!(&registered, Err(error) if error.code == ErrorCode::NodeRefused)
         && shared.cluster.identity.stage == Stage::Joined
         && life::join_again(&shared.cluster, &shared.membership).await
     {
         registered = life::register(&shared, request).await;
     }
-    let (epoch, index) = registered.map_err(|refusal| {
+    let (epoch, index) = registered.map_err(|error| {
         // Only the refusal of a wrong directory names it.
-        if refusal
+        if error
             .message
             .contains(&shared.membership.directory.to_string())
-            && refusal.code == ErrorCode::NodeRefused
+            && error.code == ErrorCode::NodeRefused
         {
-            return StartError::Register(format!("{}. {}", refusal.message, mending::REPLACED));
+            return StartError::Register(format!("{}. {}", error.message, mending::REPLACED));
         }
-        StartError::Register(refusal.message)
+        StartError::Register(error.message)
     })?;
     let mut applied = shared.cluster.quorum.watch_applied();
     // Fails only if the quorum has ended, which also ends the start.

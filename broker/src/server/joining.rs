@@ -33,7 +33,7 @@ use crate::cluster::producer_ids::{ProducerIdBlock, ProducerIds};
 use crate::cluster::witness::OwnWitness;
 use crate::controller::client::ControllerClient;
 use crate::controller::{Controller, ControllerSettings, millis};
-use crate::membership::formation::{Asked, Newcomer};
+use crate::membership::formation::{Newcomer, NewcomerListeners};
 use crate::membership::mending::{REPLACED, node_of, remedy};
 use crate::membership::rejoin::Rejoined;
 use crate::membership::seeds::{are_at_least, may_be_at_least};
@@ -41,8 +41,8 @@ use crate::membership::self_repair::{Flaw, Repair, Unrepairable};
 use crate::membership::{floor, relocation, second_cluster, stale_copy};
 use crate::resources::admission::Budgets;
 use crate::resources::clock::Clock;
+use crate::resources::disk_slices::DiskSlices;
 use crate::resources::disk_space::DiskSpace;
-use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::{Limits, Machine};
 use crate::resources::quotas::Accounts;
 use crate::resources::spawn::{self, WorkerPools};
@@ -94,7 +94,7 @@ impl Joining {
     /// `damage` is the error with which the last attempt to start has ended.
     pub(crate) async fn join(
         self,
-        asked: Asked<'_>,
+        asked: NewcomerListeners<'_>,
         damage: Option<StartError>,
     ) -> Result<Joined, StartError> {
         if let Some(refusal) = floor::find_older_broker(&self.newcomer(), &self.config).await {
@@ -177,7 +177,11 @@ impl Joining {
         }
     }
 
-    async fn rejoin(&self, flaw: Flaw, asked: Asked<'_>) -> Result<Rejoined, Unrepairable> {
+    async fn rejoin(
+        &self,
+        flaw: Flaw,
+        asked: NewcomerListeners<'_>,
+    ) -> Result<Rejoined, Unrepairable> {
         let repair = Repair {
             newcomer: &self.newcomer(),
             config: &self.config,
@@ -187,7 +191,11 @@ impl Joining {
     }
 
     /// Lets the other nodes make up for `damage`, or returns it as the error.
-    async fn repair(&self, asked: Asked<'_>, damage: StartError) -> Result<(), StartError> {
+    async fn repair(
+        &self,
+        asked: NewcomerListeners<'_>,
+        damage: StartError,
+    ) -> Result<(), StartError> {
         let Some(flaw) = flaw_of(&damage, &self.config) else {
             return Err(damage);
         };
@@ -214,7 +222,7 @@ impl Joining {
     }
 
     /// Gives a floor to an empty directory that has taken the place of the one that `node` had.
-    async fn replace(&self, asked: Asked<'_>, node: NodeId) -> Result<(), StartError> {
+    async fn replace(&self, asked: NewcomerListeners<'_>, node: NodeId) -> Result<(), StartError> {
         warn!(%node, "the data directory is empty, and replaces the one that this node had; the other brokers have all its records");
         let metrics = Arc::clone(&self.metrics);
         metrics.resources().set_directory_replaced(true);
@@ -374,7 +382,7 @@ impl Joining {
             engine,
             settings,
             disk,
-            disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
+            disk_slices: DiskSlices::new().map_err(StartError::Thread)?,
             fetch_sessions: FetchSessions::default(),
             consumer_sessions: ConsumerSessions::new(limits.in_flight_bytes_max),
             node_id: me,

@@ -7,12 +7,12 @@ use std::time::Duration;
 use highwater_cluster::replication::leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::partition::{Acknowledgement, Partition};
-use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
-use super::refusal;
+use super::api_error;
 use crate::cluster::lease::Lease;
 use crate::shared::cluster::Cluster;
 
@@ -61,9 +61,9 @@ impl AckError {
     }
 }
 
-impl From<AckError> for Refusal {
+impl From<AckError> for ApiError {
     fn from(error: AckError) -> Self {
-        refusal(error.code(), error.message())
+        api_error(error.code(), error.message())
     }
 }
 

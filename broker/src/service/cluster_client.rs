@@ -18,8 +18,8 @@ use highwater_protocol::messages::{
     CoordinatorKind, FindCoordinatorRequest, ListOffsetsPartition, ListOffsetsPartitionResult,
     ListOffsetsRequest, ListOffsetsTopic, OffsetSpec,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const REMINDER_WAIT_MAX: Duration = Duration::from_millis(SETTINGS_VALID_MS);
 
 /// A coordinator that moves or loads is asked again for this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Number of different look-ups of one partition that a leader accepts in a request.
@@ -88,8 +88,8 @@ impl ClusterClient {
         Self { peers, ..new }
     }
 
-    /// The same client, which makes changes with the rights of this caller.
-    pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, Refusal> {
+    /// The same client, which makes changes with the permissions of this caller.
+    pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, ApiError> {
         if shared.security.mode == SecurityMode::Off {
             return Ok(self);
         }
@@ -114,7 +114,7 @@ impl ClusterClient {
         &self,
         node: NodeId,
         request: &R,
-    ) -> Result<R::Response, Refusal> {
+    ) -> Result<R::Response, ApiError> {
         let timeout = match R::API {
             Api::AlterQueue | Api::DeleteGroups => TIMEOUT + REMINDER_WAIT_MAX,
             _ => TIMEOUT,
@@ -125,8 +125,8 @@ impl ClusterClient {
             None => self.peers.call(node, request, timeout).await,
         };
         answer.map_err(|error| match error {
-            RequestError::Refused { code, message } => Refusal { code, message },
-            error => Refusal {
+            RequestError::Refused { code, message } => ApiError { code, message },
+            error => ApiError {
                 code: ErrorCode::RequestTimedOut,
                 message: format!("broker {node} does not respond: {error}"),
             },
@@ -140,16 +140,16 @@ impl ClusterClient {
         kind: CoordinatorKind,
         id: &str,
         request: &R,
-        take: impl Fn(R::Response) -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
-        let deadline = Instant::now() + PATIENCE;
+        take: impl Fn(R::Response) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let deadline = Instant::now() + TIME_LIMIT;
         loop {
             let result = match self.coordinator(kind, id) {
                 Some(node) => self.ask(node, request).await.and_then(&take),
                 None => Err(self.find_coordinator(kind, id).await),
             };
             match result {
-                Err(refusal) if refusal.code.is_retriable() && Instant::now() < deadline => {
+                Err(error) if error.code.is_retriable() && Instant::now() < deadline => {
                     sleep(PAUSE).await;
                 }
                 result => return result,
@@ -167,17 +167,17 @@ impl ClusterClient {
     }
 
     /// Creates the coordinators if this is their first use. Returns the reason to wait.
-    async fn find_coordinator(&self, kind: CoordinatorKind, id: &str) -> Refusal {
+    async fn find_coordinator(&self, kind: CoordinatorKind, id: &str) -> ApiError {
         let request = FindCoordinatorRequest {
             kind,
             ids: vec![id.to_owned()],
         };
         match self.ask(self.me, &request).await {
-            Ok(_) => Refusal {
+            Ok(_) => ApiError {
                 code: ErrorCode::CoordinatorUnavailable,
                 message: "the coordinator has no leader yet; try again".to_owned(),
             },
-            Err(refusal) => refusal,
+            Err(error) => error,
         }
     }
 

@@ -15,10 +15,10 @@ use highwater_config::SecurityMode;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
-use super::refusal;
-use crate::access::{Guarded, Rights};
+use super::api_error;
+use crate::access::{Guarded, Permissions};
 use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
 use crate::controller::{IsAllowed, Mandate};
@@ -44,14 +44,14 @@ pub(crate) enum Asker {
     Broker,
 }
 
-/// Forwards a request that the rules have allowed. The controller checks the rights of its origin again, on arrival and when it
+/// Forwards a request that the rules have allowed. The controller checks the permissions of its origin again, on arrival and when it
 /// decides.
 pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
     shared: Arc<Shared>,
     request: R,
     asker: Asker,
     origin: Origin,
-) -> impl Future<Output = Result<R::Response, Refusal>>
+) -> impl Future<Output = Result<R::Response, ApiError>>
 where
     R::Response: Send + Sync,
 {
@@ -62,7 +62,7 @@ where
         let (shared, origin, request) = (Arc::downgrade(&shared), origin.clone(), request.clone());
         Box::new(move || {
             let shared = shared.upgrade();
-            shared.is_some_and(|shared| Rights::still_allow(&shared, &origin, request.clone()))
+            shared.is_some_and(|shared| Permissions::still_allow(&shared, &origin, request.clone()))
         }) as IsAllowed
     });
     let caller = Arc::clone(&origin.caller);
@@ -76,7 +76,7 @@ pub(crate) async fn call_controller<R: ControllerRequest>(
     request: R,
     asker: Asker,
     origin: Option<Origin>,
-) -> Result<R::Response, Refusal>
+) -> Result<R::Response, ApiError>
 where
     R::Response: Send + Sync,
 {
@@ -100,7 +100,7 @@ where
     Ok(response)
 }
 
-fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Refusal> {
+fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), ApiError> {
     let in_force = image.metadata_version();
     if in_force < since {
         let what = "requests of this kind";
@@ -109,7 +109,7 @@ fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Re
             since,
             in_force,
         };
-        return Err(refusal(refused.code(), refused.to_string()));
+        return Err(api_error(refused.code(), refused.to_string()));
     }
     Ok(())
 }

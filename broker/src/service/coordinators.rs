@@ -15,11 +15,11 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, TopicName};
 use highwater_protocol::internal_topics::{is_internal, partition_of_id};
 use highwater_protocol::messages::{BrokerEndpoint, CoordinatorKind};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::api_error;
 use super::decisions::{Now, ask};
-use super::refusal;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -43,7 +43,7 @@ pub(crate) async fn ask_one<M>(
     id: &str,
     request: M::Request,
     held_max: Duration,
-) -> Result<M::Reply, Refusal>
+) -> Result<M::Reply, ApiError>
 where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
@@ -60,7 +60,7 @@ where
 /// Waits for the outcomes of accepted requests, and checks the lease last.
 pub(crate) fn outcomes<M: Machine<Reply: Send> + 'static>(
     shared: &Arc<Shared>,
-    accepted: Vec<Result<Accepted<M>, Refusal>>,
+    accepted: Vec<Result<Accepted<M>, ApiError>>,
     held_max: Duration,
 ) -> impl Future<Output = Vec<Outcome<M>>> + Send + use<M> {
     let deadline = Instant::now() + held_max + shared.cluster.peers.stretched(COMMIT_TIMEOUT);
@@ -72,11 +72,11 @@ pub(crate) fn outcomes<M: Machine<Reply: Send> + 'static>(
             tokio::select! {
                 biased;
                 outcome = outcome => outcome.unwrap_or_else(|_| Err(not_coordinator())),
-                () = shared.draining.cancelled(), if is_held => Err(Refusal {
+                () = shared.draining.cancelled(), if is_held => Err(ApiError {
                     code: ErrorCode::ShuttingDown,
                     message: "the broker is shutting down".to_owned(),
                 }),
-                () = sleep_until(deadline) => Err(Refusal {
+                () = sleep_until(deadline) => Err(ApiError {
                     code: ErrorCode::CoordinatorUnavailable,
                     message: "not committed in time; a change may be made all the same".to_owned(),
                 }),
@@ -92,20 +92,20 @@ pub(crate) fn outcomes<M: Machine<Reply: Send> + 'static>(
 }
 
 /// Refuses records of clients for the topics of coordinators, and their deletion.
-pub(crate) fn check_not_internal(topic: &TopicName) -> Result<(), Refusal> {
+pub(crate) fn check_not_internal(topic: &TopicName) -> Result<(), ApiError> {
     if is_internal(topic.as_str()) {
         let message = format!(
             "topic {topic} is internal: only coordinators write to it and delete its records"
         );
-        return Err(refusal(ErrorCode::InvalidTopic, message));
+        return Err(api_error(ErrorCode::InvalidTopic, message));
     }
     Ok(())
 }
 
 /// A coordinator's reply does not belong to the kind of the request.
-pub(crate) fn unexpected(reply: &dyn fmt::Debug) -> Refusal {
+pub(crate) fn unexpected(reply: &dyn fmt::Debug) -> ApiError {
     let message = format!("unexpected response from the coordinator: {reply:?}");
-    refusal(ErrorCode::Internal, message)
+    api_error(ErrorCode::Internal, message)
 }
 
 /// The coordinator of an id, according to the metadata.
@@ -113,7 +113,7 @@ pub(crate) fn find(
     image: &ClusterImage,
     kind: CoordinatorKind,
     id: &str,
-) -> Result<(BrokerEndpoint, LeaderEpoch), Refusal> {
+) -> Result<(BrokerEndpoint, LeaderEpoch), ApiError> {
     let topic: &TopicImage = image
         .topic(kind.topic())
         .ok_or_else(|| unavailable("the cluster is creating the coordinators"))?;
@@ -127,8 +127,8 @@ pub(crate) fn find(
     leader.ok_or_else(|| unavailable("no replica of the coordinator's log can lead"))
 }
 
-pub(crate) fn unavailable(reason: &str) -> Refusal {
-    Refusal {
+pub(crate) fn unavailable(reason: &str) -> ApiError {
+    ApiError {
         code: ErrorCode::CoordinatorUnavailable,
         message: format!("{reason}; try again"),
     }

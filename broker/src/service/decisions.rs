@@ -8,7 +8,7 @@ use highwater_coordinator::shard::host::{Accepted, Shard, not_coordinator};
 use highwater_coordinator::shard::{At, Machine};
 use highwater_protocol::ids::{LeaderEpoch, ProducerId};
 use highwater_protocol::producer_owner::ProducerOwner;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use crate::cluster::lease;
 use crate::shared::Shared;
@@ -59,7 +59,7 @@ pub(crate) fn ask<M: Machine>(
     shard: &Shard<M>,
     request: M::Request,
     now: &Now,
-) -> Result<Accepted<M>, Refusal> {
+) -> Result<Accepted<M>, ApiError> {
     // The lease is checked again before the response. This first check avoids changes that the next coordinator would not
     // have.
     if !shared.cluster.lease.is_valid() {

@@ -23,8 +23,8 @@ use highwater_protocol::messages::{
     AclOperation, FetchPartition, FetchPartitionResult, FetchRedirect, FetchRequest, FetchTopic,
     Isolation,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::ConsumerNeeds;
-use highwater_replica::refusal::Refusal;
 use highwater_storage::FileRange;
 use tokio::sync::Notify;
 
@@ -32,10 +32,10 @@ use self::completion::Completion;
 pub(crate) use self::long_poll::{ColdReads, pause};
 use super::eventual::Eventual;
 use super::topics::{TopicPartitions, authorize};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::lease;
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::resources::spawn::RequestClass;
 use crate::shared::Shared;
 use crate::shared::consumer_sessions::{Session, SessionError};
@@ -53,7 +53,7 @@ pub(super) const PARTITION_BYTES: usize = 512;
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) origin: Origin,
-    pub(crate) payers: Payers,
+    pub(crate) quota_accounts: QuotaAccounts,
     /// The number of its connection.
     pub(crate) connection: u64,
     /// Notified when other connections need the memory of its waiting fetches. Each of them holds a clone.
@@ -136,7 +136,7 @@ pub(crate) struct Transfer {
 #[derive(Debug)]
 pub(crate) enum FetchError {
     Session(SessionError),
-    Other(Refusal),
+    Other(ApiError),
 }
 
 /// A fetch that has begun.
@@ -170,7 +170,7 @@ pub(crate) fn replicate(
     reader: Reader,
     request: FetchRequest,
 ) -> Eventual<Result<Fetched, FetchError>> {
-    let completion = Completion::Follower(reader.payers.clone());
+    let completion = Completion::Follower(reader.quota_accounts.clone());
     let outlook = shared.replicas.fetches().outlook(&request, lease::now());
     Eventual::in_session(shared, RequestClass::Followers, outlook, move |shared| {
         long_poll::read(shared, reader, request, Locality::Unknown, completion).fetched
@@ -184,12 +184,12 @@ fn read(
     params: FetchParams,
     session: Option<Box<Session>>,
 ) -> Begun {
-    let rights = Rights::of(&shared, &reader.origin, Api::Fetch.name());
+    let permissions = Permissions::of(&shared, &reader.origin, Api::Fetch.name());
     let has_rack = !params.rack.is_empty();
-    let mut consumer = completion::Consumer::new(&reader, &rights, session);
+    let mut consumer = completion::Consumer::new(&reader, &permissions, session);
     let mut topics = Vec::with_capacity(params.topics.len());
     for TopicPartitions { topic, partitions } in params.topics {
-        match authorize(&shared.cluster, &rights, AclOperation::Read, &topic) {
+        match authorize(&shared.cluster, &permissions, AclOperation::Read, &topic) {
             Ok(topic_id) => {
                 consumer.add_readable(topic, topic_id, if has_rack { &partitions } else { &[] });
                 topics.push(FetchTopic {
@@ -213,7 +213,7 @@ fn read(
         topics,
         ..FetchRequest::default()
     };
-    drop(rights);
+    drop(permissions);
     let locality = reader.locality(shared, &params.rack);
     long_poll::read(
         shared,

@@ -1,4 +1,4 @@
-//! The cluster's schema registry, called with the rights of this node.
+//! The cluster's schema registry, called with the permissions of this node.
 
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ mod in_transaction;
 mod inspection;
 mod postponed;
 pub(crate) mod preconditions;
-pub(crate) mod producer_turns;
+pub(crate) mod producer_order;
 mod results;
 mod validation;
 
@@ -31,9 +31,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId};
 use highwater_protocol::messages::{Acks, AclOperation, QuotaLimit, ResourceKind};
 use highwater_protocol::record_batch::{BatchHeader, Batches, set_append_time};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -44,16 +44,16 @@ use self::in_transaction::{Transaction, Unwritten};
 use self::inspection::{Inspected, Rules, inspect};
 use self::postponed::Postponed;
 use self::preconditions::{check_disk, check_lease, check_owner, check_storage, check_writable};
-use self::producer_turns::ProducerTurns;
+use self::producer_order::ProducerOrder;
 pub(crate) use self::results::{PartitionResult, Produced};
 use self::results::{Position, Results};
+use super::api_error;
 use super::eventual::Eventual;
-use super::refusal;
 use super::topics::{RefusedTopics, TopicPartitions, authorize};
 use super::transactions::TransactionRules;
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::Origin;
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::resources::spawn::RequestClass;
 use crate::shared::Shared;
 
@@ -69,8 +69,8 @@ pub(crate) struct Producer {
     pub(crate) origin: Origin,
     /// It is this broker, which appends dead letters. It needs no permission, and no schema.
     pub(crate) is_this_broker: bool,
-    pub(crate) payers: Payers,
-    pub(crate) turns: Arc<Mutex<ProducerTurns>>,
+    pub(crate) quota_accounts: QuotaAccounts,
+    pub(crate) turns: Arc<Mutex<ProducerOrder>>,
     /// For a client that does not itself keep its batches from overtaking a refused one.
     pub(crate) gaps: Option<Arc<Mutex<Gaps>>>,
 }
@@ -117,11 +117,16 @@ impl Begun {
     ///
     /// # Errors
     /// `Internal` if the call has failed on its worker pool.
-    pub(crate) async fn wait(self) -> Result<Produced, Refusal> {
+    pub(crate) async fn wait(self) -> Result<Produced, ApiError> {
         match self.produced {
             Eventual::Ready(produced) => Ok(produced),
             Eventual::Pending(pending) => {
-                let failed = || Err(refusal(ErrorCode::Internal, "the request was not answered"));
+                let failed = || {
+                    Err(api_error(
+                        ErrorCode::Internal,
+                        "the request was not answered",
+                    ))
+                };
                 pending.map(Ok).into_work(failed).await
             }
         }
@@ -223,19 +228,21 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
     let mut decompression =
         Decompression::of_bytes(size.record_bytes, &shared.resources.limits.memory);
     let origin = producer.origin.clone();
-    let rights =
-        (!producer.is_this_broker).then(|| Rights::of(&shared, &origin, Api::Produce.name()));
-    let transaction_right = match (&rights, &params.transaction) {
-        (Some(rights), Some(transaction)) => {
+    let permissions =
+        (!producer.is_this_broker).then(|| Permissions::of(&shared, &origin, Api::Produce.name()));
+    let transaction_right = match (&permissions, &params.transaction) {
+        (Some(permissions), Some(transaction)) => {
             let resource = (
                 ResourceKind::TransactionalId,
                 transaction.transactional_id.as_str(),
             );
-            rights.check(AclOperation::Write, resource)
+            permissions.check(AclOperation::Write, resource)
         }
         _ => Ok(()),
     };
-    let throttle_ms = producer.payers.throttle_ms(QuotaLimit::ProduceBytes);
+    let throttle_ms = producer
+        .quota_accounts
+        .throttle_ms(QuotaLimit::ProduceBytes);
     let mut producing = Producing {
         results: Results::new(&producer, params.topics.len(), size, throttle_ms),
         producer,
@@ -247,12 +254,12 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
     };
     let (mut waiting, mut refused) = (Vec::new(), RefusedTopics::default());
     for TopicPartitions { topic, partitions } in params.topics {
-        let topic_id = match (&transaction_right, &rights) {
+        let topic_id = match (&transaction_right, &permissions) {
             (Err(error), _) => Err(ProduceError::TransactionalIdNotAuthorized(Arc::new(
                 refused.add(error.clone()),
             ))),
-            (Ok(()), Some(rights)) => {
-                authorize(&shared.cluster, rights, AclOperation::Write, &topic)
+            (Ok(()), Some(permissions)) => {
+                authorize(&shared.cluster, permissions, AclOperation::Write, &topic)
                     .map_err(|error| ProduceError::Topic(Arc::new(refused.add(error))))
             }
             (Ok(()), None) => Ok(topic.clone().into_parts().1),

@@ -30,8 +30,8 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::principal::Principal;
 use highwater_protocol::schema_record::{SCHEMA_ID_MAX, SCHEMA_IDS_SKIPPED};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::panics::contain;
-use highwater_replica::refusal::Refusal;
 use highwater_schemas::rest::Failure;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
@@ -42,7 +42,7 @@ use super::cluster_client::ClusterClient;
 use super::controller::{Asker, call_controller};
 use super::coordinators::outcomes;
 use super::decisions::{Now, ask};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::spawn;
 use crate::shared::Shared;
@@ -50,7 +50,7 @@ use crate::shared::Shared;
 /// A cached schema is looked up again after this time, and stays in use if that fails.
 const FRESH: Duration = Duration::from_secs(60);
 /// Time for which a request waits for a coordinator. It outlasts a failover.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(25);
 /// Number of ids that the coordinator reserves at a time.
 const BLOCK: u32 = 100;
@@ -60,7 +60,7 @@ const API: &str = "CallRegistry";
 
 type Reply = Result<CallRegistryResponse, Failure>;
 
-/// Answers a request with the rights of `origin`, or with those of this node.
+/// Answers a request with the permissions of `origin`, or with those of this node.
 pub(crate) async fn call(
     shared: &Arc<Shared>,
     origin: Option<&Origin>,
@@ -78,17 +78,17 @@ pub(crate) async fn call(
     });
     let registry = &shared.coordinators.registry;
     let may_read = |subject: &str| {
-        Rights::of(&shared, &origin, API).may(AclOperation::Describe, resource(subject))
+        Permissions::of(&shared, &origin, API).may(AclOperation::Describe, resource(subject))
     };
     let cached = registry.cached(&request.target).filter(|(_, cached)| {
         request.method == "GET"
             && !request.is_relayed
             && cached.valid_for.as_deref().is_some_and(may_read)
     });
-    let (patience, stale) = match cached {
+    let (time_limit, stale) = match cached {
         Some((at, cached)) if at.elapsed() < FRESH => return cached,
-        Some((_, cached)) => (PATIENCE / 20, Some(cached)),
-        None => (PATIENCE, None),
+        Some((_, cached)) => (TIME_LIMIT / 20, Some(cached)),
+        None => (TIME_LIMIT, None),
     };
     let late = refused(&Failure::new(
         UNCERTAIN,
@@ -114,7 +114,7 @@ pub(crate) async fn call(
             sleep(PAUSE).await;
         }
     };
-    let _ = timeout(patience, Box::pin(tries)).await;
+    let _ = timeout(time_limit, Box::pin(tries)).await;
     match (response.status, stale) {
         (503, Some(stale)) => return stale,
         (404, Some(_)) => registry.forget(),
@@ -275,14 +275,14 @@ fn unavailable(reason: &str) -> Failure {
     )
 }
 
-fn uncertain(refusal: Refusal) -> Failure {
-    match failure(refusal) {
+fn uncertain(error: ApiError) -> Failure {
+    match failure(error) {
         failure if failure.status() == 503 => Failure::new(UNCERTAIN, failure),
         failure => failure,
     }
 }
 
-fn failure(Refusal { code, message }: Refusal) -> Failure {
+fn failure(ApiError { code, message }: ApiError) -> Failure {
     match code {
         ErrorCode::NotAuthorized => Failure::new(40301, message),
         _ if code.is_retriable() => unavailable(&message),

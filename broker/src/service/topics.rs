@@ -6,10 +6,10 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{AclOperation, ResourceKind};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
-use super::refusal;
-use crate::access::{MESSAGES_MAX, Rights};
+use super::api_error;
+use crate::access::{MESSAGES_MAX, Permissions};
 use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
 
@@ -23,14 +23,14 @@ pub(crate) struct TopicPartitions<P> {
 /// The id of a topic that the caller may use in this way. The decision is counted and audited.
 pub(super) fn authorize(
     cluster: &Cluster,
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     operation: AclOperation,
     topic: &TopicRef,
-) -> Result<TopicId, Refusal> {
+) -> Result<TopicId, ApiError> {
     match topic {
-        TopicRef::Id(id) => rights.check_topic(operation, *id).map(|()| *id),
+        TopicRef::Id(id) => permissions.check_topic(operation, *id).map(|()| *id),
         TopicRef::Name(name) => {
-            rights.check(operation, (ResourceKind::Topic, name))?;
+            permissions.check(operation, (ResourceKind::Topic, name))?;
             let found = cluster
                 .metadata
                 .published()
@@ -38,7 +38,7 @@ pub(super) fn authorize(
                 .topic(name)
                 .map(|topic| topic.id);
             found.ok_or_else(|| {
-                refusal(
+                api_error(
                     ErrorCode::UnknownTopicOrPartition,
                     "the topic does not exist",
                 )
@@ -50,12 +50,14 @@ pub(super) fn authorize(
 /// The id, if the topic exists and the caller may read it. Nothing is counted or audited.
 pub(crate) fn readable(
     image: &ClusterImage,
-    rights: &Rights<'_>,
+    permissions: &Permissions<'_>,
     topic: &TopicRef,
 ) -> Option<TopicId> {
     let topic = topic.find(image)?;
     let resource = (ResourceKind::Topic, topic.name.as_str());
-    rights.may(AclOperation::Read, resource).then_some(topic.id)
+    permissions
+        .may(AclOperation::Read, resource)
+        .then_some(topic.id)
 }
 
 /// Counts the topics of a request that are refused.
@@ -64,7 +66,7 @@ pub(super) struct RefusedTopics(usize);
 
 impl RefusedTopics {
     /// The error for the partitions of one more. Only the first topics get a message.
-    pub(super) fn add(&mut self, mut error: Refusal) -> Refusal {
+    pub(super) fn add(&mut self, mut error: ApiError) -> ApiError {
         self.0 += 1;
         if self.0 > MESSAGES_MAX {
             error.message = String::new();

@@ -15,9 +15,9 @@ use highwater_protocol::messages::{
     VerifyTransactionRequest,
 };
 use highwater_protocol::transaction_record::{TransactionTopic, TransactionVersion};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::by_topic;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -53,24 +53,24 @@ pub(crate) async fn check_partitions(
     rules: TransactionRules,
     partitions: Vec<Key>,
     deadline: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let first = partitions.first().copied();
     let checked = add_or_verify(shared, transaction, rules.version, partitions, deadline).await;
-    let mut refusal = match checked {
-        Err(refusal) if rules.reports_fencing => refusal,
+    let mut error = match checked {
+        Err(error) if rules.reports_fencing => error,
         checked => return checked,
     };
     let mut looked_up = None;
-    if kafka_errors::needs_look_up(rules.version, refusal.code) {
+    if kafka_errors::needs_look_up(rules.version, error.code) {
         let (version, partitions) = (TransactionVersion::One, Vec::from_iter(first));
         looked_up = add_or_verify(shared, transaction, version, partitions, deadline)
             .await
             .err();
     }
-    refusal.code = kafka_errors::of_write(refusal.code, looked_up.as_ref().map(|other| other.code));
+    error.code = kafka_errors::of_write(error.code, looked_up.as_ref().map(|other| other.code));
     Err(looked_up
-        .filter(|other| other.code == refusal.code)
-        .unwrap_or(refusal))
+        .filter(|other| other.code == error.code)
+        .unwrap_or(error))
 }
 
 /// Like [`ask_one`], for a request that is part of a transaction.
@@ -81,7 +81,7 @@ pub(crate) async fn ask_one_in_transaction<M>(
     request: M::Request,
     transaction: &CommitInTransaction,
     rules: TransactionRules,
-) -> Result<M::Reply, Refusal>
+) -> Result<M::Reply, ApiError>
 where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send> + Send + 'static,
 {
@@ -103,7 +103,7 @@ async fn add_or_verify(
     version: TransactionVersion,
     partitions: Vec<Key>,
     deadline: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let topics = by_topic::partitions(partitions).into_iter();
     let topics = topics.map(
         |PartitionsOfTopic {
@@ -125,19 +125,18 @@ async fn add_or_verify(
         topics: topics.collect(),
     };
     loop {
-        let refusal = match timeout_at(deadline, ask_coordinator(shared, &request, deadline)).await
-        {
+        let error = match timeout_at(deadline, ask_coordinator(shared, &request, deadline)).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(refusal)) if !refusal.code.is_retriable() => return Err(refusal),
-            Ok(Err(refusal)) => refusal.message,
+            Ok(Err(error)) if !error.code.is_retriable() => return Err(error),
+            Ok(Err(error)) => error.message,
             Err(_) => "it has not responded".to_owned(),
         };
         if Instant::now() + RETRY_AFTER >= deadline {
-            return Err(Refusal {
+            return Err(ApiError {
                 code: ErrorCode::Busy,
                 message: format!(
                     "nothing was written, because the coordinator of the transaction has not added the partitions in \
-                     time: {refusal}"
+                     time: {error}"
                 ),
             });
         }
@@ -149,7 +148,7 @@ async fn ask_coordinator(
     shared: &Arc<Shared>,
     request: &VerifyTransactionRequest,
     deadline: Instant,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let image = shared.cluster.metadata.image();
     let kind = CoordinatorKind::Transaction;
     let (coordinator, _) = find(&image, kind, &request.transactional_id)?;
@@ -163,14 +162,14 @@ async fn ask_coordinator(
     let left = deadline.saturating_duration_since(Instant::now());
     let answer = shared.coordinators.peers()?;
     let answer = answer.call(coordinator.node_id, request, left).await;
-    answer.map(|_| ()).map_err(refusal_of)
+    answer.map(|_| ()).map_err(api_error_of)
 }
 
 /// The refusal for the client when a request to another broker has failed.
-pub(crate) fn refusal_of(error: RequestError) -> Refusal {
+pub(crate) fn api_error_of(error: RequestError) -> ApiError {
     match error {
-        RequestError::Refused { code, message } => Refusal { code, message },
-        error => Refusal {
+        RequestError::Refused { code, message } => ApiError { code, message },
+        error => ApiError {
             code: ErrorCode::Busy,
             message: error.to_string(),
         },
@@ -197,11 +196,11 @@ pub(crate) fn verification(request: VerifyTransactionRequest) -> Request {
 }
 
 /// The reply of a coordinator that has carried out the request.
-pub(crate) fn done(outcome: Outcome<Transactions>) -> Result<Reply, Refusal> {
+pub(crate) fn done(outcome: Outcome<Transactions>) -> Result<Reply, ApiError> {
     match outcome? {
-        Reply::Refused(refusal) => Err(Refusal {
-            code: refusal.code,
-            message: refusal.message,
+        Reply::Refused(error) => Err(ApiError {
+            code: error.code,
+            message: error.message,
         }),
         reply => Ok(reply),
     }

@@ -16,7 +16,7 @@ use highwater_coordinator::transactions::{Settings as TransactionSettings, Trans
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages::CoordinatorKind;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
@@ -66,7 +66,7 @@ impl Coordinators {
             assignment_interval_ms: millis(config.assignment_interval),
             bytes_max: memory.group_bytes,
             raised_bytes_max: memory.raised_group_bytes,
-            enforces_rights: mode == SecurityMode::On,
+            enforces_permissions: mode == SecurityMode::On,
         };
         let transactions = TransactionSettings {
             timeout_ms_max: u32::try_from(millis(config.transaction_timeout_max))
@@ -100,11 +100,15 @@ impl Coordinators {
     }
 
     /// Must precede every scrape, because lags are measured only on demand. See [`LatestLags::ask`].
-    pub(crate) async fn ask_for_lags(&self, patience: Duration) {
+    pub(crate) async fn ask_for_lags(&self, time_limit: Duration) {
         // A broker that is starting has no shards, and no task that would measure.
         let has_shards = !self.groups.all().is_empty();
-        let patience = if has_shards { patience } else { Duration::ZERO };
-        self.lags.ask(patience).await;
+        let time_limit = if has_shards {
+            time_limit
+        } else {
+            Duration::ZERO
+        };
+        self.lags.ask(time_limit).await;
     }
 
     /// The coordinators of consumer groups.
@@ -143,8 +147,8 @@ impl Coordinators {
     ///
     /// # Errors
     /// `Busy` while the broker starts.
-    pub(crate) fn peers(&self) -> Result<&Arc<Peers>, Refusal> {
-        self.peers.get().ok_or_else(|| Refusal {
+    pub(crate) fn peers(&self) -> Result<&Arc<Peers>, ApiError> {
+        self.peers.get().ok_or_else(|| ApiError {
             code: ErrorCode::Busy,
             message: "the broker is starting".to_owned(),
         })

@@ -7,7 +7,7 @@ use highwater_cluster::liveness::lease::LeaseChange;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{BrokerHeartbeatResponse, PartitionsOfTopic};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::error;
@@ -162,14 +162,14 @@ impl Heartbeats {
     }
 
     /// Whether the cluster refuses this incarnation for good.
-    pub(crate) fn is_over(&self, refusal: &Refusal) -> bool {
+    pub(crate) fn is_over(&self, error: &ApiError) -> bool {
         let is_over = matches!(
-            refusal.code,
+            error.code,
             ErrorCode::StaleBrokerEpoch | ErrorCode::UnknownNode | ErrorCode::NodeRefused
         );
         if is_over {
             error!(
-                reason = refusal.message,
+                reason = error.message,
                 "the cluster has no place for this broker any more: another process has registered under \
                  its id, or the node was removed; it serves nothing from now on"
             );

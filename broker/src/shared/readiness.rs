@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 
 /// The phase of a broker.
@@ -37,7 +37,7 @@ pub(crate) struct Readiness {
 
 impl Readiness {
     /// Checks that clients are served already. They try again after this error.
-    pub(crate) fn check_serves_clients(&self) -> Result<(), Refusal> {
+    pub(crate) fn check_serves_clients(&self) -> Result<(), ApiError> {
         if self.serves_clients() {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl Readiness {
             Phase::Joining { waits_for } => format!("the broker is starting: {waits_for}"),
         };
         let code = ErrorCode::Busy;
-        Err(Refusal { code, message })
+        Err(ApiError { code, message })
     }
 
     pub(crate) fn set(&self, phase: Phase) {

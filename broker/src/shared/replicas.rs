@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicName};
 use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{ConsumerNeeds, FetchSessions, Fetches};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::Engine;
 
 use super::consumer_sessions::ConsumerSessions;
 use super::tier::Tier;
 use crate::cluster::metadata::Metadata;
+use crate::resources::disk_slices::DiskSlices;
 use crate::resources::disk_space::{DiskSpace, Writers};
-use crate::resources::disk_turns::DiskTurns;
 
 /// See the module.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Replicas {
     pub(crate) settings: Arc<AgreedSettings>,
     pub(crate) tier: Tier,
     pub(crate) disk: Arc<DiskSpace>,
-    pub(crate) disk_turns: DiskTurns,
+    pub(crate) disk_slices: DiskSlices,
     /// Fetch sessions of the followers.
     pub(crate) fetch_sessions: FetchSessions,
     /// Fetch sessions of consumers, in both protocols.
@@ -72,7 +72,7 @@ impl Replicas {
         &self,
         key: Key,
         epoch: Option<LeaderEpoch>,
-    ) -> Result<Arc<Partition>, Refusal> {
+    ) -> Result<Arc<Partition>, ApiError> {
         self.leaders().find(key, epoch)
     }
 

@@ -18,11 +18,11 @@ use highwater_config::{BrokerConfig, Tiered};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::TierCommit;
 use highwater_replica::agreed_settings::AgreedSettings;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::refusal::Refusal;
-use highwater_tier::{Keeper, Limits, Manifests};
+use highwater_tier::{Limits, Manifests, TierTask};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -59,12 +59,12 @@ pub(crate) struct Tier {
     /// A digest of the topics in the last catalog of this broker, while it is the controller.
     pub(crate) saved_topics: Mutex<Option<u64>>,
     partitions: Arc<Partitions>,
-    keepers: Mutex<BTreeMap<Key, Arc<Keeper>>>,
+    tier_tasks: Mutex<BTreeMap<Key, Arc<TierTask>>>,
     threads: LazyThreads,
 }
 
 /// After `tiered=off`, the pointer stays and the store must still be swept.
-fn needs_keeper(partition: &Partition) -> bool {
+fn needs_tier_task(partition: &Partition) -> bool {
     partition.config().tiered != Tiered::Off || partition.tier().is_some()
 }
 
@@ -101,7 +101,7 @@ impl Tier {
             catalog_demand: Demand::default(),
             schemas_demand: Demand::default(),
             saved_topics: Mutex::default(),
-            keepers: Mutex::default(),
+            tier_tasks: Mutex::default(),
             threads: LazyThreads::new("hw-tier", 0),
         }
     }
@@ -112,8 +112,8 @@ impl Tier {
     }
 
     /// The runtime for work with the store. The first call starts it.
-    pub(crate) fn runtime(&self) -> Result<Handle, Refusal> {
-        self.threads.handle().map_err(|message| Refusal {
+    pub(crate) fn runtime(&self) -> Result<Handle, ApiError> {
+        self.threads.handle().map_err(|message| ApiError {
             code: ErrorCode::Busy,
             message,
         })
@@ -126,46 +126,46 @@ impl Tier {
     }
 
     /// See [`highwater_tier::Host::commit`]. Needs no store.
-    pub(crate) async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), Refusal> {
+    pub(crate) async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), ApiError> {
         self.any_host.commits.commit(commit, is_urgent).await
     }
 
-    /// The keeper of a replica that is or was tiered.
-    pub(crate) fn keeper(&self, key: Key) -> Option<Arc<Keeper>> {
+    /// The tier task of a replica that is or was tiered.
+    pub(crate) fn tier_task(&self, key: Key) -> Option<Arc<TierTask>> {
         let limits = Limits {
             sweep_delay: self.owner.agreed().config.tier.sweep_delay,
             ..self.limits
         };
-        // The look-up is under the lock, so a replaced replica never displaces the keeper of its successor.
-        let mut keepers = self.keepers.lock();
+        // The look-up is under the lock, so a replaced replica never displaces the tier task of its successor.
+        let mut tier_tasks = self.tier_tasks.lock();
         let partition = self
             .partitions
             .online_one(key)
-            .filter(|one| needs_keeper(one))?;
-        if !keepers.get(&key).is_some_and(|known| {
+            .filter(|one| needs_tier_task(one))?;
+        if !tier_tasks.get(&key).is_some_and(|known| {
             Arc::ptr_eq(known.partition(), &partition) && known.limits() == limits
         }) {
-            keepers.insert(key, Arc::new(Keeper::new(partition, limits)));
+            tier_tasks.insert(key, Arc::new(TierTask::new(partition, limits)));
         }
-        keepers.get(&key).cloned()
+        tier_tasks.get(&key).cloned()
     }
 
     /// Those of all such replicas.
-    pub(crate) fn keepers(&self) -> Vec<Arc<Keeper>> {
+    pub(crate) fn tier_tasks(&self) -> Vec<Arc<TierTask>> {
         let online = self.partitions.online();
-        let kept = online.iter().filter(|one| needs_keeper(one));
-        kept.filter_map(|one| self.keeper(one.key())).collect()
+        let kept = online.iter().filter(|one| needs_tier_task(one));
+        kept.filter_map(|one| self.tier_task(one.key())).collect()
     }
 
-    /// Forgets what the keepers know about the store.
-    pub(crate) fn reset_keepers(&self) {
-        self.keepers.lock().clear();
+    /// Forgets what the tier tasks know about the store.
+    pub(crate) fn reset_tier_tasks(&self) {
+        self.tier_tasks.lock().clear();
     }
 
-    /// Frees the keepers and manifests of replicas that are gone.
+    /// Frees the tier tasks and manifests of replicas that are gone.
     pub(crate) fn forget_retired(&self) {
-        self.keepers.lock().retain(|key, keeper| {
-            let is_gone = keeper.partition().is_retired();
+        self.tier_tasks.lock().retain(|key, tier_task| {
+            let is_gone = tier_task.partition().is_retired();
             if is_gone {
                 self.manifests.forget(*key);
             }

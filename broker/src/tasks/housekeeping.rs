@@ -150,7 +150,7 @@ async fn retain(
     }
 }
 
-/// The log of a compacted topic replaces its copy in the store, so a restored, shorter retention must not cut it. The keepers
+/// The log of a compacted topic replaces its copy in the store, so a restored, shorter retention must not cut it. The tier tasks
 /// hold back the retention of other tiered topics.
 fn retention_waits(replicas: &Replicas, partition: &Partition) -> bool {
     let config = partition.config();

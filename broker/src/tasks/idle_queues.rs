@@ -195,13 +195,13 @@ async fn load_where_needed(
     join_all(asking).await;
 }
 
-/// Sends one request at a time, and none after a failure. It uses the network even for this broker: a queue's errands stay on
+/// Sends one request at a time, and none after a failure. It uses the network even for this broker: a queue's pending RPCs stay on
 /// the thread that has opened it, which must not be that of the coordinators.
 async fn ask_to_load(coordinators: &Coordinators, leader: NodeId, loads: Loads) {
     for (queue, partitions) in loads {
         let request = reminders::request(&queue, partitions);
-        if let Err(refusal) = ask_broker(coordinators, leader, &request).await {
-            debug!(%leader, reason = refusal.message, "a queue without workers was not loaded");
+        if let Err(error) = ask_broker(coordinators, leader, &request).await {
+            debug!(%leader, reason = error.message, "a queue without workers was not loaded");
             return;
         }
     }

@@ -1,17 +1,17 @@
 //! The tasks of tiered storage. They start when the cluster has a tiered topic or owns the store, and end with the tier's runtime.
 //!
-//! - `keepers` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics
+//! - `tier_tasks` uploads, retention and eviction; `loads` for readers; `purges` of deleted topics
 //! - `claims` to the store; `catalog` and `schemas` for recovery
 //! - `comparison` and `lost_schemas` find what the store has and a restored data directory lacks
 
 mod catalog;
 mod claims;
 mod comparison;
-mod keepers;
 mod loads;
 mod lost_schemas;
 mod purges;
 mod schemas;
+mod tier_tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{CommitTierRequest, CommitTierResponse, TierCommit};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tracing::{error, info, warn};
 
 use crate::resources::spawn;
@@ -94,15 +94,15 @@ async fn start_when_needed(shared: &Arc<Shared>) {
     let runtime = loop {
         match shared.replicas.tier.runtime() {
             Ok(runtime) => break runtime,
-            Err(refusal) => error!(
-                reason = refusal.message,
+            Err(error) => error!(
+                reason = error.message,
                 "cannot start tiered storage; trying again"
             ),
         }
         tokio::time::sleep(ANSWER_MAX).await;
     };
-    spawn::on(&runtime, keepers::visit(Arc::clone(shared)));
-    spawn::on(&runtime, keepers::tidy(Arc::clone(shared)));
+    spawn::on(&runtime, tier_tasks::visit(Arc::clone(shared)));
+    spawn::on(&runtime, tier_tasks::tidy(Arc::clone(shared)));
     let Some(store) = &shared.replicas.tier.any_host.store.url else {
         return error!("the cluster has tiered topics, but {NO_STORE}");
     };
@@ -126,7 +126,7 @@ async fn send_commits(cluster: &Cluster, membership: &Membership, replicas: &Rep
                 .map(|response| response.decisions.get(index))
             {
                 Ok(Some(decision)) if decision.error == ErrorCode::None => Ok(()),
-                Ok(Some(decision)) => Err(Refusal {
+                Ok(Some(decision)) => Err(ApiError {
                     code: decision.error,
                     message: decision
                         .message
@@ -135,7 +135,7 @@ async fn send_commits(cluster: &Cluster, membership: &Membership, replicas: &Rep
                 }),
                 // Dropping the sender reports an unknown outcome.
                 Ok(None) => continue,
-                Err(refusal) => Err(refusal.clone()),
+                Err(error) => Err(error.clone()),
             };
             let _ = waiting.decided.send(outcome);
         }
@@ -147,7 +147,7 @@ async fn tell_controller(
     membership: &Membership,
     commits: Vec<TierCommit>,
     purged: Vec<TopicId>,
-) -> Result<CommitTierResponse, Refusal> {
+) -> Result<CommitTierResponse, ApiError> {
     let request = CommitTierRequest {
         node_id: cluster.node_id,
         broker_epoch: membership.broker_epoch(),

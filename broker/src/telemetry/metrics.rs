@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -63,7 +63,7 @@ pub(crate) use self::scrape::{
 pub(crate) use self::stalls::Stalls;
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
-use super::refusals::{BusyLog, RefusalLog};
+use super::refusals::{BusyLog, ErrorLog};
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -99,7 +99,7 @@ pub(crate) struct Metrics {
     http: HttpCounters,
     stalls: Arc<Stalls>,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
-    refusals: RefusalLog,
+    refusals: ErrorLog,
     busy: BusyLog,
 }
 
@@ -176,7 +176,7 @@ impl Metrics {
             http,
             stalls,
             schema_requests,
-            refusals: RefusalLog::default(),
+            refusals: ErrorLog::default(),
             busy: BusyLog::default(),
         }
     }
@@ -257,16 +257,16 @@ impl Metrics {
     }
 
     /// Logs the reason if a coordinator has answered `Busy`. `about` names the kind of request.
-    pub(crate) fn coordinator_refused(&self, about: &'static str, refusal: &Refusal) {
-        if refusal.code == ErrorCode::Busy {
-            self.busy.note(about, refusal);
+    pub(crate) fn coordinator_refused(&self, about: &'static str, error: &ApiError) {
+        if error.code == ErrorCode::Busy {
+            self.busy.note(about, error);
         }
     }
 
     /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.
-    pub(crate) fn batch_refused(&self, topic: &str, client: Option<SocketAddr>, refusal: &Refusal) {
-        self.apis.produce_refused.add(refusal.code);
-        self.refusals.note(topic, client, refusal);
+    pub(crate) fn batch_refused(&self, topic: &str, client: Option<SocketAddr>, error: &ApiError) {
+        self.apis.produce_refused.add(error.code);
+        self.refusals.note(topic, client, error);
     }
 
     /// Counts appended record batches.

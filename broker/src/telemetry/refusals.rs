@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use parking_lot::Mutex;
 use tracing::{field, info, warn};
 
@@ -20,7 +20,7 @@ const REASON_CHARS_MAX: usize = 1000;
 
 /// The recent lines for each error.
 #[derive(Debug, Default)]
-pub(super) struct RefusalLog(Mutex<HashMap<ErrorCode, Recent>>);
+pub(super) struct ErrorLog(Mutex<HashMap<ErrorCode, Recent>>);
 
 #[derive(Debug, Default)]
 struct Recent {
@@ -42,22 +42,22 @@ impl Recent {
     }
 }
 
-impl RefusalLog {
-    pub(super) fn note(&self, topic: &str, client: Option<SocketAddr>, refusal: &Refusal) {
+impl ErrorLog {
+    pub(super) fn note(&self, topic: &str, client: Option<SocketAddr>, error: &ApiError) {
         let is_name = topic.len() <= TopicName::LENGTH_MAX;
         let topic = if is_name { topic } else { "(too long)" };
         let mut recent = self.0.lock();
-        let of_code = recent.entry(refusal.code).or_default();
+        let of_code = recent.entry(error.code).or_default();
         let Some(suppressed) = of_code.note(topic, Instant::now()) else {
             return;
         };
         drop(recent);
         // A reason can quote the client, who must not forge lines.
-        let reason = refusal.message.chars().take(REASON_CHARS_MAX);
+        let reason = error.message.chars().take(REASON_CHARS_MAX);
         let reason: String = reason.filter(|char| !char.is_control()).collect();
-        let (code, client) = (refusal.code.name(), client.map(field::display));
+        let (code, client) = (error.code.name(), client.map(field::display));
         // Both are routine when a leader moves.
-        if refusal.code.is_retriable() || refusal.code == ErrorCode::OutOfOrderSequence {
+        if error.code.is_retriable() || error.code == ErrorCode::OutOfOrderSequence {
             info!(
                 ?topic,
                 code, client, suppressed, "refused a batch: {reason}"
@@ -76,10 +76,10 @@ impl RefusalLog {
 pub(super) struct BusyLog(Mutex<Recent>);
 
 impl BusyLog {
-    pub(super) fn note(&self, about: &'static str, refusal: &Refusal) {
+    pub(super) fn note(&self, about: &'static str, error: &ApiError) {
         let noted = self.0.lock().note(about, Instant::now());
         if let Some(suppressed) = noted {
-            let reason: String = refusal.message.chars().take(REASON_CHARS_MAX).collect();
+            let reason: String = error.message.chars().take(REASON_CHARS_MAX).collect();
             warn!(
                 about,
                 suppressed,

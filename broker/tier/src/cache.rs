@@ -16,10 +16,10 @@ use highwater_cluster::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record_batch::Batches;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::TierRead;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -118,7 +118,7 @@ pub enum Miss {
     Unavailable(String),
 }
 
-impl From<Miss> for Refusal {
+impl From<Miss> for ApiError {
     fn from(miss: Miss) -> Self {
         let message = match miss {
             Miss::Loading => "the records have not arrived from the store yet: try again, or see `highwater tier status`".to_owned(),

@@ -1,7 +1,7 @@
 //! How the steps of tiered storage fail.
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_storage::ReadError;
 
 use crate::host::StoreError;
@@ -43,7 +43,7 @@ pub enum TierError {
     Local(String),
     /// The controller has not made a change, or the partition has changed under the step.
     #[error("{}", .0.message)]
-    Refused(Refusal),
+    Refused(ApiError),
 }
 
 impl TierError {
@@ -64,7 +64,7 @@ impl TierError {
 
     pub(crate) fn refused(code: ErrorCode, message: &str) -> Self {
         let message = message.to_owned();
-        Self::Refused(Refusal { code, message })
+        Self::Refused(ApiError { code, message })
     }
 
     pub(crate) fn overtaken() -> Self {
@@ -88,7 +88,7 @@ impl From<ReadError> for TierError {
     }
 }
 
-impl From<TierError> for Refusal {
+impl From<TierError> for ApiError {
     fn from(error: TierError) -> Self {
         match error {
             TierError::Refused(refusal) => refusal,

@@ -8,8 +8,8 @@ use highwater_cluster::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Timestamp, TopicId};
 use highwater_protocol::messages::TierCommit;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 
 /// Why a request to the store has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +53,7 @@ pub trait Host: Send + Sync {
         &self,
         commit: TierCommit,
         is_urgent: bool,
-    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+    ) -> impl Future<Output = Result<(), ApiError>> + Send;
 
     /// Runs work that may wait for the disk.
     fn blocking<T: Send + 'static>(

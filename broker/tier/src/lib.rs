@@ -7,7 +7,7 @@
 //! - `host` what the steps need, and their limits; `error` how they fail
 //! - `names` of objects; `envelope` the frame of everything but batches; `index` of a piece; `manifest` of a partition
 //! - `load` verified reads; `manifests` those that a broker has in memory; `listing` what the store has of a partition
-//! - `keeper` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
+//! - `tier_task` the work for one replica: audit, rounds, retention, eviction, sweep, check and repair
 //! - `cache` the blocks that readers need; `lookup` finds stored records by time; `epochs` their leader epochs
 //! - `owner` whose store it is; `catalog` topics and group offsets; `queues` their saved state; `schemas` the registry; `recover` what a lost cluster gets back
 //! - `copy_lock` ties a topic that is being filled from a store to its source
@@ -26,7 +26,6 @@ mod error;
 pub mod fuzzing;
 mod host;
 mod index;
-mod keeper;
 mod listing;
 mod load;
 mod lookup;
@@ -42,15 +41,16 @@ pub mod schemas;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod tier_task;
 
 pub use cache::{Cache, CacheLimits, Load, Miss, Reader, Waits};
 pub use error::TierError;
-pub use highwater_replica::refusal::Refusal;
+pub use highwater_replica::api_error::ApiError;
 pub use host::{Host, Limits, StoreError};
 pub use index::{AbortedRange, Block, Index};
-pub use keeper::{Conditions, Keeper};
 pub use listing::{newest_manifest, purge};
 pub use load::{load_blocks, load_index, load_manifest};
 pub use lookup::{Hit, Wanted};
 pub use manifest::{Entry, Manifest, Piece};
 pub use manifests::Manifests;
+pub use tier_task::{Conditions, TierTask};

@@ -16,15 +16,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{Acks, TierChange, TierCommit, TierPointer};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::test_replica::{Replica, key};
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::{Background, Durability, EngineOptions};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
-    Conditions, Host, Keeper, Limits, Manifest, Manifests, StoreError, TierError, load_blocks,
+    Conditions, Host, Limits, Manifest, Manifests, StoreError, TierError, TierTask, load_blocks,
     load_index,
 };
 
@@ -200,7 +200,7 @@ impl Host for Memory {
         Ok(())
     }
 
-    async fn commit(&self, commit: TierCommit, _: bool) -> Result<(), Refusal> {
+    async fn commit(&self, commit: TierCommit, _: bool) -> Result<(), ApiError> {
         if self.world().holds_commits {
             self.world().held.push(commit);
             return Err(TierError::refused(ErrorCode::NotLeader, "no answer").into());
@@ -256,7 +256,7 @@ fn manual_engine() -> EngineOptions {
 #[derive(Debug)]
 pub(crate) struct Fixture {
     pub(crate) host: Arc<Memory>,
-    pub(crate) keeper: Keeper,
+    pub(crate) tier_task: TierTask,
     pub(crate) manifests: Manifests,
     pub(crate) limits: Limits,
     pub(crate) replica: Replica,
@@ -292,7 +292,7 @@ impl Fixture {
         host.world().partitions = vec![Arc::clone(&replica.partition)];
         let fixture = Self {
             host,
-            keeper: Keeper::new(Arc::clone(&replica.partition), limits),
+            tier_task: TierTask::new(Arc::clone(&replica.partition), limits),
             manifests: Manifests::default(),
             limits,
             replica,
@@ -319,7 +319,7 @@ impl Fixture {
 
     /// Forgets what a broker has only in memory.
     pub(crate) fn restart(&mut self) {
-        self.keeper = Keeper::new(Arc::clone(self.partition()), self.limits);
+        self.tier_task = TierTask::new(Arc::clone(self.partition()), self.limits);
         self.manifests = Manifests::default();
     }
 
@@ -352,13 +352,17 @@ impl Fixture {
 
     pub(crate) fn work(&self, conditions: Conditions) {
         for _ in 0..100 {
-            run(self.keeper.tidy(&*self.host, &self.manifests, conditions));
-            if !self.keeper.is_due(&*self.host, conditions) {
+            run(self
+                .tier_task
+                .tidy(&*self.host, &self.manifests, conditions));
+            if !self.tier_task.is_due(&*self.host, conditions) {
                 return;
             }
-            run(self.keeper.visit(&*self.host, &self.manifests, conditions));
+            run(self
+                .tier_task
+                .visit(&*self.host, &self.manifests, conditions));
         }
-        panic!("the keeper never rests: {:?}", self.keeper.status());
+        panic!("the keeper never rests: {:?}", self.tier_task.status());
     }
 
     /// Syncs the log, and waits until it is stored.

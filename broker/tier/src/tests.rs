@@ -1,4 +1,4 @@
-//! A keeper on a real log, with a store in memory.
+//! A tier task on a real log, with a store in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Fixture {
     }
 
     fn problem(&self) -> TierProblem {
-        self.keeper.status().problem
+        self.tier_task.status().problem
     }
 
     fn names(&self) -> BTreeSet<String> {
@@ -72,7 +72,7 @@ impl Fixture {
         assert!(
             self.stored().unwrap() == self.replica.bytes(),
             "{:?}",
-            self.keeper.status()
+            self.tier_task.status()
         );
     }
 
@@ -98,7 +98,7 @@ impl Fixture {
                 action,
                 reserved: Reserved,
             };
-            let found = run(self.keeper.check(&*self.host, &self.manifests, &request)).unwrap();
+            let found = run(self.tier_task.check(&*self.host, &self.manifests, &request)).unwrap();
             faults.extend(
                 found
                     .faults

@@ -1,6 +1,6 @@
 //! Decides which record a concurrent consumer starts next, and which partitions it pauses. Without I/O or clock.
 //!
-//! Records that must stay in order share a *lane*, in which one runs at a time. A record keeps the receive buffer that it came
+//! Records that must stay in order share a *key queue*, in which one runs at a time. A record keeps the receive buffer that it came
 //! in, and so do its waiting successors. So the memory of a partition is its *span*: the bytes of all its records from the first
 //! unfinished one on. The span is also the most that is handled again after a crash.
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use crate::reader::Key;
 
-/// So many records may wait in any lane, also before its pace is known.
+/// So many records may wait in any key queue, also before its pace is known.
 const DEPTH_MIN: usize = 16;
 
 /// A partition, with the ownership in which its records were fetched.
@@ -29,14 +29,14 @@ pub(super) enum Starting {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ticket {
     partition: Owned,
-    lane: Option<u64>,
+    key_queue: Option<u64>,
     /// The bytes of the partition's records before it.
     place: u64,
 }
 
-/// The later records of a lane that has a first one.
+/// The later records of a key queue that has a first one.
 #[derive(Debug)]
-struct Lane<T> {
+struct KeyQueue<T> {
     waiting: VecDeque<(Ticket, T)>,
     /// They drain one by one, so their partition is paused when there are more.
     depth_max: usize,
@@ -51,8 +51,8 @@ struct Window {
     /// The number of those that were not started.
     waiting: usize,
     last_started: u64,
-    /// The lane that has become too deep.
-    deep_lane: Option<u64>,
+    /// The key queue that has become too deep.
+    deep_key_queue: Option<u64>,
     is_paused: bool,
 }
 
@@ -67,9 +67,9 @@ pub(super) struct Schedule<T> {
     bytes_max: u64,
     /// A partition is paused when so many of its records wait. They would take long to drain.
     waiting_max: usize,
-    /// The records that are first in their lanes, and were not started.
+    /// The records that are first in their key queues, and were not started.
     ready: VecDeque<(Ticket, T)>,
-    lanes: HashMap<u64, Lane<T>>,
+    key_queues: HashMap<u64, KeyQueue<T>>,
     windows: BTreeMap<Owned, Window>,
     /// The sum of all spans.
     bytes: u64,
@@ -83,7 +83,7 @@ impl<T> Schedule<T> {
             bytes_max,
             waiting_max,
             ready: VecDeque::new(),
-            lanes: HashMap::new(),
+            key_queues: HashMap::new(),
             windows: BTreeMap::new(),
             bytes: 0,
             pauses: Vec::new(),
@@ -95,27 +95,27 @@ impl<T> Schedule<T> {
     }
 
     /// Adds the next record of a partition. It has at least one byte.
-    pub(super) fn add(&mut self, partition: Owned, lane: Option<u64>, bytes: u64, record: T) {
+    pub(super) fn add(&mut self, partition: Owned, key_queue: Option<u64>, bytes: u64, record: T) {
         let window = self.windows.entry(partition).or_default();
         let ticket = Ticket {
             partition,
-            lane,
+            key_queue,
             place: window.end,
         };
         window.unfinished.insert(window.end);
         window.end += bytes;
         window.waiting += 1;
         self.bytes += bytes;
-        match lane.map(|lane| self.lanes.entry(lane)) {
-            Some(Entry::Occupied(lane)) => {
-                let lane = lane.into_mut();
-                lane.waiting.push_back((ticket, record));
-                if lane.waiting.len() > lane.depth_max {
-                    window.deep_lane = ticket.lane;
+        match key_queue.map(|key_queue| self.key_queues.entry(key_queue)) {
+            Some(Entry::Occupied(key_queue)) => {
+                let key_queue = key_queue.into_mut();
+                key_queue.waiting.push_back((ticket, record));
+                if key_queue.waiting.len() > key_queue.depth_max {
+                    window.deep_key_queue = ticket.key_queue;
                 }
             }
-            Some(Entry::Vacant(lane)) => {
-                lane.insert(Lane {
+            Some(Entry::Vacant(key_queue)) => {
+                key_queue.insert(KeyQueue {
                     waiting: VecDeque::new(),
                     depth_max: DEPTH_MIN,
                 });
@@ -145,20 +145,23 @@ impl<T> Schedule<T> {
         None
     }
 
-    /// Says how many records of this one's lane can be drained in time.
+    /// Says how many records of this one's key queue can be drained in time.
     pub(super) fn set_depth(&mut self, ticket: Ticket, records: usize) {
-        if let Some(lane) = ticket.lane.and_then(|lane| self.lanes.get_mut(&lane)) {
-            lane.depth_max = records.max(DEPTH_MIN);
+        if let Some(key_queue) = ticket
+            .key_queue
+            .and_then(|key_queue| self.key_queues.get_mut(&key_queue))
+        {
+            key_queue.depth_max = records.max(DEPTH_MIN);
         }
     }
 
-    /// Ends a record that was started, and makes the next one of its lane ready.
+    /// Ends a record that was started, and makes the next one of its key queue ready.
     pub(super) fn finish(&mut self, ticket: Ticket) {
-        if let Some(lane) = ticket.lane {
-            let later = self.lanes.get_mut(&lane);
+        if let Some(key_queue) = ticket.key_queue {
+            let later = self.key_queues.get_mut(&key_queue);
             match later.and_then(|later| later.waiting.pop_front()) {
                 Some(next) => self.ready.push_back(next),
-                None => drop(self.lanes.remove(&lane)),
+                None => drop(self.key_queues.remove(&key_queue)),
             }
         }
         if let Some(window) = self.windows.get_mut(&ticket.partition) {
@@ -181,11 +184,12 @@ impl<T> Schedule<T> {
             self.waiting_max
         };
         let is_over_share = window.span() > share;
-        window.deep_lane = window.deep_lane.filter(|lane| {
-            let lane = self.lanes.get(lane);
-            lane.is_some_and(|lane| lane.waiting.len() > lane.depth_max / 2)
+        window.deep_key_queue = window.deep_key_queue.filter(|key_queue| {
+            let key_queue = self.key_queues.get(key_queue);
+            key_queue.is_some_and(|key_queue| key_queue.waiting.len() > key_queue.depth_max / 2)
         });
-        let is_full = is_over_share || window.waiting > waiting_max || window.deep_lane.is_some();
+        let is_full =
+            is_over_share || window.waiting > waiting_max || window.deep_key_queue.is_some();
         if std::mem::replace(&mut window.is_paused, is_full) != is_full {
             self.pauses.push((partition, is_full));
         }
@@ -211,10 +215,10 @@ mod tests {
     }
 
     /// A schedule whose records are their own numbers, all in one partition.
-    fn with_lanes(lanes: &[u64]) -> Schedule<usize> {
+    fn with_key_queues(key_queues: &[u64]) -> Schedule<usize> {
         let mut schedule = Schedule::new(1000, 100);
-        for (number, lane) in lanes.iter().enumerate() {
-            schedule.add(partition(0), Some(*lane), 10, number);
+        for (number, key_queue) in key_queues.iter().enumerate() {
+            schedule.add(partition(0), Some(*key_queue), 10, number);
         }
         schedule
     }
@@ -224,8 +228,8 @@ mod tests {
     }
 
     #[test]
-    fn the_records_of_a_lane_run_one_after_the_other() {
-        let mut schedule = with_lanes(&[1, 1, 2, 1]);
+    fn the_records_of_a_key_queue_run_one_after_the_other() {
+        let mut schedule = with_key_queues(&[1, 1, 2, 1]);
         let (tickets, started) = start_all(&mut schedule, Starting::Everything);
         assert_eq!(started, [0, 2]);
         schedule.finish(tickets[1]);
@@ -236,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_is_given_up_fills_its_gaps_and_starts_nothing_after_them() {
-        let mut schedule = with_lanes(&[1, 1, 2, 1, 2]);
+        let mut schedule = with_key_queues(&[1, 1, 2, 1, 2]);
         let mut running = start_all(&mut schedule, Starting::Everything).0;
         let mut later = Vec::new();
         while let Some(ticket) = running.pop() {
@@ -246,14 +250,14 @@ mod tests {
             later.extend(started);
         }
         assert_eq!(later, [1]);
-        assert!(schedule.windows.is_empty() && schedule.lanes.is_empty());
+        assert!(schedule.windows.is_empty() && schedule.key_queues.is_empty());
         assert_eq!(schedule.bytes, 0);
     }
 
     #[test]
-    fn a_deep_lane_pauses_its_partition_until_it_is_known_to_drain_in_time() {
+    fn a_deep_key_queue_pauses_its_partition_until_it_is_known_to_drain_in_time() {
         for (depth, pauses) in [(0, vec![]), (100, vec![(partition(0), false)])] {
-            let mut schedule = with_lanes(&[1; DEPTH_MIN + 1]);
+            let mut schedule = with_key_queues(&[1; DEPTH_MIN + 1]);
             assert_eq!(schedule.take_pauses(), []);
             schedule.add(partition(0), Some(1), 10, 0);
             assert_eq!(schedule.take_pauses(), [(partition(0), true)]);
@@ -266,7 +270,7 @@ mod tests {
 
     #[test]
     fn one_slow_record_pauses_its_partition_and_leaves_room_for_the_others() {
-        let mut schedule = with_lanes(&[0]);
+        let mut schedule = with_key_queues(&[0]);
         let slow = start_all(&mut schedule, Starting::Everything).0[0];
         for number in 1..=50 {
             assert_eq!(schedule.take_pauses(), []);

@@ -65,7 +65,7 @@ struct Workers<'a> {
     handler: Handler<'a>,
     limits: Limits,
     schedule: Schedule<Delivery>,
-    lanes: RandomState,
+    key_queues: RandomState,
     tasks: JoinSet<Result<(), Failure>>,
     running: HashMap<task::Id, Running>,
     handler_timeout: Duration,
@@ -119,7 +119,7 @@ impl<'a> Workers<'a> {
             handler,
             limits,
             schedule: Schedule::new(limits.buffer_bytes as u64, waiting_max),
-            lanes: RandomState::new(),
+            key_queues: RandomState::new(),
             tasks: JoinSet::new(),
             running: HashMap::new(),
             handler_timeout,
@@ -198,16 +198,16 @@ impl<'a> Workers<'a> {
             return;
         };
         // Without the ownership, so that a partition that comes back waits for its earlier handlers.
-        let lane = match (self.limits.order, &delivery.key) {
-            (OrderBy::Partition, _) => Some(self.lanes.hash_one(owned.0)),
-            (OrderBy::Key, Some(key)) => Some(self.lanes.hash_one((owned.0, key))),
+        let key_queue = match (self.limits.order, &delivery.key) {
+            (OrderBy::Partition, _) => Some(self.key_queues.hash_one(owned.0)),
+            (OrderBy::Key, Some(key)) => Some(self.key_queues.hash_one((owned.0, key))),
             (OrderBy::Key, None) | (OrderBy::Nothing, _) => None,
         };
         let headers = delivery.headers.iter();
         let headers = headers.map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len));
         let fields = [&delivery.key, &delivery.value].into_iter().flatten();
         let bytes = RECORD_BYTES + fields.map(bytes::Bytes::len).chain(headers).sum::<usize>();
-        self.schedule.add(owned, lane, bytes as u64, delivery);
+        self.schedule.add(owned, key_queue, bytes as u64, delivery);
     }
 
     /// Returns whether it has started any.

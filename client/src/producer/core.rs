@@ -14,16 +14,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::ack::PendingAck;
 use super::batch::Builders;
 use super::builder::ProducerBuilder;
-use super::dispatch::Lane;
+use super::dispatch::BrokerQueue;
 use super::identity::IdentityCell;
 use super::look_ups::LookUps;
 use super::losses::{LossLog, Losses};
 use super::partitioner::Partitioner;
+use super::periodic_work::PeriodicWork;
 use super::queue::{Finished, PartitionQueue, QueueOptions, Readiness};
 use super::record::RecordSlices;
 use super::sequences::Numbering;
 use super::topic::{Partition, ProducerTopic};
-use super::upkeep::Upkeep;
 use crate::client::ClientCore;
 use crate::error::SendError;
 use crate::metadata::{LookupError, Topic};
@@ -37,7 +37,7 @@ pub(super) struct Hurry<'a>(&'a ProducerCore);
 impl<'a> Hurry<'a> {
     pub(super) fn begin(core: &'a ProducerCore) -> Self {
         core.hurry.fetch_add(1, Ordering::AcqRel);
-        core.upkeep.wake();
+        core.periodic_work.wake();
         Self(core)
     }
 }
@@ -68,8 +68,8 @@ pub(super) struct ProducerCore {
     pub(super) look_ups: LookUps,
     pub(super) losses: Arc<Losses>,
     pub(super) loss_log: LossLog,
-    pub(super) lanes: Mutex<HashMap<NodeId, Arc<Lane>>>,
-    pub(super) upkeep: Upkeep,
+    pub(super) broker_queues: Mutex<HashMap<NodeId, Arc<BrokerQueue>>>,
+    pub(super) periodic_work: PeriodicWork,
     pub(super) identity: IdentityCell,
     /// Number of flushes in progress. While there are any, the linger time is ignored.
     pub(super) hurry: AtomicUsize,
@@ -124,8 +124,8 @@ impl ProducerCore {
             look_ups: LookUps::default(),
             losses: Arc::new(Losses::new(losses_bytes)),
             loss_log: LossLog::default(),
-            lanes: Mutex::default(),
-            upkeep: Upkeep::default(),
+            broker_queues: Mutex::default(),
+            periodic_work: PeriodicWork::default(),
             identity: IdentityCell::default(),
             hurry: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
@@ -336,8 +336,8 @@ impl ProducerCore {
     pub(super) fn act_on(self: &Arc<Self>, partition: &Arc<Partition>, readiness: Readiness) {
         match readiness {
             Readiness::Now => self.schedule(partition),
-            Readiness::At(due) => self.upkeep.linger(partition, due),
-            Readiness::Blocked => self.upkeep.trouble(partition),
+            Readiness::At(due) => self.periodic_work.linger(partition, due),
+            Readiness::Blocked => self.periodic_work.trouble(partition),
             Readiness::Later => {}
         }
     }
@@ -347,7 +347,7 @@ impl ProducerCore {
     pub(super) fn finish(&self, partition: &Partition, finished: Vec<Finished>) {
         if self.note_losses(&finished) && self.loss_log.write_if_due().is_some() {
             // The task logs them later.
-            self.upkeep.wake();
+            self.periodic_work.wake();
         }
         self.finish_quietly(partition, finished);
     }
@@ -385,7 +385,7 @@ impl ProducerCore {
         }
         partition.room.notify_waiters();
         if self.handles.load(Ordering::Acquire) == 0 {
-            self.upkeep.wake();
+            self.periodic_work.wake();
         }
     }
 

@@ -1,8 +1,8 @@
 //! Turns batches into requests, and responses into acknowledgements.
 //!
-//! One lane per broker limits the requests in flight to it. Every task that queues a batch or
+//! One broker queue per broker limits the requests in flight to it. Every task that queues a batch or
 //! receives a response also sends the requests that are due. Only one task at a time does so for a
-//! lane, so that the batches of a partition are written in order; other tasks set a flag and
+//! broker queue, so that the batches of a partition are written in order; other tasks set a flag and
 //! return.
 
 use std::collections::{HashSet, VecDeque};
@@ -21,10 +21,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::core::ProducerCore;
+use super::periodic_work;
 use super::queue::{Attempt, PartitionQueue, Readiness};
 use super::sequences::Numbering;
 use super::topic::Partition;
-use super::upkeep;
 use crate::error::{RequestError, SendError};
 use crate::retry::may_have_moved;
 
@@ -42,15 +42,15 @@ const METADATA_AGE_MAX_UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Requests to one broker.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct BrokerQueue {
     node: NodeId,
     /// Maximum size of the batches that share a request. It is lowered when a request is too large for the broker.
     shared_bytes_max: AtomicUsize,
-    state: Mutex<LaneState>,
+    state: Mutex<BrokerQueueState>,
 }
 
 #[derive(Debug, Default)]
-struct LaneState {
+struct BrokerQueueState {
     waiting: VecDeque<Arc<Partition>>,
     in_flight: usize,
     pumping: bool,
@@ -87,31 +87,31 @@ struct Load {
 }
 
 impl ProducerCore {
-    fn lane(&self, node: NodeId) -> Arc<Lane> {
-        let mut lanes = self.lanes.lock();
+    fn broker_queue(&self, node: NodeId) -> Arc<BrokerQueue> {
+        let mut broker_queues = self.broker_queues.lock();
         let new = || {
-            Arc::new(Lane {
+            Arc::new(BrokerQueue {
                 node,
                 shared_bytes_max: AtomicUsize::new(usize::MAX),
                 state: Mutex::default(),
             })
         };
-        Arc::clone(lanes.entry(node).or_insert_with(new))
+        Arc::clone(broker_queues.entry(node).or_insert_with(new))
     }
 
     /// Queues the partition for its leader, and sends the requests that are due.
     pub(super) fn schedule(self: &Arc<Self>, partition: &Arc<Partition>) {
-        if let Some(lane) = self.line_up(partition) {
-            self.pump(&lane);
+        if let Some(broker_queue) = self.line_up(partition) {
+            self.pump(&broker_queue);
         }
     }
 
     /// Queues the partition; `None` if it is already queued or has no leader.
-    fn line_up(&self, partition: &Arc<Partition>) -> Option<Arc<Lane>> {
+    fn line_up(&self, partition: &Arc<Partition>) -> Option<Arc<BrokerQueue>> {
         let topic = self.client.metadata.topic(partition.topic.as_str());
         let leader = topic.and_then(|topic| topic.leader(partition.id)?.node);
         let Some(node) = leader else {
-            self.upkeep.trouble(partition);
+            self.periodic_work.trouble(partition);
             return None;
         };
         {
@@ -121,15 +121,19 @@ impl ProducerCore {
             }
             queue.scheduled = true;
         }
-        let lane = self.lane(node);
-        lane.state.lock().waiting.push_back(Arc::clone(partition));
-        Some(lane)
+        let broker_queue = self.broker_queue(node);
+        broker_queue
+            .state
+            .lock()
+            .waiting
+            .push_back(Arc::clone(partition));
+        Some(broker_queue)
     }
 
-    /// Sends requests until there is nothing to send or the lane is full.
-    fn pump(self: &Arc<Self>, lane: &Arc<Lane>) {
+    /// Sends requests until there is nothing to send or the broker queue is full.
+    fn pump(self: &Arc<Self>, broker_queue: &Arc<BrokerQueue>) {
         {
-            let mut state = lane.state.lock();
+            let mut state = broker_queue.state.lock();
             if state.pumping {
                 state.again = true;
                 return;
@@ -137,8 +141,8 @@ impl ProducerCore {
             state.pumping = true;
         }
         loop {
-            while self.send_one(lane) {}
-            let mut state = lane.state.lock();
+            while self.send_one(broker_queue) {}
+            let mut state = broker_queue.state.lock();
             if !std::mem::take(&mut state.again) {
                 state.pumping = false;
                 return;
@@ -147,48 +151,48 @@ impl ProducerCore {
     }
 
     /// Sends one request. Returns `false` if there is nothing to send, or the limit is reached.
-    fn send_one(self: &Arc<Self>, lane: &Arc<Lane>) -> bool {
+    fn send_one(self: &Arc<Self>, broker_queue: &Arc<BrokerQueue>) -> bool {
         {
-            let state = lane.state.lock();
+            let state = broker_queue.state.lock();
             if state.in_flight >= self.max_in_flight || state.waiting.is_empty() {
                 return false;
             }
         }
-        let Some(connection) = self.client.brokers.live(lane.node) else {
+        let Some(connection) = self.client.brokers.live(broker_queue.node) else {
             // Without a connection, all partitions wait until there is one.
-            let waiting = std::mem::take(&mut lane.state.lock().waiting);
+            let waiting = std::mem::take(&mut broker_queue.state.lock().waiting);
             for partition in waiting {
                 partition.queue.lock().scheduled = false;
-                self.upkeep.trouble(&partition);
+                self.periodic_work.trouble(&partition);
             }
             return false;
         };
-        if lane.state.lock().in_flight >= connection.requests_max() {
+        if broker_queue.state.lock().in_flight >= connection.requests_max() {
             return false;
         }
-        let load = self.load(lane, &connection);
+        let load = self.load(broker_queue, &connection);
         if load.carried.is_empty() {
             // The queued partitions had nothing to send. There may be others.
-            return !lane.state.lock().waiting.is_empty();
+            return !broker_queue.state.lock().waiting.is_empty();
         }
-        lane.state.lock().in_flight += 1;
-        self.submit(lane, &connection, load);
+        broker_queue.state.lock().in_flight += 1;
+        self.submit(broker_queue, &connection, load);
         true
     }
 
     /// Takes one batch from each waiting partition until the request is large enough.
-    fn load(self: &Arc<Self>, lane: &Lane, connection: &Connection) -> Load {
+    fn load(self: &Arc<Self>, broker_queue: &BrokerQueue, connection: &Connection) -> Load {
         let mut load = Load::default();
         let mut again = Vec::new();
         let mut aboard = HashSet::new();
-        let shared_bytes_max = lane.shared_bytes_max.load(Ordering::Relaxed);
+        let shared_bytes_max = broker_queue.shared_bytes_max.load(Ordering::Relaxed);
         let age_max = if self.acks == Acks::None {
             METADATA_AGE_MAX_UNANSWERED
         } else {
             METADATA_AGE_MAX
         };
         while load.bytes < REQUEST_BYTES_TARGET {
-            let Some(partition) = lane.state.lock().waiting.pop_front() else {
+            let Some(partition) = broker_queue.state.lock().waiting.pop_front() else {
                 break;
             };
             // The partition was queued again after its batch was taken. A response has one result
@@ -202,25 +206,25 @@ impl ProducerCore {
             let age = topic.as_ref().map(|topic| topic.known_since.elapsed());
             if age > Some(age_max) {
                 // Runs in the background, because this request does not depend on it.
-                upkeep::ask(self, &partition);
+                periodic_work::ask(self, &partition);
             }
             let found = topic.and_then(|t| Some((t.id, t.generation, t.leader(partition.id)?)));
             let Some((topic_id, generation, leader)) = found else {
                 partition.queue.lock().scheduled = false;
-                self.upkeep.trouble(&partition);
+                self.periodic_work.trouble(&partition);
                 continue;
             };
             let (given_up, sent, readiness, nameless) = {
                 let mut queue = partition.queue.lock();
                 if load.bytes > 0 && load.bytes + queue.next_bytes() > shared_bytes_max {
                     drop(queue);
-                    lane.state.lock().waiting.push_front(partition);
+                    broker_queue.state.lock().waiting.push_front(partition);
                     break;
                 }
                 queue.scheduled = false;
                 if queue.lacks_identity() && !self.identify(&mut queue) {
                     drop(queue);
-                    self.upkeep.trouble(&partition);
+                    self.periodic_work.trouble(&partition);
                     continue;
                 }
                 let mut given_up = queue.expire(Instant::now(), &self.options);
@@ -237,13 +241,13 @@ impl ProducerCore {
             };
             self.finish(&partition, given_up);
             if nameless {
-                self.upkeep.trouble(&partition);
+                self.periodic_work.trouble(&partition);
                 continue;
             }
             match readiness {
                 Readiness::Now if sent.is_some() => again.push(Arc::clone(&partition)),
-                Readiness::At(due) => self.upkeep.linger(&partition, due),
-                Readiness::Blocked => self.upkeep.trouble(&partition),
+                Readiness::At(due) => self.periodic_work.linger(&partition, due),
+                Readiness::Blocked => self.periodic_work.trouble(&partition),
                 Readiness::Now | Readiness::Later => {}
             }
             let Some(sent) = sent else { continue };
@@ -274,7 +278,7 @@ impl ProducerCore {
                 number: sent.number,
             });
         }
-        lane.state.lock().waiting.extend(again);
+        broker_queue.state.lock().waiting.extend(again);
         load
     }
 
@@ -285,7 +289,7 @@ impl ProducerCore {
         if self.acks != Acks::None || !brokers.waits_for_quotas {
             return;
         }
-        let nodes: Vec<NodeId> = self.lanes.lock().keys().copied().collect();
+        let nodes: Vec<NodeId> = self.broker_queues.lock().keys().copied().collect();
         let topics = Some(Vec::new());
         let request = MetadataRequest { topics };
         for node in nodes {
@@ -305,7 +309,12 @@ impl ProducerCore {
         identity.is_some()
     }
 
-    fn submit(self: &Arc<Self>, lane: &Arc<Lane>, connection: &Connection, load: Load) {
+    fn submit(
+        self: &Arc<Self>,
+        broker_queue: &Arc<BrokerQueue>,
+        connection: &Connection,
+        load: Load,
+    ) {
         let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
         let timeout = load.deadline.map_or(self.request_timeout, left);
         let timeout = timeout.min(self.request_timeout);
@@ -318,19 +327,19 @@ impl ProducerCore {
         };
         let carried = load.carried;
         let core = Arc::clone(self);
-        let lane = Arc::clone(lane);
+        let broker_queue = Arc::clone(broker_queue);
         if self.acks == Acks::None {
             // Called when the request was passed to the system, or could not be.
             let written = move |written: Result<(), RequestError>| {
-                core.settle_all(&lane, &carried, |item| match &written {
+                core.settle_all(&broker_queue, &carried, |item| match &written {
                     Ok(()) => Attempt::Appended(None),
-                    Err(error) => attempt_of_error(&lane, &carried, item, error.clone()),
+                    Err(error) => attempt_of_error(&broker_queue, &carried, item, error.clone()),
                 });
             };
             connection.submit_unanswered(&request, Box::new(written));
             return;
         }
-        let completion = move |answer| core.on_answer(&lane, &carried, answer);
+        let completion = move |answer| core.on_answer(&broker_queue, &carried, answer);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
@@ -339,12 +348,12 @@ impl ProducerCore {
     /// Processes a response, or the reason why there is none. Runs in the connection's read task.
     fn on_answer(
         self: &Arc<Self>,
-        lane: &Arc<Lane>,
+        broker_queue: &Arc<BrokerQueue>,
         carried: &[Carried],
         answer: Result<Answer, RequestError>,
     ) {
         let response = answer.and_then(Answer::decode::<ProduceRequest>);
-        self.settle_all(lane, carried, |item| match &response {
+        self.settle_all(broker_queue, carried, |item| match &response {
             Ok(response) => match result_for(response, item) {
                 Some(result) => self.attempt_of_result(item, result, response),
                 None => {
@@ -352,7 +361,7 @@ impl ProducerCore {
                     Attempt::Failed(item.refused(ErrorCode::Internal, Some(message)))
                 }
             },
-            Err(error) => attempt_of_error(lane, carried, item, error.clone()),
+            Err(error) => attempt_of_error(broker_queue, carried, item, error.clone()),
         });
     }
 
@@ -401,9 +410,9 @@ impl ProducerCore {
     }
 
     /// Passes the result of an attempt to its partition, and carries out the consequences. Returns
-    /// the lane in which the partition now waits. That lane sends its requests after the whole
+    /// the broker queue in which the partition now waits. That broker queue sends its requests after the whole
     /// response was processed, so that partitions share a request.
-    fn settle(self: &Arc<Self>, item: &Carried, attempt: Attempt) -> Option<Arc<Lane>> {
+    fn settle(self: &Arc<Self>, item: &Carried, attempt: Attempt) -> Option<Arc<BrokerQueue>> {
         let (finished, readiness) = {
             let mut queue = item.partition.queue.lock();
             let finished = queue.on_attempt(item.number, attempt, &self.options);
@@ -417,21 +426,24 @@ impl ProducerCore {
         None
     }
 
-    /// Ends a request and settles its batches. Then sends the requests of its lane, and of those to
+    /// Ends a request and settles its batches. Then sends the requests of its broker queue, and of those to
     /// which partitions moved.
     fn settle_all(
         self: &Arc<Self>,
-        lane: &Arc<Lane>,
+        broker_queue: &Arc<BrokerQueue>,
         carried: &[Carried],
         attempt_of: impl Fn(&Carried) -> Attempt,
     ) {
-        lane.state.lock().in_flight -= 1;
+        broker_queue.state.lock().in_flight -= 1;
         let mut others = Vec::new();
         for item in carried {
             others.extend(self.settle(item, attempt_of(item)));
         }
-        self.pump(lane);
-        for other in others.iter().filter(|other| !Arc::ptr_eq(other, lane)) {
+        self.pump(broker_queue);
+        for other in others
+            .iter()
+            .filter(|other| !Arc::ptr_eq(other, broker_queue))
+        {
             self.pump(other);
         }
     }
@@ -439,7 +451,7 @@ impl ProducerCore {
 
 /// What the failure of a whole request with the batches `carried` means for one of them.
 fn attempt_of_error(
-    lane: &Lane,
+    broker_queue: &BrokerQueue,
     carried: &[Carried],
     item: &Carried,
     source: RequestError,
@@ -460,7 +472,9 @@ fn attempt_of_error(
         Some(_) if carried.len() == 1 => Attempt::TooLarge(error),
         Some(bytes) => {
             // Each batch may fit by itself. The other half is enough for the fields around the smallest batches.
-            lane.shared_bytes_max.store(bytes / 2, Ordering::Relaxed);
+            broker_queue
+                .shared_bytes_max
+                .store(bytes / 2, Ordering::Relaxed);
             Attempt::Returned { error, needs_newer }
         }
         None if is_retriable => Attempt::Returned { error, needs_newer },

@@ -8,7 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::record::BatchRecords;
 use highwater_protocol::record_batch::{BatchHeader, verify_batch};
-use highwater_storage::producer::state::{Producers, Verdict};
+use highwater_storage::producer::state::{AfterFailure, Producers};
 use proptest::prelude::*;
 
 use super::*;
@@ -44,16 +44,16 @@ impl Log {
             return Err(ErrorCode::SchemaMismatch);
         }
         match self.producers.check(&header) {
-            Verdict::Append => {
+            AfterFailure::Append => {
                 header.base_offset = Offset::new(self.values.len() as u64);
                 self.producers.record(&header, None);
                 self.values.extend(values(bytes));
                 Ok(header.base_offset)
             }
-            Verdict::Duplicate { first_offset, .. } => Ok(first_offset),
-            Verdict::DuplicateUnknownOffset => Err(ErrorCode::DuplicateSequence),
-            Verdict::InvalidEpoch { .. } => Err(ErrorCode::InvalidProducerEpoch),
-            Verdict::OutOfOrder { .. } => Err(ErrorCode::OutOfOrderSequence),
+            AfterFailure::Duplicate { first_offset, .. } => Ok(first_offset),
+            AfterFailure::DuplicateUnknownOffset => Err(ErrorCode::DuplicateSequence),
+            AfterFailure::InvalidEpoch { .. } => Err(ErrorCode::InvalidProducerEpoch),
+            AfterFailure::OutOfOrder { .. } => Err(ErrorCode::OutOfOrderSequence),
             other => panic!("{other:?}"),
         }
     }

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 use super::core::ProducerCore;
+use super::periodic_work;
 use super::sequences::Identity;
-use super::upkeep;
 use crate::error::RequestError;
 
 /// The producer id for new partitions, once there is one.
@@ -68,7 +68,7 @@ async fn request_id(core: Arc<ProducerCore>) {
         Err(error) => failed(&core, &error).await,
     }
     core.identity.state.lock().asking = false;
-    core.upkeep.wake();
+    core.periodic_work.wake();
 }
 
 async fn failed(core: &Arc<ProducerCore>, error: &RequestError) {
@@ -78,6 +78,6 @@ async fn failed(core: &Arc<ProducerCore>, error: &RequestError) {
     } else {
         // Never continue without the id: records could be stored twice.
         warn!(%error, "cannot get a producer id");
-        upkeep::fail_without_identity(core, error);
+        periodic_work::fail_without_identity(core, error);
     }
 }

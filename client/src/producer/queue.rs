@@ -163,7 +163,7 @@ pub(super) struct PartitionQueue {
     /// Bytes that count towards the buffer limit.
     charged: usize,
     losses: Arc<Losses>,
-    /// Whether the partition is in the list of a lane.
+    /// Whether the partition is in the list of a broker queue.
     pub(super) scheduled: bool,
     /// Whether it is in the list of partitions that wait for their linger time.
     pub(super) lingering: bool,

@@ -25,7 +25,7 @@ use super::session::Session;
 use super::session_policy::{PARTITIONS_MIN, Traffic};
 use super::source::Server;
 use super::state::{Assigned, Key, Next, State};
-use super::turns::{Due, Extent, Lane};
+use super::turns::{Due, Extent, FetchGroup};
 use crate::client::ClientCore;
 use crate::error::{ConnectError, ReadError, RequestError};
 use crate::retry::may_have_moved;
@@ -44,7 +44,7 @@ pub(crate) struct ReaderCore {
 
 /// A partition in a fetch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     pub(super) key: Key,
     pub(super) era: u64,
     from: Offset,
@@ -62,13 +62,13 @@ pub(super) struct Asked {
 /// A fetch in flight.
 #[derive(Debug)]
 struct Flight {
-    lane: Lane,
-    asked: Vec<Asked>,
+    fetch_group: FetchGroup,
+    asked: Vec<PartitionRequest>,
     extent: Extent,
     session: Option<Box<Session>>,
 }
 
-impl Due for Asked {
+impl Due for PartitionRequest {
     fn key(&self) -> Key {
         self.key
     }
@@ -153,7 +153,7 @@ impl ReaderCore {
     pub(super) fn pump(self: &Arc<Self>) {
         let now = Instant::now();
         let mut leaders = Leaders::new(&self.client.metadata);
-        let mut fetches: HashMap<Lane, Vec<Asked>> = HashMap::new();
+        let mut fetches: HashMap<FetchGroup, Vec<PartitionRequest>> = HashMap::new();
         let mut ask: Vec<TopicName> = Vec::new();
         {
             let mut state = self.state.lock();
@@ -163,10 +163,10 @@ impl ReaderCore {
             state.pumped_at = now;
             let room = self.has_room(&state);
             let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
-            let busy: Vec<Lane> = busy.map(|(lane, _)| *lane).collect();
-            for (lane, sessions) in &state.sessions {
-                if room && sessions.resting.is_some() && !busy.contains(lane) {
-                    fetches.insert(*lane, Vec::new());
+            let busy: Vec<FetchGroup> = busy.map(|(fetch_group, _)| *fetch_group).collect();
+            for (fetch_group, sessions) in &state.sessions {
+                if room && sessions.resting.is_some() && !busy.contains(fetch_group) {
+                    fetches.insert(*fetch_group, Vec::new());
                 }
             }
             for (&key, partition) in state.iter_mut() {
@@ -196,22 +196,25 @@ impl ReaderCore {
                     continue;
                 };
                 let server = partition.source.choose(route.node, route.epoch, now);
-                let lane = Lane {
+                let fetch_group = FetchGroup {
                     node: server.node,
                     hides_rack: partition.source.hides_rack(),
                 };
-                if !busy.contains(&lane) {
-                    fetches.entry(lane).or_default().push(Asked {
-                        key,
-                        era: partition.era,
-                        from: partition.fetch_from,
-                        epoch: route.epoch,
-                        server,
-                        generation: route.generation,
-                        has_backlog: partition.has_backlog,
-                        connection: 0,
-                        checks_log: false,
-                    });
+                if !busy.contains(&fetch_group) {
+                    fetches
+                        .entry(fetch_group)
+                        .or_default()
+                        .push(PartitionRequest {
+                            key,
+                            era: partition.era,
+                            from: partition.fetch_from,
+                            epoch: route.epoch,
+                            server,
+                            generation: route.generation,
+                            has_backlog: partition.has_backlog,
+                            connection: 0,
+                            checks_log: false,
+                        });
                 }
             }
             state.pump_took = now.elapsed();
@@ -219,15 +222,15 @@ impl ReaderCore {
         for topic in ask {
             self.ask(topic);
         }
-        for (lane, asked) in fetches {
-            self.fetch(lane, asked);
+        for (fetch_group, asked) in fetches {
+            self.fetch(fetch_group, asked);
         }
     }
 
     /// Sends one fetch to a broker, if there is a connection and fewer fetches than the limit are
     /// in flight.
-    fn fetch(self: &Arc<Self>, lane: Lane, mut asked: Vec<Asked>) {
-        let connection = self.client.brokers.live(lane.node);
+    fn fetch(self: &Arc<Self>, fetch_group: FetchGroup, mut asked: Vec<PartitionRequest>) {
+        let connection = self.client.brokers.live(fetch_group.node);
         let mut state = self.state.lock();
         // Another thread may have sent some in the meantime.
         asked.retain(|asked| {
@@ -237,7 +240,7 @@ impl ReaderCore {
             })
         });
         let is_unsuitable = |one: &mut Box<Session>| !one.suits(connection.as_ref(), asked.len());
-        let sessions = state.sessions.get_mut(&lane);
+        let sessions = state.sessions.get_mut(&fetch_group);
         if let Some(session) = sessions.and_then(|all| all.resting.take_if(is_unsuitable)) {
             session.end(&mut state);
             drop(state);
@@ -245,9 +248,9 @@ impl ReaderCore {
         }
         let Some(connection) = connection else {
             drop(state);
-            return self.connect(lane.node);
+            return self.connect(fetch_group.node);
         };
-        let flight = self.begin(&mut state, &connection, lane, asked);
+        let flight = self.begin(&mut state, &connection, fetch_group, asked);
         drop(state);
         if let Some(flight) = flight {
             self.submit(&connection, flight);
@@ -259,19 +262,19 @@ impl ReaderCore {
         &self,
         state: &mut State,
         connection: &Arc<Connection>,
-        lane: Lane,
-        mut asked: Vec<Asked>,
+        fetch_group: FetchGroup,
+        mut asked: Vec<PartitionRequest>,
     ) -> Option<Flight> {
-        let sessions = state.sessions.get_mut(&lane);
+        let sessions = state.sessions.get_mut(&fetch_group);
         let has_session = sessions.as_ref().is_some_and(|all| all.resting.is_some());
         let is_wanted = has_session || !asked.is_empty();
-        let turns = state.turns.entry(lane).or_default();
+        let turns = state.turns.entry(fetch_group).or_default();
         if state.closed || !is_wanted || !turns.may_fetch() {
             return None;
         }
         let extent = turns.begin(&mut asked);
         // The rack is hidden only for a short time, whose end a parked partition would miss.
-        let may_begin = extent == Extent::Whole && !lane.hides_rack;
+        let may_begin = extent == Extent::Whole && !fetch_group.hides_rack;
         let session = match sessions {
             Some(sessions) if has_session => sessions.resting.take(),
             Some(sessions) if may_begin && sessions.policy.begins(asked.len()) => {
@@ -288,7 +291,7 @@ impl ReaderCore {
             }
         }
         Some(Flight {
-            lane,
+            fetch_group,
             asked,
             extent,
             session,
@@ -313,7 +316,7 @@ impl ReaderCore {
         if let Some(session) = &mut flight.session {
             request.session = Some(session.next_request(&flight.asked));
         }
-        if !flight.lane.hides_rack {
+        if !flight.fetch_group.hides_rack {
             request.rack.clone_from(&self.rack);
         }
         let request_timeout = self.client.request_timeout;
@@ -357,7 +360,7 @@ impl ReaderCore {
             let left_out = if first == leading { second } else { first };
             state
                 .turns
-                .entry(flight.lane)
+                .entry(flight.fetch_group)
                 .or_default()
                 .end(flight.extent, left_out);
             if flight.session.is_some() || partitions >= PARTITIONS_MIN {
@@ -370,7 +373,7 @@ impl ReaderCore {
                 } else {
                     Traffic::of(partitions, outcome.with_records)
                 };
-                self.on_traffic(&mut state, flight.lane, flight.session, traffic, now);
+                self.on_traffic(&mut state, flight.fetch_group, flight.session, traffic, now);
             }
         }
         // Notify first, so that another thread can return the batches while this one sends the next
@@ -379,22 +382,22 @@ impl ReaderCore {
         self.pump();
     }
 
-    /// Keeps the session of a response for the next fetch of its lane, or ends it.
+    /// Keeps the session of a response for the next fetch of its fetch group, or ends it.
     fn on_traffic(
         &self,
         state: &mut State,
-        lane: Lane,
+        fetch_group: FetchGroup,
         session: Option<Box<Session>>,
         traffic: Traffic,
         now: Instant,
     ) {
-        let sessions = state.sessions.entry(lane).or_default();
+        let sessions = state.sessions.entry(fetch_group).or_default();
         // If another session is resting, the partitions of this one will join it.
         let goes_on = sessions.policy.on_response(traffic) && sessions.resting.is_none();
         match session {
             Some(mut session) if goes_on => {
                 session.review(state, &self.client.metadata, now);
-                state.sessions.entry(lane).or_default().resting = Some(session);
+                state.sessions.entry(fetch_group).or_default().resting = Some(session);
             }
             Some(session) => session.end(state),
             None => {}
@@ -402,7 +405,13 @@ impl ReaderCore {
     }
 
     /// Processes what a fetch has returned for one partition.
-    fn on_partition(&self, state: &mut State, asked: &Asked, outcome: &mut Outcome, now: Instant) {
+    fn on_partition(
+        &self,
+        state: &mut State,
+        asked: &PartitionRequest,
+        outcome: &mut Outcome,
+        now: Instant,
+    ) {
         let partition = state.get_mut(asked.key);
         let Some(partition) = partition.filter(|p| p.era == asked.era) else {
             return;
@@ -437,7 +446,7 @@ impl ReaderCore {
         partition.on_failure(error, newer, &self.client.backoff, now);
     }
 
-    fn on_result(&self, state: &mut State, asked: &Asked, result: FetchPartitionResult) {
+    fn on_result(&self, state: &mut State, asked: &PartitionRequest, result: FetchPartitionResult) {
         let (now, backoff) = (Instant::now(), &self.client.backoff);
         let Some(partition) = state.get_mut(asked.key) else {
             return;
@@ -576,7 +585,7 @@ impl ReaderCore {
 
 /// The partitions of a fetch, grouped by topic. They come in the order of their topics, except that
 /// the last ones may belong to the first topic again.
-fn by_topic(asked: &[Asked], bytes_max: u32) -> Vec<FetchTopic> {
+fn by_topic(asked: &[PartitionRequest], bytes_max: u32) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
     for asked in asked {
         let partition = FetchPartition {

@@ -17,7 +17,7 @@ use highwater_transport::Connection;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::fetch::Asked;
+use super::fetch::PartitionRequest;
 use super::leaders::Leaders;
 use super::outcome::Outcome;
 use super::session_policy::{PARTITIONS_MIN, SessionPolicy};
@@ -31,11 +31,11 @@ const ROUND_MAX: u32 = i32::MAX.unsigned_abs();
 /// Parked partitions are compared with the metadata this often.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The sessions of a lane that has had a fetch of many partitions.
+/// The sessions of a fetch group that has had a fetch of many partitions.
 #[derive(Debug, Default)]
-pub(super) struct LaneSessions {
+pub(super) struct FetchGroupSessions {
     pub(super) policy: SessionPolicy,
-    /// A session without a request in flight. The next fetch of the lane continues it, and is due even if no partition is.
+    /// A session without a request in flight. The next fetch of the fetch group continues it, and is due even if no partition is.
     pub(super) resting: Option<Box<Session>>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Session {
     /// `None` until the broker has granted the session.
     id: Option<u32>,
     round: u32,
-    parked: BTreeMap<Key, Asked>,
+    parked: BTreeMap<Key, PartitionRequest>,
     released: BTreeSet<Key>,
     reviewed_at: Instant,
     connection: Weak<Connection>,
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// The session's part of the request that names these partitions.
-    pub(super) fn next_request(&mut self, named: &[Asked]) -> ConsumerSession {
+    pub(super) fn next_request(&mut self, named: &[PartitionRequest]) -> ConsumerSession {
         for asked in named {
             // It may still be parked with an earlier era.
             self.parked.remove(&asked.key);
@@ -109,7 +109,7 @@ impl Session {
         &mut self,
         state: &mut State,
         outcome: &Outcome,
-        named: &mut Vec<Asked>,
+        named: &mut Vec<PartitionRequest>,
     ) {
         self.id = self.id.or(outcome.session_id);
         let first_added = named.len();
@@ -128,7 +128,7 @@ impl Session {
     }
 
     /// Parks or releases a partition whose result has been processed.
-    pub(super) fn settle(&mut self, state: &mut State, asked: &Asked, is_idle: bool) {
+    pub(super) fn settle(&mut self, state: &mut State, asked: &PartitionRequest, is_idle: bool) {
         if is_idle && state.park(asked.key, asked.era) {
             self.parked.insert(asked.key, *asked);
         } else {

@@ -40,7 +40,7 @@ impl Traffic {
     }
 }
 
-/// The recent traffic of one lane.
+/// The recent traffic of one fetch group.
 #[derive(Debug, Default)]
 pub(super) struct SessionPolicy {
     sparse_in_a_row: u32,

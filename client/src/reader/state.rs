@@ -16,9 +16,9 @@ use tracing::warn;
 use super::added::Added;
 use super::batch::Frame;
 use super::continuity::LastBatch;
-use super::session::LaneSessions;
+use super::session::FetchGroupSessions;
 use super::source::{Server, Source};
-use super::turns::{Lane, Turns};
+use super::turns::{FetchGroup, Turns};
 use crate::error::ReadError;
 use crate::outages::{LOG_AFTER, Reminder};
 use crate::retry::Backoff;
@@ -187,7 +187,7 @@ pub(super) struct State {
     /// The partitions that wait for records in a fetch session. They have no trouble and are not read to their ends, so the
     /// searches for work leave them out.
     parked: BTreeMap<Key, Partition>,
-    pub(super) sessions: HashMap<Lane, LaneSessions>,
+    pub(super) sessions: HashMap<FetchGroup, FetchGroupSessions>,
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
     /// The chunks of paused partitions. They do not count as buffered, because they would keep the others from being fetched.
@@ -199,7 +199,7 @@ pub(super) struct State {
     stalls: Reminder,
     /// `None` if added partitions are none of the reader's business.
     pub(super) added: Option<Added>,
-    pub(super) turns: HashMap<Lane, Turns>,
+    pub(super) turns: HashMap<FetchGroup, Turns>,
     pub(super) pumped_at: Instant,
     pub(super) pump_took: Duration,
     eras: u64,

@@ -8,7 +8,7 @@ use highwater_protocol::ids::NodeId;
 
 use super::state::Key;
 
-/// Maximum number of fetches in flight in one lane, so that partitions without new records do not delay others.
+/// Maximum number of fetches in flight in one fetch group, so that partitions without new records do not delay others.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// A fetch names this many partitions with a backlog, or more if their backlogs are too small to fill a response.
@@ -16,12 +16,12 @@ const BACKLOGS: usize = 64;
 
 /// What the partitions of one fetch have in common. A request names the rack for all of its partitions, or for none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Lane {
+pub(super) struct FetchGroup {
     pub(super) node: NodeId,
     pub(super) hides_rack: bool,
 }
 
-/// The fetches of a reader in one lane.
+/// The fetches of a reader in one fetch group.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     in_flight: usize,

@@ -69,7 +69,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct Http {
     /// Replaced as a whole, so that no connection is used again once its authority may have lost our trust.
     pool: Arc<Mutex<Arc<Pool>>>,
-    patience: Duration,
+    time_limit: Duration,
     route: Option<Arc<Route>>,
 }
 
@@ -130,22 +130,22 @@ fn for_library(origin: &str, fault: &Fault) -> HttpError {
 
 impl Http {
     /// The arguments are those of [`Options`](crate::Options).
-    pub fn new(trust_file: Option<&Path>, patience: Duration) -> Result<Self, Error> {
+    pub fn new(trust_file: Option<&Path>, time_limit: Duration) -> Result<Self, Error> {
         let tls = trust_file.map(|path| ClientTls::from_files(path, None));
         let tls = tls.transpose();
         let tls = tls.map_err(|error| Error::Invalid(format!("the trust file {error}")))?;
-        Ok(Self::with_tls(tls.as_ref(), patience))
+        Ok(Self::with_tls(tls.as_ref(), time_limit))
     }
 
-    /// Without `tls`, HTTPS is refused. A connection fails when no byte moves for `patience`, which may be [`Duration::MAX`].
-    pub fn with_tls(tls: Option<&ClientTls>, patience: Duration) -> Self {
+    /// Without `tls`, HTTPS is refused. A connection fails when no byte moves for `time_limit`, which may be [`Duration::MAX`].
+    pub fn with_tls(tls: Option<&ClientTls>, time_limit: Duration) -> Self {
         let pool = Pool {
             tls: tls.map(ClientTls::config),
             idle: Mutex::default(),
         };
         Self {
             pool: Arc::new(Mutex::new(Arc::new(pool))),
-            patience,
+            time_limit,
             route: None,
         }
     }
@@ -157,7 +157,7 @@ impl Http {
 
     /// Replaces the authorities of this client and its clones, unless the file is refused.
     pub(crate) fn trust(&self, trust_file: Option<&Path>) -> Result<(), Error> {
-        let pool = Self::new(trust_file, self.patience)?.pool();
+        let pool = Self::new(trust_file, self.time_limit)?.pool();
         *self.pool.lock() = pool;
         Ok(())
     }
@@ -317,8 +317,8 @@ impl Http {
         let port = uri.port_u16();
         if uri.scheme_str() == Some("http") {
             let socket = match self.route_to(uri) {
-                Some(route) => route.connect(self.patience).await?,
-                None => Watched::connect(host, port.unwrap_or(80), self.patience).await?,
+                Some(route) => route.connect(self.time_limit).await?,
+                None => Watched::connect(host, port.unwrap_or(80), self.time_limit).await?,
             };
             return Ok(Box::new(socket));
         }
@@ -328,8 +328,8 @@ impl Http {
         };
         let name = ServerName::try_from(host.to_owned())?;
         let socket = match self.route_to(uri) {
-            Some(route) => route.tunnel(uri, self.patience).await?,
-            None => Watched::connect(host, port.unwrap_or(443), self.patience).await?,
+            Some(route) => route.tunnel(uri, self.time_limit).await?,
+            None => Watched::connect(host, port.unwrap_or(443), self.time_limit).await?,
         };
         let stream = TlsConnector::from(Arc::clone(tls))
             .connect(name, socket)

@@ -28,7 +28,7 @@ pub struct Options {
     /// Whether the endpoint may use `http://` beyond loopback.
     pub allow_http: bool,
     /// A request ends if no byte has moved for this long. Retries stop after four times as long.
-    pub patience: Duration,
+    pub time_limit: Duration,
 }
 
 impl Default for Options {
@@ -43,7 +43,7 @@ impl Default for Options {
             trust_file: None,
             credentials: Credentials::Environment,
             allow_http: false,
-            patience: Duration::from_secs(30),
+            time_limit: Duration::from_secs(30),
         }
     }
 }
@@ -56,8 +56,8 @@ impl Options {
     }
 
     /// Beyond these bounds, the arithmetic of pauses and deadlines panics.
-    pub(crate) fn bounded_patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn bounded_time_limit(&self) -> Duration {
+        self.time_limit
             .clamp(Duration::from_millis(1), Duration::from_secs(86_400))
     }
 

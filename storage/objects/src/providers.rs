@@ -118,7 +118,7 @@ pub(crate) fn clients(
     options: &Options,
     http: Http,
 ) -> Result<Dialects, Error> {
-    let patience = options.bounded_patience();
+    let time_limit = options.bounded_time_limit();
     let address = check(provider, bucket, options)?;
     let setup = Setup {
         bucket,
@@ -127,12 +127,12 @@ pub(crate) fn clients(
         http: http.through(address.route),
         retry: RetryConfig {
             backoff: BackoffConfig {
-                init_backoff: patience / 100,
-                max_backoff: patience / 4,
+                init_backoff: time_limit / 100,
+                max_backoff: time_limit / 4,
                 base: 2.0,
             },
             max_retries: 10,
-            retry_timeout: patience * 4,
+            retry_timeout: time_limit * 4,
         },
     };
     Ok(Dialects::new(match (provider, &options.region) {

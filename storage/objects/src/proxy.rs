@@ -139,13 +139,13 @@ impl Route {
             .any(|entry| covers(entry, host.trim_matches(['[', ']']), port))
     }
 
-    pub(crate) async fn connect(&self, patience: Duration) -> io::Result<Watched> {
-        let socket = Watched::connect(&self.host, self.port, patience).await;
+    pub(crate) async fn connect(&self, time_limit: Duration) -> io::Result<Watched> {
+        let socket = Watched::connect(&self.host, self.port, time_limit).await;
         socket.map_err(|error| io::Error::other(format!("cannot reach the proxy: {error}")))
     }
 
     /// A connection to the server of an `https` URI. The proxy sees only what TLS has encrypted.
-    pub(crate) async fn tunnel(&self, uri: &Uri, patience: Duration) -> Result<Watched, Fault> {
+    pub(crate) async fn tunnel(&self, uri: &Uri, time_limit: Duration) -> Result<Watched, Fault> {
         let target = format!(
             "{}:{}",
             uri.host().unwrap_or_default(),
@@ -156,7 +156,7 @@ impl Route {
             None => String::new(),
         };
         let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n");
-        let mut socket = self.connect(patience).await?;
+        let mut socket = self.connect(time_limit).await?;
         socket.write_all(request.as_bytes()).await?;
         let status = read_status(&mut socket).await;
         let status = status.map_err(|error| format!("the proxy gives no valid answer: {error}"))?;

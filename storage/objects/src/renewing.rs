@@ -130,7 +130,7 @@ impl Renewing {
         );
         opened.trust.renew(trust_file, || match earlier {
             Some(http) => http.trust(trust_file).map(|()| http),
-            None => Http::new(trust_file, self.options.bounded_patience()),
+            None => Http::new(trust_file, self.options.bounded_time_limit()),
         });
         let http = opened.trust.get()?;
         opened

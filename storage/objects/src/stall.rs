@@ -13,37 +13,37 @@ use tokio::time::{Instant, Sleep, sleep};
 /// Both directions share one timer, so one task must drive them. The timer also closes idle connections.
 pub(crate) struct Watched {
     socket: TcpStream,
-    patience: Duration,
+    time_limit: Duration,
     timer: Pin<Box<Sleep>>,
 }
 
 impl Watched {
-    pub(crate) async fn connect(host: &str, port: u16, patience: Duration) -> io::Result<Self> {
+    pub(crate) async fn connect(host: &str, port: u16, time_limit: Duration) -> io::Result<Self> {
         // Such names mean loopback (RFC 6761), but not every resolver knows that.
         let host = if host.ends_with(".localhost") {
             "localhost"
         } else {
             host
         };
-        let socket = names::connect(&format!("{host}:{port}"), patience).await?;
+        let socket = names::connect(&format!("{host}:{port}"), time_limit).await?;
         socket.set_nodelay(true)?;
-        let timer = Box::pin(sleep(patience));
+        let timer = Box::pin(sleep(time_limit));
         Ok(Self {
             socket,
-            patience,
+            time_limit,
             timer,
         })
     }
 
     fn watch<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if poll.is_ready() {
-            if let Some(deadline) = Instant::now().checked_add(self.patience) {
+            if let Some(deadline) = Instant::now().checked_add(self.time_limit) {
                 self.timer.as_mut().reset(deadline);
             }
             return poll;
         }
         ready!(self.timer.as_mut().poll(cx));
-        let message = format!("no progress for {:?}", self.patience);
+        let message = format!("no progress for {:?}", self.time_limit);
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)))
     }
 }

@@ -42,7 +42,7 @@ impl Store {
     /// file, and sends nothing.
     pub fn open(url: &str, options: &Options) -> Result<Self, Error> {
         Self::open_with(url, options, || {
-            Http::new(options.trust_file.as_deref(), options.bounded_patience())
+            Http::new(options.trust_file.as_deref(), options.bounded_time_limit())
         })
     }
 

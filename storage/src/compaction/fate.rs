@@ -7,7 +7,7 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::BatchHeader;
 
-use super::key_map::{GROUP_KEYS, KeyMap, Place};
+use super::key_map::{GROUP_KEYS, KeyHashes, KeyMap};
 use super::outcomes::Outcomes;
 use crate::mutant::{Mutant, mutate};
 
@@ -170,7 +170,7 @@ impl Rules {
         fates
     }
 
-    fn stays(&self, key: Option<Place>, record: &RecordRef<'_>) -> bool {
+    fn stays(&self, key: Option<KeyHashes>, record: &RecordRef<'_>) -> bool {
         // Records without a key are older than the policy.
         let Some(key) = key else { return true };
         let is_replaced = self.keys.newest(key) > Some(record.offset);

@@ -25,7 +25,7 @@ struct Entry {
 
 /// The hashes of a key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct KeyHashes {
     start: usize,
     hash: [u32; 3],
 }
@@ -109,7 +109,7 @@ impl KeyMap {
     }
 
     /// Where the entry of a key is searched. Nothing is read yet.
-    pub(crate) fn place(&self, key: &[u8]) -> Place {
+    pub(crate) fn place(&self, key: &[u8]) -> KeyHashes {
         let [first, second] = [0, 1].map(|n: usize| {
             let mut hasher = self.hashers[n].build_hasher();
             hasher.write(key);
@@ -118,12 +118,12 @@ impl KeyMap {
         let hash = [first as u32, (first >> 32) as u32, second as u32];
         // Bits that are not part of the entry.
         let start = (second >> 32) as usize;
-        Place { start, hash }
+        KeyHashes { start, hash }
     }
 
     /// Reads the entries of several keys into the processor's cache. Nearly every entry has to come from the memory, and
     /// here the processor waits for all of them at once.
-    pub(crate) fn load(&self, places: impl Iterator<Item = Place>) {
+    pub(crate) fn load(&self, places: impl Iterator<Item = KeyHashes>) {
         let mask = self.entries.len() - 1;
         let loaded = places.fold(0, |all, place| {
             all ^ self.entries[place.start & mask].newest
@@ -132,7 +132,7 @@ impl KeyMap {
     }
 
     /// The position of an entry, or of the empty one that its key would get.
-    fn find(&self, place: Place) -> usize {
+    fn find(&self, place: KeyHashes) -> usize {
         let mask = self.entries.len() - 1;
         let mut at = place.start;
         loop {
@@ -146,7 +146,7 @@ impl KeyMap {
     }
 
     /// Records that a key has a record at this offset. Offsets come in ascending order. There must be room.
-    pub(crate) fn put(&mut self, key: Place, offset: Offset) {
+    pub(crate) fn put(&mut self, key: KeyHashes, offset: Offset) {
         let at = self.find(key);
         let relative = offset.records_since(self.start);
         debug_assert!(relative < Self::SPAN);
@@ -158,7 +158,7 @@ impl KeyMap {
     }
 
     /// The newest offset of a key; `None` if the part of the log does not have it.
-    pub(crate) fn newest(&self, key: Place) -> Option<Offset> {
+    pub(crate) fn newest(&self, key: KeyHashes) -> Option<Offset> {
         let newest = self.entries[self.find(key)].newest;
         let relative = u64::from(newest.checked_sub(1)?);
         Some(Offset::new(self.start.get() + relative))

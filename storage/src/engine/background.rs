@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `hw-prepare` | disk space, present pages and the next segment ahead of need | an append that got near the end of them |
 //! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush` |
-//! | `hw-rush-N` | the same, while many logs wait or the disk is distant | `request_flush` |
+//! | `hw-burst-N` | the same, while many logs wait or the disk is distant | `request_flush` |
 //! | `hw-write-back` | syncs that nobody waits for | a log's timer, its unsynced bytes, or the journal |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
@@ -55,9 +55,9 @@ use map_cache::MapCache;
 use sharded_queue::ShardedQueue;
 use write_back_queue::WriteBackQueue;
 
-/// The number of additional flush threads that work in a rush. A file system commits concurrent syncs together: 16 threads
+/// The number of additional flush threads that work in a burst. A file system commits concurrent syncs together: 16 threads
 /// sync small appends to many files two to four times as fast as 2, on 2 cores.
-const RUSH_THREADS: usize = 14;
+const BURST_THREADS: usize = 14;
 
 /// The scheduler decides how many of these use the disk at a time.
 const WRITE_BACK_THREADS: usize = 8;
@@ -325,7 +325,7 @@ impl Threads {
                 journal::commit(shared);
             }
         })?;
-        for _ in 1..journal::LANES {
+        for _ in 1..journal::COMMIT_SLOTS {
             threads.spawn("hw-overlap", shared, |shared| {
                 while shared.journal.requests.wait_to_overlap() {
                     journal::commit(shared);
@@ -350,8 +350,8 @@ impl Threads {
         for n in 1..shared.options.flush_threads {
             spawn_flush(format!("hw-flush-{n}"), FlushTurn::Oldest)?;
         }
-        for n in 0..RUSH_THREADS {
-            spawn_flush(format!("hw-rush-{n}"), FlushTurn::Rush)?;
+        for n in 0..BURST_THREADS {
+            spawn_flush(format!("hw-rush-{n}"), FlushTurn::Burst)?;
         }
         Ok(threads)
     }

@@ -180,7 +180,7 @@ pub struct EngineOptions {
     /// [`crate::Engine::keep_journal`] begins one.
     pub journal_bytes: u64,
     /// The longest time for which a commit of the journal waits for more requests, if all of its requests
-    /// [allow that](crate::Gathering::allow_linger). With zero it never waits.
+    /// [allow that](crate::Gathering::allow_commit_delay). With zero it never waits.
     pub journal_linger_max: Duration,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A network volume serves its requests in the order of their arrival, and priorities of the kernel do not reach into it. So the
 //! only way to put a commit first is to keep the queue short. *Urgent* work goes to the disk at once. All other work waits for a
-//! [`Turn`], and the turns in flight together have at most a *window* of bytes.
+//! [`IoPermit`], and the turns in flight together have at most a *window* of bytes.
 //!
 //! - `pace`: how large the window is, and whether commits overlap, from the latencies of the disk
 //! - `shares`: whose turn is next
@@ -89,7 +89,7 @@ pub(crate) enum Measure {
 /// The right to use the disk, until it is dropped.
 #[derive(Debug)]
 #[must_use = "the turn ends when this is dropped"]
-pub(crate) struct Turn<'a> {
+pub(crate) struct IoPermit<'a> {
     scheduler: &'a Scheduler,
     work: Work,
     measure: Measure,
@@ -120,18 +120,18 @@ impl Scheduler {
     }
 
     /// A turn for one block of the journal. It does not wait.
-    pub(crate) fn commit(&self, bytes: u64) -> Turn<'_> {
+    pub(crate) fn commit(&self, bytes: u64) -> IoPermit<'_> {
         self.begin(Work::Commit, Measure::JournalCommit, bytes, &|| false)
     }
 
-    /// Waits for a turn to read or write the first of these bytes. [`Turn::bytes`] is all of them, or a multiple of
+    /// Waits for a turn to read or write the first of these bytes. [`IoPermit::bytes`] is all of them, or a multiple of
     /// [`PIECE_BYTES`].
-    pub(crate) fn transfer(&self, work: Work, bytes: u64) -> Turn<'_> {
+    pub(crate) fn transfer(&self, work: Work, bytes: u64) -> IoPermit<'_> {
         self.begin(work, Measure::Transfer, bytes, &|| false)
     }
 
     /// Waits for a turn to sync a file that has so many bytes left to write, or to change its metadata.
-    pub(crate) fn sync(&self, work: Work, bytes: u64) -> Turn<'_> {
+    pub(crate) fn sync(&self, work: Work, bytes: u64) -> IoPermit<'_> {
         self.begin(work, Measure::Sync, bytes, &|| false)
     }
 
@@ -152,10 +152,10 @@ impl Scheduler {
         measure: Measure,
         wanted: u64,
         is_awaited: &dyn Fn() -> bool,
-    ) -> Turn<'_> {
+    ) -> IoPermit<'_> {
         let asked_at = Instant::now();
         let mut state = self.state.lock();
-        let mut turn = Turn {
+        let mut turn = IoPermit {
             scheduler: self,
             work,
             measure,
@@ -240,14 +240,14 @@ impl Scheduler {
     }
 }
 
-impl Turn<'_> {
+impl IoPermit<'_> {
     /// Ends a turn that did not need the disk after all.
     pub(crate) fn give_back(mut self) {
         self.measure = Measure::Nothing;
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for IoPermit<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let took = now - self.began;

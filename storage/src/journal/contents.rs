@@ -23,7 +23,7 @@ const SCAN_BYTES: u64 = 1 << 20;
 
 /// Where the bytes of an entry are, and where they belong.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct EntryLocation {
     /// Their position in the journal.
     pub(super) at: Lsn,
     pub(super) length: usize,
@@ -42,7 +42,7 @@ pub(super) struct Source {
 #[derive(Default)]
 pub(super) struct Contents {
     /// The entries of the valid blocks, oldest first.
-    pub(super) places: BTreeMap<LogKey, Vec<Place>>,
+    pub(super) places: BTreeMap<LogKey, Vec<EntryLocation>>,
     /// The first damage that was found.
     pub(super) damage: Option<String>,
 }
@@ -188,12 +188,16 @@ impl Source {
         };
         for entry in entries {
             at += ENTRY_HEADER_BYTES as u64;
-            contents.places.entry(entry.log).or_default().push(Place {
-                at,
-                length: entry.bytes.len(),
-                segment: entry.segment,
-                position: entry.position.into(),
-            });
+            contents
+                .places
+                .entry(entry.log)
+                .or_default()
+                .push(EntryLocation {
+                    at,
+                    length: entry.bytes.len(),
+                    segment: entry.segment,
+                    position: entry.position.into(),
+                });
             at += entry.bytes.len() as u64;
         }
         Ok(false)

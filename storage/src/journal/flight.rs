@@ -23,10 +23,10 @@ use crate::segment::tail::to_usize;
 
 /// The most commits in flight. They begin evenly spaced, so a request waits for a sixth of a write on average. More would use up
 /// the operations that a volume allows.
-pub(crate) const LANES: usize = 3;
+pub(crate) const COMMIT_SLOTS: usize = 3;
 
 /// What one commit at a time needs.
-pub(super) struct Lane {
+pub(super) struct CommitSlot {
     /// A descriptor of its own, because the kernel reports a failed write only to the first sync through a descriptor.
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) block: Block,
@@ -34,7 +34,7 @@ pub(super) struct Lane {
 
 /// A block that has its place in the ring.
 pub(super) struct Flight {
-    pub(super) lane: Lane,
+    pub(super) commit_slot: CommitSlot,
     pub(super) path: Arc<Path>,
     pub(super) id: JournalId,
     pub(super) ring_bytes: u64,
@@ -46,9 +46,9 @@ pub(super) struct Flight {
 impl Flight {
     /// Writes and syncs the block. Returns how long that took.
     pub(super) fn write(&mut self, shared: &Shared) -> Result<Duration, IoError> {
-        let (file, position) = (&*self.lane.file, self.place.start);
+        let (file, position) = (&*self.commit_slot.file, self.place.start);
         let synced_to = mutate!(self.synced_to, FlightsNotNamed => position);
-        let block = &mut self.lane.block;
+        let block = &mut self.commit_slot.block;
         let bytes = block.finish_beside(synced_to, self.id, position, self.tail);
         let _turn = shared.scheduler.commit(bytes.len() as u64);
         let began = Instant::now();
@@ -80,7 +80,7 @@ impl Taken<'_> {
 }
 
 /// Makes the logs durable, or passes them on. Returns `false` if the journal does not run, or has just failed: then all of them
-/// need a direct sync. The caller has a share of `Journal::flights`, and has found an idle lane.
+/// need a direct sync. The caller has a share of `Journal::flights`, and has found an idle commit slot.
 pub(super) fn commit(
     shared: &Shared,
     mut locked: MutexGuard<'_, Option<Ring>>,
@@ -93,8 +93,8 @@ pub(super) fn commit(
     let Some((mut flight, mut taken)) = ring.fill_block(shared, logs) else {
         return ring.is_running();
     };
-    let overlaps = ring.lanes_in_use(shared) > 1;
-    let spacing = shared.scheduler.least_latency() / LANES as u32;
+    let overlaps = ring.commit_slots_in_use(shared) > 1;
+    let spacing = shared.scheduler.least_latency() / COMMIT_SLOTS as u32;
     journal.requests.on_begun(overlaps.then_some(spacing));
     let written = MutexGuard::unlocked(&mut locked, || flight.write(shared));
     let is_early = |ring: &Ring| mutate!(ring.is_ahead(&flight), CommitOvertakes => false);

@@ -1,7 +1,7 @@
 //! Decides whether a leader *holds* the fetches of its followers, so that each of their commits takes more records.
 //!
 //! A follower commits once per response, and cannot tell who waits for it. The leader can: it holds fetches only while all of
-//! its recent appends were patient, and they are a crowd (see `linger`). Any other append releases the fetches at once.
+//! its recent appends were patient, and they are a crowd (see `commit_delay`). Any other append releases the fetches at once.
 //!
 //! A hold does not depend on this broker's commits. So a hung disk cannot extend it, and the commits for partitions that this
 //! broker follows do not end it, which would let brokers release each other's fetches all the time.
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::linger::Linger;
+use super::commit_delay::CommitDelay;
 use crate::engine::Engine;
 
 /// After an urgent append nothing is held for this many of the longest lingers, so that a busy follower gets it at once too.
@@ -29,7 +29,7 @@ pub(super) struct Followers {
 /// The patient appends since the last urgent one.
 struct Streak {
     began: Instant,
-    pace: Linger,
+    pace: CommitDelay,
     /// The end of the latest hold, which all followers share.
     hold_end: Instant,
     /// The fetches in that hold.
@@ -54,7 +54,7 @@ impl Followers {
         self.has_streak.store(true, Ordering::Release);
         let streak = guard.get_or_insert_with(|| Streak {
             began: now,
-            pace: Linger::new(self.longest),
+            pace: CommitDelay::new(self.longest),
             hold_end: now,
             held: Vec::new(),
         });

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::block::{Block, JournalId, PAGE_BYTES, RING_BYTES_MIN};
 use super::ring::Ring;
-use super::{Keeping, LANES};
+use super::{COMMIT_SLOTS, Keeping};
 use crate::data_dir::identity::{COMPACTION_FORMAT, DirId, NamedJournal};
 use crate::data_dir::layout;
 use crate::engine::{Engine, parallel};
@@ -32,7 +32,7 @@ pub(super) fn bytes_to_begin(configured: u64, bytes_max: u64, misses: u64) -> Op
 }
 
 /// Opens the journal's file for commits, past the page cache if the device takes single pages.
-fn open_lane(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+fn open_commit_slot(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
     let file = disk.open_direct(path).map_err(IoError::on("open", path))?;
     match file.read_at(Block::new(RING_BYTES_MIN).zeros(PAGE_BYTES), 0) {
         // The device needs a larger alignment.
@@ -67,13 +67,13 @@ impl Engine {
                 ring.stop(journal);
             }
             ring.tidy(&self.shared);
-            let (may_end, lanes) = (ring.may_end(), ring.lanes());
+            let (may_end, commit_slots) = (ring.may_end(), ring.commit_slots());
             drop(locked);
             if may_end {
                 return Ok(self.end_journal()?);
             }
-            if (1..LANES).contains(&lanes) {
-                self.add_lanes(lanes)?;
+            if (1..COMMIT_SLOTS).contains(&commit_slots) {
+                self.add_commit_slots(commit_slots)?;
             }
             return Ok(self.erase_released()?);
         }
@@ -95,8 +95,8 @@ impl Engine {
         journal.may_overlap.store(true, Ordering::Relaxed);
     }
 
-    /// Gives a running journal with so many lanes all the others, if that is allowed. The caller holds `keeping`.
-    fn add_lanes(&self, lanes: usize) -> Result<(), IoError> {
+    /// Gives a running journal with so many commit slots all the others, if that is allowed. The caller holds `keeping`.
+    fn add_commit_slots(&self, commit_slots: usize) -> Result<(), IoError> {
         let journal = &self.shared.journal;
         if !journal.may_overlap.load(Ordering::Relaxed) {
             return Ok(());
@@ -113,10 +113,10 @@ impl Engine {
                 named.for_each(|named| named.may_overlap = true);
             })?;
         }
-        for _ in lanes..LANES {
-            let file = open_lane(self.disk(), &self.journal_path())?;
+        for _ in commit_slots..COMMIT_SLOTS {
+            let file = open_commit_slot(self.disk(), &self.journal_path())?;
             if let Some(ring) = journal.quiet().as_mut().filter(|ring| ring.is_running()) {
-                ring.add_lane(file);
+                ring.add_commit_slot(file);
             }
         }
         Ok(())
@@ -178,7 +178,7 @@ impl Engine {
             ring.run(journal, file);
         }
         tracing::info!(bytes, "journal begun");
-        self.add_lanes(1)?;
+        self.add_commit_slots(1)?;
         self.write_zeros_ahead(bytes)
     }
 
@@ -191,7 +191,7 @@ impl Engine {
         let disk = self.disk();
         let allocated = disk.create_file(path)?.allocate(0..bytes);
         allocated.map_err(IoError::on("allocate", path))?;
-        let (file, mut block) = (open_lane(disk, path)?, Block::new(bytes));
+        let (file, mut block) = (open_commit_slot(disk, path)?, Block::new(bytes));
         let written = file.write_all_at(block.finish(id, 0, 0), 0);
         written.map_err(IoError::on("write", path))?;
         file.sync_data().map_err(IoError::on("sync", path))?;
@@ -203,7 +203,7 @@ impl Engine {
     /// which would make each commit of the first lap three writes in a row. The caller holds `keeping`.
     pub(super) fn write_zeros_ahead(&self, bytes: u64) -> Result<(), IoError> {
         let path = self.journal_path();
-        let (file, mut block) = (open_lane(self.disk(), &path)?, Block::new(bytes));
+        let (file, mut block) = (open_commit_slot(self.disk(), &path)?, Block::new(bytes));
         let zeros = block.zeros(bytes);
         let mut at = 0;
         while at < bytes && !self.is_closed() {
@@ -230,7 +230,7 @@ impl Engine {
             return Ok(());
         };
         let (path, bytes) = (self.journal_path(), journal.bytes.load(Ordering::Relaxed));
-        let (file, mut block) = (open_lane(self.disk(), &path)?, Block::new(bytes));
+        let (file, mut block) = (open_commit_slot(self.disk(), &path)?, Block::new(bytes));
         let zeros = block.zeros(left);
         while left > 0 && !self.is_closed() {
             let wanted = left.min(zeros.len() as u64);

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::record_batch::Batches;
 
 use super::block::{JournalId, Lsn};
-use super::contents::{Place, Source};
+use super::contents::{EntryLocation, Source};
 use super::fence::Fence;
 use super::reach::reaches;
 use super::ring::Ring;
@@ -142,7 +142,7 @@ impl OneLog {
         source: &Source,
         id: &JournalId,
         dir: &Path,
-        places: &[Place],
+        places: &[EntryLocation],
     ) -> Result<(), IoError> {
         let fenced_to = self.fenced_to(disk, dir, id)?;
         let places = &places[places.partition_point(|place| place.at < fenced_to)..];
@@ -184,7 +184,7 @@ impl OneLog {
         disk: &dyn Disk,
         source: &Source,
         path: &Path,
-        places: &[Place],
+        places: &[EntryLocation],
     ) -> Result<(), IoError> {
         let file = match disk.open_to_write(path) {
             // Trimmed, compacted or deleted.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::linger::Linger;
+use super::commit_delay::CommitDelay;
 use crate::log::Log;
 
 /// The queue of the journal. It has each log at most once.
@@ -22,7 +22,7 @@ pub(crate) struct Requests {
 
 struct State {
     logs: Vec<Arc<Log>>,
-    linger: Linger,
+    commit_delay: CommitDelay,
     /// Set while the thread sleeps with a timer, so that it finds patient requests without a wake-up.
     lingers_since: Option<Instant>,
     /// Whether the journal's own thread waits for requests.
@@ -37,7 +37,7 @@ impl State {
     fn overlap_due(&self, now: Instant) -> Option<Instant> {
         let is_theirs = !self.is_waiting && !self.logs.is_empty();
         self.overlap_from
-            .filter(|_| is_theirs && self.linger.until(now, now).is_none())
+            .filter(|_| is_theirs && self.commit_delay.until(now, now).is_none())
     }
 
     fn may_overlap(&self) -> bool {
@@ -50,7 +50,7 @@ impl Requests {
         Self {
             state: Mutex::new(State {
                 logs: Vec::new(),
-                linger: Linger::new(linger_max),
+                commit_delay: CommitDelay::new(linger_max),
                 lingers_since: None,
                 is_waiting: false,
                 overlap_from: None,
@@ -80,7 +80,7 @@ impl Requests {
     pub(super) fn announce_urgent(&self) {
         let mut state = self.state.lock();
         if !state.logs.is_empty() {
-            state.linger.on_urgent();
+            state.commit_delay.on_urgent();
             self.wake(state);
         }
     }
@@ -89,14 +89,14 @@ impl Requests {
     pub(super) fn announce_patient(&self, bytes: u64) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        state.linger.on_patient(bytes, now);
+        state.commit_delay.on_patient(bytes, now);
         if state.logs.is_empty() {
-            state.linger.on_taken();
+            state.commit_delay.on_taken();
             return;
         }
         let until = state
             .lingers_since
-            .and_then(|since| state.linger.until(since, now));
+            .and_then(|since| state.commit_delay.until(since, now));
         if until.is_none() {
             self.wake(state);
         }
@@ -124,7 +124,7 @@ impl Requests {
     /// Takes all queued logs for a commit, without waiting.
     pub(super) fn take_all(&self) -> Vec<Arc<Log>> {
         let mut state = self.state.lock();
-        state.linger.on_taken();
+        state.commit_delay.on_taken();
         // The next commit probably has about as many logs.
         let next = Vec::with_capacity(2 * state.logs.len());
         let logs = std::mem::replace(&mut state.logs, next);
@@ -143,7 +143,7 @@ impl Requests {
         state.is_waiting = true;
         while !state.is_stopped {
             // The timer is set even while the queue is empty, which saves the wake-up by the first request of a crowd.
-            if let Some(end) = state.linger.until(idle_since, Instant::now()) {
+            if let Some(end) = state.commit_delay.until(idle_since, Instant::now()) {
                 state.lingers_since = Some(idle_since);
                 self.ready.wait_until(&mut state, end);
                 state.lingers_since = None;

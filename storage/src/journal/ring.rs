@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::Journal;
 use super::block::{self, Block, Entry, JournalId, Lsn, PAGE_BYTES};
 use super::fence::Fence;
-use super::flight::{Flight, Lane, Taken};
+use super::flight::{CommitSlot, Flight, Taken};
 use crate::engine::background::Shared;
 use crate::engine::stats::count;
 use crate::engine::{LogKey, key};
@@ -75,8 +75,8 @@ pub(super) struct Ring {
     id: JournalId,
     bytes: u64,
     /// The number of commits that may be in flight; 0 once the journal is stopped.
-    lanes: usize,
-    idle_lanes: Vec<Lane>,
+    commit_slots: usize,
+    idle_commit_slots: Vec<CommitSlot>,
     /// The position of the next block.
     head: Lsn,
     /// The blocks from here to the head are in flight.
@@ -114,8 +114,8 @@ impl Ring {
             path: path.into(),
             id,
             bytes,
-            lanes: 0,
-            idle_lanes: Vec::new(),
+            commit_slots: 0,
+            idle_commit_slots: Vec::new(),
             head: PAGE_BYTES,
             synced_to: PAGE_BYTES,
             tail: 0,
@@ -144,7 +144,7 @@ impl Ring {
     }
 
     pub(super) fn run(&mut self, journal: &Journal, file: Arc<dyn DiskFile>) {
-        self.add_lane(file);
+        self.add_commit_slot(file);
         journal.bytes.store(self.bytes, Ordering::Relaxed);
         let entry_bytes_max = block::entry_bytes_max(self.bytes);
         journal
@@ -153,11 +153,11 @@ impl Ring {
         journal.is_running.store(true, Ordering::Release);
     }
 
-    /// Lets one more commit be in flight. A second lane needs a `data-dir` that says so.
-    pub(super) fn add_lane(&mut self, file: Arc<dyn DiskFile>) {
+    /// Lets one more commit be in flight. A second commit slot needs a `data-dir` that says so.
+    pub(super) fn add_commit_slot(&mut self, file: Arc<dyn DiskFile>) {
         let block = Block::new(self.bytes);
-        self.idle_lanes.push(Lane { file, block });
-        self.lanes += 1;
+        self.idle_commit_slots.push(CommitSlot { file, block });
+        self.commit_slots += 1;
     }
 
     /// The position of the next block; `None` if the journal is stopped.
@@ -165,27 +165,28 @@ impl Ring {
         self.is_running().then_some(self.head)
     }
 
-    pub(super) const fn lanes(&self) -> usize {
-        self.lanes
+    pub(super) const fn commit_slots(&self) -> usize {
+        self.commit_slots
     }
 
     pub(super) const fn is_running(&self) -> bool {
-        self.lanes > 0
+        self.commit_slots > 0
     }
 
     /// The number of commits that may be in flight at the disk's present latency.
-    pub(super) fn lanes_in_use(&self, shared: &Shared) -> usize {
+    pub(super) fn commit_slots_in_use(&self, shared: &Shared) -> usize {
         // A run that can be replayed has no clock, and overlaps its commits only where a test does so on purpose.
         if shared.scheduler.overlaps_commits() || !shared.has_threads() {
-            self.lanes
+            self.commit_slots
         } else {
-            self.lanes.min(1)
+            self.commit_slots.min(1)
         }
     }
 
     /// Whether the next commit must wait for one that is in flight.
     pub(super) fn is_busy(&self, shared: &Shared) -> bool {
-        self.is_running() && self.lanes - self.idle_lanes.len() >= self.lanes_in_use(shared)
+        self.is_running()
+            && self.commit_slots - self.idle_commit_slots.len() >= self.commit_slots_in_use(shared)
     }
 
     pub(super) const fn has_flights(&self) -> bool {
@@ -193,8 +194,8 @@ impl Ring {
     }
 
     pub(super) fn stop(&mut self, journal: &Journal) {
-        self.lanes = 0;
-        self.idle_lanes.clear();
+        self.commit_slots = 0;
+        self.idle_commit_slots.clear();
         journal.is_running.store(false, Ordering::Release);
     }
 
@@ -288,17 +289,17 @@ impl Ring {
         {
             self.write_empty_block(shared);
         }
-        let mut lane = self.idle_lanes.pop()?;
+        let mut commit_slot = self.idle_commit_slots.pop()?;
         let mut taken: Vec<Taken<'_>> = Vec::with_capacity(logs.len());
         taken.extend(
             logs.iter()
-                .filter_map(|log| self.take(log, &mut lane.block)),
+                .filter_map(|log| self.take(log, &mut commit_slot.block)),
         );
         if taken.is_empty() {
-            self.idle_lanes.push(lane);
+            self.idle_commit_slots.push(commit_slot);
             return None;
         }
-        let flight = self.place(lane);
+        let flight = self.place(commit_slot);
         self.data_end = flight.place.end;
         Some((flight, taken))
     }
@@ -426,17 +427,17 @@ impl Ring {
 
     /// Writes and syncs a block without entries. No other is in flight.
     fn write_empty_block(&mut self, shared: &Shared) {
-        if let Some(lane) = self.idle_lanes.pop() {
-            let mut flight = self.place(lane);
+        if let Some(commit_slot) = self.idle_commit_slots.pop() {
+            let mut flight = self.place(commit_slot);
             let written = flight.write(shared);
             self.land(shared, flight, written);
         }
     }
 
-    /// Gives the block of a lane its place at the head.
-    fn place(&mut self, lane: Lane) -> Flight {
+    /// Gives the block of a commit slot its place at the head.
+    fn place(&mut self, commit_slot: CommitSlot) -> Flight {
         let (place, tail) = (
-            self.head..self.head + lane.block.padded_bytes(),
+            self.head..self.head + commit_slot.block.padded_bytes(),
             self.next_tail(),
         );
         assert!(
@@ -446,7 +447,7 @@ impl Ring {
         // A block whose write has failed may be on the disk, so later fences must cover it.
         mutate!(self.head = place.end, HeadAfterWrite => ());
         Flight {
-            lane,
+            commit_slot,
             path: Arc::clone(&self.path),
             id: self.id,
             ring_bytes: self.bytes,
@@ -479,7 +480,7 @@ impl Ring {
         let Flight { place, tail, .. } = flight;
         mutate!(HeadAfterWrite => self.head = place.end);
         (self.synced_to, self.tail) = (place.end, tail);
-        self.idle_lanes.push(flight.lane);
+        self.idle_commit_slots.push(flight.commit_slot);
         let (bytes, counters) = (place.end - place.start, &shared.counters);
         counters.journal_bytes.fetch_add(bytes, Ordering::Relaxed);
         if place.end <= self.data_end {

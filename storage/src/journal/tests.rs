@@ -379,7 +379,7 @@ fn request_patiently(engine: &Engine, log: &Log) {
     let gathering = engine.gather();
     append(log, 10);
     log.request_durable();
-    gathering.allow_linger();
+    gathering.allow_commit_delay();
 }
 
 /// Whether the condition holds before a generous deadline.

@@ -21,12 +21,12 @@ use crate::log::trim::remove_if_there;
 
 /// The marks of an open log.
 #[derive(Debug, Default)]
-pub(crate) struct Doubts {
+pub(crate) struct SuspectMarks {
     is_incomplete: AtomicBool,
     is_suspect: AtomicBool,
 }
 
-impl Doubts {
+impl SuspectMarks {
     pub(crate) fn set(&self, marks: Marks) {
         let (is_incomplete, is_suspect) = (&self.is_incomplete, &self.is_suspect);
         is_incomplete.store(marks.is_incomplete, Ordering::Release);
@@ -86,14 +86,14 @@ impl Log {
     /// Whether this start has proof that the log lacks records which it had synced. `false` after [`Engine::begin_life`].
     #[must_use]
     pub fn is_incomplete(&self) -> bool {
-        self.doubts.is_incomplete.load(Ordering::Acquire)
+        self.suspect_marks.is_incomplete.load(Ordering::Acquire)
     }
 
     /// Whether damage was found before this start, or the log start or the leader epochs may be wrong. Catching up corrects
     /// none of that, so such a log must be replaced if there is another copy.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
-        self.doubts.is_suspect.load(Ordering::Acquire)
+        self.suspect_marks.is_suspect.load(Ordering::Acquire)
     }
 
     /// Takes a suspect log as it is, durably, because there is no better copy.
@@ -105,7 +105,7 @@ impl Log {
         self.check_online().map_err(StorageError::Offline)?;
         // Reads find the damage again, as in any only copy.
         remove_if_there(self.shared.disk(), &self.dir.join(layout::DAMAGED))?;
-        Ok(self.remove_mark(layout::SUSPECT, &self.doubts.is_suspect)?)
+        Ok(self.remove_mark(layout::SUSPECT, &self.suspect_marks.is_suspect)?)
     }
 
     fn remove_mark(&self, name: &str, flag: &AtomicBool) -> Result<(), IoError> {
@@ -131,7 +131,8 @@ impl Engine {
     pub(crate) fn forget_incomplete_logs(&self) -> Result<(), IoError> {
         let logs = self.logs();
         let mut incomplete = logs.iter().filter(|log| log.is_incomplete());
-        incomplete
-            .try_for_each(|log| log.remove_mark(layout::INCOMPLETE, &log.doubts.is_incomplete))
+        incomplete.try_for_each(|log| {
+            log.remove_mark(layout::INCOMPLETE, &log.suspect_marks.is_incomplete)
+        })
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::MutexGuard;
 
 use crate::engine::background::{FlushReason, timer_grid};
-use crate::io::scheduler::{Measure, PIECE_BYTES, Turn, Work};
+use crate::io::scheduler::{IoPermit, Measure, PIECE_BYTES, Work};
 use crate::log::{Log, SyncState};
 use crate::segment::tail::{Tail, to_usize};
 
@@ -119,7 +119,7 @@ impl Log {
     }
 
     /// Waits for a turn of a sync for this reason.
-    pub(crate) fn turn(&self, reason: FlushReason, measure: Measure, bytes: u64) -> Turn<'_> {
+    pub(crate) fn turn(&self, reason: FlushReason, measure: Measure, bytes: u64) -> IoPermit<'_> {
         let work = if !reason.is_paced() || self.is_awaited() {
             Work::Commit
         } else if self.is_catching_up() {

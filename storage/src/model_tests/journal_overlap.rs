@@ -1,5 +1,5 @@
-//! Several commits of the journal in flight. An engine without threads uses all its lanes, so a commit overlaps those that a test
-//! holds just before their syncs.
+//! Several commits of the journal in flight. An engine without threads uses all its commit slots, so a commit overlaps those that a
+//! test holds just before their syncs.
 //!
 //! - J5 commits count in the order of their blocks, and replay ends at the first block in flight that is not whole
 

@@ -185,7 +185,9 @@ fn truncation_rolls_back_the_producer_state() {
         let verdict = harness.state().check(&header);
         let appended = harness.send(&later);
         match verdict {
-            crate::producer::state::Verdict::Append => assert!(!appended.unwrap().is_duplicate()),
+            crate::producer::state::SequenceCheck::Append => {
+                assert!(!appended.unwrap().is_duplicate())
+            }
             _ => assert!(matches!(appended, Err(AppendError::Sequence(_)))),
         }
     }

@@ -52,7 +52,7 @@ pub use table::{IDLE_MS_MAX, PRODUCERS_MAX, Producers};
 pub use transactions::{
     EndedTransaction, MarkerError, MarkerVerdict, OPEN_TRANSACTIONS_MAX, OpenTransaction,
 };
-pub use verdict::{SequenceError, UnitVerdict, Verdict};
+pub use verdict::{SequenceCheck, SequenceError, UnitVerdict};
 
 /// Batches whose offsets are kept for each producer: the most that a producer has in flight.
 pub const BATCHES_KEPT: usize = 5;
@@ -176,30 +176,30 @@ impl Producer {
     }
 
     /// The verdict that follows from the sequence numbers.
-    fn check_sequence(&self, stamp: &ProducerStamp, header: &BatchHeader) -> Verdict {
+    fn check_sequence(&self, stamp: &ProducerStamp, header: &BatchHeader) -> SequenceCheck {
         if stamp.epoch < self.epoch {
             let current = self.epoch;
-            return Verdict::InvalidEpoch { current };
+            return SequenceCheck::InvalidEpoch { current };
         }
         let Some(first) = stamp.base_sequence else {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         };
-        let out_of_order = |expected| Verdict::OutOfOrder {
+        let out_of_order = |expected| SequenceCheck::OutOfOrder {
             expected,
             found: first,
         };
         if stamp.epoch > self.epoch {
             return if first == Sequence::ZERO {
-                Verdict::Append
+                SequenceCheck::Append
             } else {
                 out_of_order(Sequence::ZERO)
             };
         }
         let Some(last) = self.last() else {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         };
         if header.is_transactional && !self.is_transactional {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         }
         let last_asked = after(first, u64::from(header.last_offset_delta));
         let has_numbers = |known: &&KnownBatch| {
@@ -214,21 +214,21 @@ impl Producer {
                 both.is_none_or(|(known, asked)| known == asked)
             };
             let Some(known) = same_numbers.find(is_same) else {
-                return Verdict::NumbersTaken { first };
+                return SequenceCheck::NumbersTaken { first };
             };
-            return Verdict::Duplicate {
+            return SequenceCheck::Duplicate {
                 first_offset: known.first_offset,
                 last_offset: known.last_offset,
             };
         }
         let expected = after(last.last_sequence, 1);
         if first == expected {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         }
         let back_to_first = distance(first, last.last_sequence);
         let back_to_last = distance(last_asked, last.last_sequence);
         if back_to_last <= back_to_first && back_to_first < self.accepted.min(SEQUENCES / 2) {
-            return Verdict::DuplicateUnknownOffset;
+            return SequenceCheck::DuplicateUnknownOffset;
         }
         out_of_order(expected)
     }

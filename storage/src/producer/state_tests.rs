@@ -37,22 +37,22 @@ struct Model {
 }
 
 impl Model {
-    fn verdict(&self, epoch: u16, first: u64, records: u64) -> Verdict {
+    fn verdict(&self, epoch: u16, first: u64, records: u64) -> SequenceCheck {
         let wire = |sequence: u64| Sequence::new((sequence % SEQUENCES) as u32);
-        let out_of_order = |expected| Verdict::OutOfOrder {
+        let out_of_order = |expected| SequenceCheck::OutOfOrder {
             expected,
             found: wire(first),
         };
         let Some((_, last, _)) = self.batches.last().copied() else {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         };
         if epoch < self.epoch {
             let current = ProducerEpoch::new(self.epoch);
-            return Verdict::InvalidEpoch { current };
+            return SequenceCheck::InvalidEpoch { current };
         }
         if epoch > self.epoch {
             return if wire(first) == Sequence::ZERO {
-                Verdict::Append
+                SequenceCheck::Append
             } else {
                 out_of_order(Sequence::ZERO)
             };
@@ -61,16 +61,16 @@ impl Model {
         let known = self.batches.iter().rev().take(5);
         for (known_first, known_last, offset) in known {
             if (first, end) == (*known_first, *known_last) {
-                return Verdict::Duplicate {
+                return SequenceCheck::Duplicate {
                     first_offset: Offset::new(*offset),
                     last_offset: Offset::new(offset + records - 1),
                 };
             }
         }
         if first == last + 1 {
-            Verdict::Append
+            SequenceCheck::Append
         } else if end <= last && first >= self.batches[0].0 {
-            Verdict::DuplicateUnknownOffset
+            SequenceCheck::DuplicateUnknownOffset
         } else {
             out_of_order(wire(last + 1))
         }
@@ -125,7 +125,7 @@ proptest! {
             let header = header(send.producer, epoch, first, send.records, end);
             let verdict = producers.check(&header);
             prop_assert_eq!(verdict, model.verdict(epoch, first, send.records), "{:?}", model);
-            if verdict == Verdict::Append {
+            if verdict == SequenceCheck::Append {
                 producers.record(&header, None);
                 if epoch != model.epoch {
                     model.batches.clear();
@@ -133,7 +133,7 @@ proptest! {
                 model.epoch = epoch;
                 model.batches.push((first, first + send.records - 1, end));
                 // What was just appended is a duplicate from now on.
-                let again = Verdict::Duplicate {
+                let again = SequenceCheck::Duplicate {
                     first_offset: header.base_offset,
                     last_offset: header.last_offset(),
                 };
@@ -162,7 +162,7 @@ proptest! {
         };
         for send in &before {
             let header = make(send, end);
-            if producers.check(&header) == Verdict::Append {
+            if producers.check(&header) == SequenceCheck::Append {
                 producers.record(&header, None);
                 end += send.records;
             }
@@ -177,18 +177,18 @@ proptest! {
         let (mut appended, mut duplicates) = (0, Vec::new());
         for header in &headers {
             match one_by_one.check(header) {
-                Verdict::Append => {
+                SequenceCheck::Append => {
                     one_by_one.record(header, None);
                     appended += 1;
                 }
-                Verdict::Duplicate { first_offset, last_offset } => {
+                SequenceCheck::Duplicate { first_offset, last_offset } => {
                     duplicates.push(Some((first_offset, last_offset)));
                 }
-                Verdict::DuplicateUnknownOffset => duplicates.push(None),
-                Verdict::Begins | Verdict::InTransaction => panic!("no batch is transactional"),
-                Verdict::OutOfOrder { .. }
-                | Verdict::NumbersTaken { .. }
-                | Verdict::InvalidEpoch { .. } => {
+                SequenceCheck::DuplicateUnknownOffset => duplicates.push(None),
+                SequenceCheck::Begins | SequenceCheck::InTransaction => panic!("no batch is transactional"),
+                SequenceCheck::OutOfOrder { .. }
+                | SequenceCheck::NumbersTaken { .. }
+                | SequenceCheck::InvalidEpoch { .. } => {
                     // Which error is reported depends on the order; that the batches are rejected does not.
                     prop_assert!(found.is_err());
                     return Ok(());
@@ -242,10 +242,13 @@ fn replicated_batches_are_recorded_despite_sequence_gaps_or_older_epochs() {
     producers.record(&header(1, 5, ZERO + 50, 10, 10), None);
     // Before the gap, only the batches kept are known.
     let verdict = |sequence, records| producers.check(&header(1, 5, sequence, records, 99));
-    assert!(matches!(verdict(ZERO, 10), Verdict::Duplicate { .. }));
-    assert!(matches!(verdict(ZERO + 3, 2), Verdict::OutOfOrder { .. }));
-    assert_eq!(verdict(ZERO + 52, 3), Verdict::DuplicateUnknownOffset);
-    assert_eq!(verdict(ZERO + 60, 1), Verdict::Append);
+    assert!(matches!(verdict(ZERO, 10), SequenceCheck::Duplicate { .. }));
+    assert!(matches!(
+        verdict(ZERO + 3, 2),
+        SequenceCheck::OutOfOrder { .. }
+    ));
+    assert_eq!(verdict(ZERO + 52, 3), SequenceCheck::DuplicateUnknownOffset);
+    assert_eq!(verdict(ZERO + 60, 1), SequenceCheck::Append);
     // An older epoch too: the leader no longer knew the producer.
     producers.record(&header(1, 2, ZERO + 7, 1, 20), None);
     let known = producers.get(ProducerId::new(1)).unwrap();
@@ -262,7 +265,7 @@ fn only_transaction_markers_among_control_batches_bump_the_producer_epoch() {
     let next = |producers: &Producers, epoch, sequence| {
         producers.check(&header(1, epoch, sequence, 1, 11))
     };
-    assert_eq!(next(&producers, 5, ZERO + 10), Verdict::Append);
+    assert_eq!(next(&producers, 5, ZERO + 10), SequenceCheck::Append);
     let marker = Marker {
         producer: ProducerId::new(1),
         epoch: ProducerEpoch::new(6),
@@ -272,8 +275,8 @@ fn only_transaction_markers_among_control_batches_bump_the_producer_epoch() {
     let ended = producers.end_transaction(&marker, Offset::new(11), None);
     assert_eq!(ended, None, "there was none");
     let late = next(&producers, 5, ZERO + 10);
-    assert!(matches!(late, Verdict::InvalidEpoch { .. }));
-    assert_eq!(next(&producers, 6, ZERO), Verdict::Append);
+    assert!(matches!(late, SequenceCheck::InvalidEpoch { .. }));
+    assert_eq!(next(&producers, 6, ZERO), SequenceCheck::Append);
 }
 
 #[test]
@@ -312,11 +315,14 @@ fn a_batch_with_the_same_sequences_but_other_records_is_not_a_duplicate() {
     let other = header(1, 5, ZERO + 10, 10, 10);
     producers.record(&other, None);
     let mut own = header(1, 5, ZERO + 10, 10, 20);
-    assert!(matches!(producers.check(&own), Verdict::Duplicate { .. }));
+    assert!(matches!(
+        producers.check(&own),
+        SequenceCheck::Duplicate { .. }
+    ));
     // The checksum of the batch differs, although the rest of its header is the same.
     own.crc ^= 1;
     let first = Sequence::new(10);
-    assert_eq!(producers.check(&own), Verdict::NumbersTaken { first });
+    assert_eq!(producers.check(&own), SequenceCheck::NumbersTaken { first });
     let refused = SequenceError::NumbersTaken {
         producer: ProducerId::new(1),
         first,
@@ -327,7 +333,10 @@ fn a_batch_with_the_same_sequences_but_other_records_is_not_a_duplicate() {
     thinned.record_count -= 1;
     let mut producers = Producers::default();
     producers.record(&thinned, None);
-    assert!(matches!(producers.check(&own), Verdict::Duplicate { .. }));
+    assert!(matches!(
+        producers.check(&own),
+        SequenceCheck::Duplicate { .. }
+    ));
 }
 
 fn id_range(range: std::ops::Range<u64>) -> Vec<u64> {
@@ -390,15 +399,15 @@ fn a_transactional_batch_is_not_a_duplicate_of_a_non_transactional_one() {
         producers.record(&header(7, 1, ZERO + n, 1, n), None);
     }
     let first = transactional(ZERO, 10);
-    assert_eq!(producers.check(&first), Verdict::Begins);
+    assert_eq!(producers.check(&first), SequenceCheck::Begins);
     producers.record(&first, None);
-    let again = Verdict::Duplicate {
+    let again = SequenceCheck::Duplicate {
         first_offset: Offset::new(10),
         last_offset: Offset::new(10),
     };
     assert_eq!(producers.check(&first), again);
     let second = transactional(ZERO + 1, 11);
-    assert_eq!(producers.check(&second), Verdict::Append);
+    assert_eq!(producers.check(&second), SequenceCheck::Append);
 }
 
 /// Producers with open transactions cannot be removed. The others must not displace each other for that, or their
@@ -471,7 +480,7 @@ fn retries_are_deduplicated_for_producers_that_write_to_ten_thousand_partitions(
         }
         for id in 0..8 {
             let retry = header(id, 0, ZERO + 1, 1, 100);
-            let appends = |log: &&Producers| log.check(&retry) == Verdict::Append;
+            let appends = |log: &&Producers| log.check(&retry) == SequenceCheck::Append;
             let stored_twice = logs.iter().filter(appends).count();
             assert_eq!(stored_twice, 0, "of producer {id} with a bound of {max}");
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_broker::{EmbeddedBroker, free_loopback_addresses};
 use highwater_client::{Election, NewTopic, NodeId, PartitionDescription};
 use highwater_diagnosis::text::with_options;
-use highwater_diagnosis::{Report, State, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Report, State};
 use highwater_tests::embedded::{add_broker, read_texts};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use serde_json::json;
@@ -108,8 +108,9 @@ async fn the_doctor_command_reports_a_missing_controller_while_a_majority_of_vot
     let operator = &patient.operator;
     patient.create_with("orders", 1, 3).await;
     cluster.stop(2).await.unwrap();
-    let is_degraded = |s: &Survey| state(s) == State::Degraded && s.readings().count() == 2;
-    let is_missed = |s: &Survey| {
+    let is_degraded =
+        |s: &ClusterSnapshot| state(s) == State::Degraded && s.readings().count() == 2;
+    let is_missed = |s: &ClusterSnapshot| {
         let unchecked = Report::of(s).unchecked;
         is_degraded(s) && unchecked.iter().any(|one| one.reason.contains("broker 3"))
     };
@@ -118,10 +119,10 @@ async fn the_doctor_command_reports_a_missing_controller_while_a_majority_of_vot
     cluster.kill(1).await.unwrap();
     let headless = operator.finds("no-controller", "reaches no").await;
     let cut_off = operator.finds("broker-cut-off", "Broker 1 is").await;
-    let is_so = |survey: &Survey| has(survey, "no-controller");
-    let survey = patient.until("no controller", is_so).await;
-    assert!(!Report::of(&survey).passed.contains(&"partition-offline"));
-    assert!(!has(&survey, "address-unreachable"));
+    let is_so = |snapshot: &ClusterSnapshot| has(snapshot, "no-controller");
+    let snapshot = patient.until("no controller", is_so).await;
+    assert!(!Report::of(&snapshot).passed.contains(&"partition-offline"));
+    assert!(!has(&snapshot, "address-unreachable"));
     // Less than the time that a broker waits for the controller.
     let hasty = with_options("highwater doctor --timeout 1s", &operator.options);
     let is_found = || async {
@@ -248,7 +249,8 @@ async fn doctor_reports_an_unstable_isr_when_a_follower_keeps_restarting() {
     election.await.unwrap();
 
     let out_of_sync = async |partitions: usize| {
-        let is_so = |s: &Survey| s.topics.is_ok() && s.counts().under_replicated == partitions;
+        let is_so =
+            |s: &ClusterSnapshot| s.topics.is_ok() && s.counts().under_replicated == partitions;
         patient.until("the expected replicas in sync", is_so).await
     };
     for restarts in 1.. {
@@ -268,8 +270,8 @@ async fn doctor_reports_an_unstable_isr_when_a_follower_keeps_restarting() {
 }
 
 /// The only partition of `orders`.
-fn only_partition(survey: &Survey) -> Option<&PartitionDescription> {
-    let mut topics = survey.topics.iter().flatten();
+fn only_partition(snapshot: &ClusterSnapshot) -> Option<&PartitionDescription> {
+    let mut topics = snapshot.topics.iter().flatten();
     let orders = topics.find(|topic| topic.name == "orders")?;
     orders.partitions.first()
 }
@@ -279,9 +281,10 @@ async fn doctor_offers_an_unclean_election_when_only_an_out_of_sync_replica_is_l
     let (mut cluster, patient) = Patient::cluster(3, |_, _| {}).await;
     patient.is_well().await;
     patient.create(NewTopic::new("orders").replicas(2)).await;
-    let is_in_sync = |s: &Survey| state(s) == State::Healthy && only_partition(s).is_some();
-    let survey = patient.until("in sync", is_in_sync).await;
-    let [leader, follower] = only_partition(&survey).unwrap().replicas[..] else {
+    let is_in_sync =
+        |s: &ClusterSnapshot| state(s) == State::Healthy && only_partition(s).is_some();
+    let snapshot = patient.until("in sync", is_in_sync).await;
+    let [leader, follower] = only_partition(&snapshot).unwrap().replicas[..] else {
         panic!("two replicas");
     };
     let bystander = 3 - index(leader) - index(follower);
@@ -289,17 +292,17 @@ async fn doctor_offers_an_unclean_election_when_only_an_out_of_sync_replica_is_l
     let operator = &patient.operator;
 
     cluster.kill(index(follower)).await.unwrap();
-    let is_alone = |s: &Survey| only_partition(s).is_some_and(|p| p.isr == [leader]);
+    let is_alone = |s: &ClusterSnapshot| only_partition(s).is_some_and(|p| p.isr == [leader]);
     patient.until("the leader alone", is_alone).await;
     patient.write("orders", 1).await;
     cluster.kill(index(leader)).await.unwrap();
     cluster.restart(index(follower)).await.unwrap();
-    let is_ready = |s: &Survey| {
+    let is_ready = |s: &ClusterSnapshot| {
         let is_offline = only_partition(s).is_some_and(|p| p.leader.is_none());
         is_offline && s.counts().fenced == [leader]
     };
-    let survey = patient.until("offline", is_ready).await;
-    assert!(!has(&survey, "unclean-election"));
+    let snapshot = patient.until("offline", is_ready).await;
+    assert!(!has(&snapshot, "unclean-election"));
 
     let finding = operator.finds("partition-offline", "orders/0").await;
     finding.fix().await;

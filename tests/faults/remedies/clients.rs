@@ -9,7 +9,7 @@ use highwater_client::{
     Commit, Consumer, NewTopic, Offset, PartitionId, ProducerRecord, ReadBatch,
 };
 use highwater_config::BrokerConfig;
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use highwater_diagnosis::text::with_options;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, ProducerId};
@@ -36,7 +36,7 @@ async fn doctor_reports_refused_connections_when_a_client_opens_too_many() {
         Patient::start(|config| config.network.connections_per_ip_max = 16).await;
     patient.is_well().await;
     let many = [(); 100].map(|()| TcpStream::connect(broker.address()));
-    let is_refused = |survey: &Survey| has(survey, "connections-refused");
+    let is_refused = |snapshot: &ClusterSnapshot| has(snapshot, "connections-refused");
     patient.until("refused", is_refused).await;
     drop(many);
     let operator = &patient.operator;
@@ -176,8 +176,8 @@ async fn doctor_reports_stuck_lagging_out_of_range_and_abandoned_groups() {
     broker.running().jump_clock(21 * MINUTE_MS);
     operator.finds("group-abandoned", "").await.fix().await;
     operator.sees_cured("group-abandoned").await;
-    let survey = patient.until("groups", |s| s.groups.is_ok()).await;
-    let left: Vec<_> = survey.all_groups().map(|one| one.name.as_str()).collect();
+    let snapshot = patient.until("groups", |s| s.groups.is_ok()).await;
+    let left: Vec<_> = snapshot.all_groups().map(|one| one.name.as_str()).collect();
     assert_eq!(left, ["it's billing", "replay"]);
 }
 
@@ -256,7 +256,8 @@ async fn doctor_reports_group_members_whose_sessions_keep_expiring() {
     };
 
     finding.advises("the logs of the members");
-    let is_steady = |s: &Survey| s.all_groups().filter(|g| g.members == 1).count() == groups.len();
+    let is_steady =
+        |s: &ClusterSnapshot| s.all_groups().filter(|g| g.members == 1).count() == groups.len();
     patient.until("only steady members", is_steady).await;
     operator.sees_end("members-expiring", &[&broker]).await;
 }

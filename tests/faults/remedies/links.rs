@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::process::Stdio;
 
 use futures_util::FutureExt as _;
-use highwater_diagnosis::{State, Survey};
+use highwater_diagnosis::{ClusterSnapshot, State};
 use highwater_tests::cluster_process::ClusterProcess;
 use highwater_tests::command_line::command_at;
 use highwater_tests::http;
@@ -90,7 +90,7 @@ async fn doctor_suggests_removing_a_dead_broker_but_not_an_isolated_one() {
     let evidence = "Broker 3 serves no clients";
     let down = operator.finds("broker-down", evidence).await;
     assert!(down.fixes()[0].contains("node remove 3"), "{down:?}");
-    let is_only_down = |s: &Survey| has(s, "broker-down") && !has(s, "link-down");
+    let is_only_down = |s: &ClusterSnapshot| has(s, "broker-down") && !has(s, "link-down");
     patient.until("only down", is_only_down).await;
 
     // It cannot register during the cut, and must name the links all the same.

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use highwater_client::PartitionId;
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use highwater_protocol::messages::Acks;
 use highwater_tests::raw::{RawClient, batch_of, frame_of, hello};
 use highwater_tests::requests::produce_request;
@@ -58,8 +58,8 @@ async fn doctor_reports_overload_when_slow_large_requests_exhaust_request_memory
     finding.advises("raise network.in.flight.bytes.max");
     broker.configure(|config| config.network.in_flight_bytes_max = Some(64 << 20));
     broker.restart().await.unwrap();
-    let uses_more = |survey: &Survey| {
-        let readings = survey.readings();
+    let uses_more = |snapshot: &ClusterSnapshot| {
+        let readings = snapshot.readings();
         let mut used = readings.flat_map(|(_, one)| one.load.metric("in_flight_bytes"));
         used.any(|bytes| bytes.number() > 2.0 * f64::from(MEMORY_BYTES))
     };

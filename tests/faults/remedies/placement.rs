@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{Election, NodeId, PartitionId, ReplicaMove};
 use highwater_config::{BrokerConfig, Switch};
-use highwater_diagnosis::{Report, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Report};
 use highwater_tests::embedded::add_broker;
 
 use super::{Patient, attentive, has, partition};
@@ -18,8 +18,8 @@ async fn place(patient: &Patient, topic: &str, partitions: u32, nodes: &[u32]) {
     let admin = patient.client.admin();
     admin.move_replicas(moves.collect()).await.unwrap();
     let nodes: Vec<_> = nodes.iter().copied().map(NodeId::new).collect();
-    let is_placed = |survey: &Survey| {
-        let mut topics = survey.topics.iter().flatten();
+    let is_placed = |snapshot: &ClusterSnapshot| {
+        let mut topics = snapshot.topics.iter().flatten();
         topics.any(|one| {
             let mut moved = one.partitions.iter().take(partitions as usize);
             one.name == topic && moved.all(|partition| partition.replicas == nodes)
@@ -38,10 +38,10 @@ async fn doctor_offers_fixes_for_leader_skew_single_rack_placement_and_uneven_re
     let (admin, operator) = (patient.client.admin(), &patient.operator);
     patient.create_with("-pair", 2, 2).await;
     patient.create_with("orders", 12, 3).await;
-    let is_well = |survey: &Survey| {
+    let is_well = |snapshot: &ClusterSnapshot| {
         // With two racks, one has most voters. `-pair` has two replicas.
         let expected = ["slow-sync", "voters-share-rack", "weak-topic"].map(str::to_owned);
-        let report = Report::without(survey, &expected);
+        let report = Report::without(snapshot, &expected);
         !report.needs_attention() && report.unchecked.is_empty()
     };
     assert!(!has(&patient.until("well", is_well).await, "leader-skew"));

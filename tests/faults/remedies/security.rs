@@ -6,7 +6,7 @@ use std::path::Path;
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, NodeId, Offset, PartitionId, Secret};
 use highwater_config::SecurityMode;
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use highwater_diagnosis::text::{quote, with_options};
 use highwater_rig::{BrokerProcess, Cleanup, Launch};
 use highwater_security::pki::Pki;
@@ -191,7 +191,7 @@ async fn doctor_reports_missing_oidc_keys_until_they_are_readable() {
     operator.sees_end("oidc-keys-failing", &[&broker]).await;
     // A start reads the keys at once, so the test need not wait for the next regular reading.
     broker.restart().await.unwrap();
-    let is_up = |survey: &Survey| survey.readings().count() == 1;
+    let is_up = |snapshot: &ClusterSnapshot| snapshot.readings().count() == 1;
     patient.until("up", is_up).await;
     operator.sees_cured("oidc-keys-failing").await;
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{NewTopic, ProducerRecord};
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use highwater_tests::rot::{dir_of_topic, files, flip_bit};
 use highwater_tests::small_disk::SmallDisk;
 use highwater_tests::waiting::DEADLINE;
@@ -40,8 +40,8 @@ async fn configure_prices(patient: &Patient, key: &str, value: &str) {
     admin.alter_configs("prices", [setting]).await.unwrap();
 }
 
-fn free_bytes(survey: &Survey) -> Option<u64> {
-    let (_, reading) = survey.readings().next()?;
+fn free_bytes(snapshot: &ClusterSnapshot) -> Option<u64> {
+    let (_, reading) = snapshot.readings().next()?;
     Some(reading.load.current.disk_free_bytes).filter(|free| *free > 0)
 }
 
@@ -58,7 +58,8 @@ async fn doctor_reports_a_filling_disk_and_low_disk_space_until_space_is_freed()
     let operator = &patient.operator;
     create_prices(&patient).await;
     let below = async |limit: u64| {
-        let is_below = |survey: &Survey| free_bytes(survey).is_some_and(|free| free < limit);
+        let is_below =
+            |snapshot: &ClusterSnapshot| free_bytes(snapshot).is_some_and(|free| free < limit);
         free_bytes(&patient.until("less space", is_below).await).unwrap()
     };
     let mut free = below(u64::MAX).await;
@@ -177,8 +178,8 @@ async fn doctor_reports_too_little_compaction_memory_until_it_is_raised() {
     broker.restart().await.unwrap();
     write_prices(&patient, 60_000, 2).await;
     configure_prices(&patient, "min.cleanable.dirty.ratio", "0.1").await;
-    let has_passed = |survey: &Survey| {
-        let readings = survey.readings();
+    let has_passed = |snapshot: &ClusterSnapshot| {
+        let readings = snapshot.readings();
         let mut passes = readings.flat_map(|(_, one)| one.load.metric("compaction_passes"));
         passes.any(|passes| passes.number() > 0.0)
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{NewTopic, ProducerRecord, TierReplica};
 use highwater_config::BrokerConfig;
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use highwater_protocol::messages::{RECOVERY_ID, RESTORE_ID};
 use highwater_tests::command_line::run_command;
 use highwater_tests::rot::files;
@@ -41,13 +41,13 @@ pub(super) async fn start() -> (TempDir, EmbeddedBroker, Patient) {
 }
 
 async fn reaches(patient: &Patient, is_so: impl Fn(&TierReplica) -> bool) -> TierReplica {
-    let found = |survey: &Survey| {
-        let (_, broker) = survey.tiers.as_ref().ok()?.brokers.first()?;
+    let found = |snapshot: &ClusterSnapshot| {
+        let (_, broker) = snapshot.tiers.as_ref().ok()?.brokers.first()?;
         broker.replicas.first().filter(|one| is_so(one)).cloned()
     };
     found(
         &patient
-            .until("there", |survey| found(survey).is_some())
+            .until("there", |snapshot| found(snapshot).is_some())
             .await,
     )
     .unwrap()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_client::ProducerRecord;
-use highwater_diagnosis::{State, Survey};
+use highwater_diagnosis::{ClusterSnapshot, State};
 use highwater_tests::embedded::add_broker;
 use highwater_tests::waiting::DEADLINE;
 
@@ -11,8 +11,8 @@ use super::{Patient, attentive};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn voters(survey: &Survey) -> usize {
-    let brokers = survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+fn voters(snapshot: &ClusterSnapshot) -> usize {
+    let brokers = snapshot.cluster.iter().flat_map(|cluster| &cluster.brokers);
     brokers.filter(|broker| broker.voter).count()
 }
 
@@ -29,8 +29,8 @@ async fn doctor_reports_a_removed_voter_until_it_is_added_again() {
     let former = described.controller_id.unwrap();
     let remove = format!("highwater cluster voters --remove {former}");
     operator.run(&remove).await;
-    let has_successor = |survey: &Survey| {
-        let controller = survey.cluster.iter().find_map(|one| one.controller_id);
+    let has_successor = |snapshot: &ClusterSnapshot| {
+        let controller = snapshot.cluster.iter().find_map(|one| one.controller_id);
         controller.is_some_and(|node| node != former)
     };
     patient.until("another controller", has_successor).await;
@@ -77,8 +77,8 @@ async fn a_broker_in_a_third_rack_becomes_a_voter_so_the_cluster_survives_a_rack
     survivor.is_well().await;
     cluster.kill(0).await.unwrap();
     cluster.kill(1).await.unwrap();
-    let has_controller = |survey: &Survey| {
-        let controller = survey.cluster.iter().find_map(|one| one.controller_id);
+    let has_controller = |snapshot: &ClusterSnapshot| {
+        let controller = snapshot.cluster.iter().find_map(|one| one.controller_id);
         controller.is_some_and(|node| node.get() > 2)
     };
     survivor.until("a new controller", has_controller).await;

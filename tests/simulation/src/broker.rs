@@ -14,8 +14,8 @@ use highwater_protocol::messages::{
     RegisterBrokerResponse, SessionEnd,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_replica::doubts;
 use highwater_replica::reconcile::OpenedPartition;
+use highwater_replica::suspect_logs;
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, partitions};
@@ -97,7 +97,7 @@ impl Cluster {
             let what = format!("broker {node} takes a log for incomplete");
             self.oracle.broken("S1", what);
         }
-        let damaged = doubts::to_report(&engine, &opened);
+        let damaged = suspect_logs::to_report(&engine, &opened);
         let evidence = engine.session_evidence();
         let incarnations = &mut self.nodes[node].incarnations;
         incarnations.push((engine.incarnation(), incarnation(node, life)));

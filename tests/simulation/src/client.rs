@@ -49,12 +49,12 @@ pub(crate) enum Keys {
     Mixed,
 }
 /// A client retries if it gets no response within this time, in ms.
-pub(crate) const PATIENCE_MS: u64 = 250;
+pub(crate) const TIME_LIMIT_MS: u64 = 250;
 
 /// A batch without an acknowledgement.
 #[derive(Debug, Clone)]
 struct Unacked {
-    /// Counts the batches of the lane.
+    /// Counts the batches of the stream.
     number: u64,
     sequence: u32,
     batch: Bytes,
@@ -67,7 +67,7 @@ struct Unacked {
 
 /// The state of a producer in one partition.
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(crate) struct Stream {
     key: Key,
     epoch: ProducerEpoch,
     next_sequence: u32,
@@ -80,7 +80,7 @@ pub(crate) struct Lane {
     unacked: VecDeque<Unacked>,
 }
 
-impl Lane {
+impl Stream {
     fn new(key: Key) -> Self {
         Self {
             key,
@@ -125,7 +125,7 @@ pub(crate) struct Reader {
 pub(crate) enum Client {
     Producer {
         id: ProducerId,
-        lanes: Vec<Lane>,
+        streams: Vec<Stream>,
         acks: Acks,
     },
     Reader(Reader),
@@ -141,7 +141,7 @@ impl Cluster {
     pub(crate) fn begin_clients(&mut self) {
         let keys = client_partitions(self.quorum.image());
         for number in 0..self.plan.producers {
-            let lanes = keys.iter().map(|key| Lane::new(*key));
+            let streams = keys.iter().map(|key| Stream::new(*key));
             let id = ProducerId::new(number as u64 + 1);
             // The first producer always uses `acks=all`; some others use `acks=1`.
             let acks = if number > 0 && self.dice.one_in(4) {
@@ -151,7 +151,7 @@ impl Cluster {
             };
             self.clients.push(Client::Producer {
                 id,
-                lanes: lanes.collect(),
+                streams: streams.collect(),
                 acks,
             });
         }
@@ -207,11 +207,11 @@ impl Cluster {
     fn renew_partitions(&mut self, number: usize) {
         let keys = client_partitions(self.quorum.image());
         match &mut self.clients[number] {
-            Client::Producer { lanes, .. } => {
-                lanes.retain(|lane| keys.contains(&lane.key));
+            Client::Producer { streams, .. } => {
+                streams.retain(|stream| keys.contains(&stream.key));
                 for key in keys {
-                    if !lanes.iter().any(|lane| lane.key == key) {
-                        lanes.push(Lane::new(key));
+                    if !streams.iter().any(|stream| stream.key == key) {
+                        streams.push(Stream::new(key));
                     }
                 }
             }
@@ -233,16 +233,16 @@ impl Cluster {
         };
         self.schedule.at(self.now + pause, Event::Client(number));
         match &self.clients[number] {
-            Client::Producer { lanes, .. } if lanes.is_empty() => {}
-            Client::Producer { lanes, .. } if is_steady => {
-                let count = lanes.len();
-                for lane in 0..count {
-                    self.produce(number, lane);
+            Client::Producer { streams, .. } if streams.is_empty() => {}
+            Client::Producer { streams, .. } if is_steady => {
+                let count = streams.len();
+                for stream in 0..count {
+                    self.produce(number, stream);
                 }
             }
-            Client::Producer { lanes, .. } => {
-                let lane = self.dice.below(lanes.len() as u64) as usize;
-                self.produce(number, lane);
+            Client::Producer { streams, .. } => {
+                let stream = self.dice.below(streams.len() as u64) as usize;
+                self.produce(number, stream);
             }
             Client::Reader(_) => self.read(number),
             Client::RackReader(_) => self.rack_reader_acts(number),
@@ -259,29 +259,29 @@ impl Cluster {
         self.oracle.is_compacted(key) || self.plan.queue.is_some()
     }
 
-    fn lane(&mut self, number: usize, lane: usize) -> &mut Lane {
+    fn stream(&mut self, number: usize, stream: usize) -> &mut Stream {
         match &mut self.clients[number] {
-            Client::Producer { lanes, .. } => &mut lanes[lane],
+            Client::Producer { streams, .. } => &mut streams[stream],
             other => unreachable!("{other:?} is no producer"),
         }
     }
 
     /// Sends pending batches in order, and a new one if there is room and the faults are not over.
-    fn produce(&mut self, number: usize, lane: usize) {
+    fn produce(&mut self, number: usize, stream: usize) {
         let is_wide = self.plan.queue.is_some_and(|queue| queue.is_wide);
         let records = 1 + self.dice.below(if is_wide { 60 } else { 3 });
         let bytes = 10 + self.dice.below(if is_wide { 20 } else { 500 });
         let (is_healing, now) = (self.is_healing, self.now);
-        let lane_of = self.lane(number, lane);
-        let mut calls = lane_of.unacked.iter().filter_map(|one| one.call);
-        let is_overdue = calls.any(|(_, since)| now - since > PATIENCE_MS);
-        let (key, leader) = (lane_of.key, lane_of.leader);
+        let stream_of = self.stream(number, stream);
+        let mut calls = stream_of.unacked.iter().filter_map(|one| one.call);
+        let is_overdue = calls.any(|(_, since)| now - since > TIME_LIMIT_MS);
+        let (key, leader) = (stream_of.key, stream_of.leader);
         // A connection that failed or does not respond is given up, with all calls in flight.
         let leader = leader.filter(|(node, life)| !is_overdue && self.is_life(*node, *life));
         let leader = match leader {
             Some(leader) => leader,
             None => {
-                self.lane(number, lane).hang_up();
+                self.stream(number, stream).hang_up();
                 let Some(node) = self.leader_for_client(key) else {
                     return;
                 };
@@ -289,47 +289,48 @@ impl Cluster {
             }
         };
         let (has_keys, timestamp) = (self.has_keys(key), self.record_time());
-        let Client::Producer { id, lanes, acks } = &mut self.clients[number] else {
+        let Client::Producer { id, streams, acks } = &mut self.clients[number] else {
             return;
         };
         let acks = *acks;
-        let lane_of = &mut lanes[lane];
-        lane_of.leader = Some(leader);
-        let most = if lane_of.is_known { IN_FLIGHT } else { 1 };
-        let oldest = lane_of.unacked.front();
-        let is_in_window = oldest.is_none_or(|oldest| lane_of.next_number - oldest.number < WINDOW);
-        if lane_of.unacked.len() < most && is_in_window && !is_healing {
-            let writer = (*id, lane_of.epoch);
+        let stream_of = &mut streams[stream];
+        stream_of.leader = Some(leader);
+        let most = if stream_of.is_known { IN_FLIGHT } else { 1 };
+        let oldest = stream_of.unacked.front();
+        let is_in_window =
+            oldest.is_none_or(|oldest| stream_of.next_number - oldest.number < WINDOW);
+        if stream_of.unacked.len() < most && is_in_window && !is_healing {
+            let writer = (*id, stream_of.epoch);
             let keys = match has_keys {
                 true => Keys::Mixed,
                 false => Keys::Nothing,
             };
             let batch = new_batch(
                 writer,
-                lane_of.next_sequence,
+                stream_of.next_sequence,
                 records,
                 bytes,
                 (keys, timestamp),
             );
-            lane_of.unacked.push_back(Unacked {
-                number: lane_of.next_number,
-                sequence: lane_of.next_sequence,
+            stream_of.unacked.push_back(Unacked {
+                number: stream_of.next_number,
+                sequence: stream_of.next_sequence,
                 batch,
                 call: None,
                 is_alone: false,
             });
-            lane_of.next_sequence += records as u32;
-            lane_of.next_number += 1;
+            stream_of.next_sequence += records as u32;
+            stream_of.next_number += 1;
         }
-        let under_way = lane_of.unacked.iter().take(most);
+        let under_way = stream_of.unacked.iter().take(most);
         let to_send = under_way.filter(|one| one.call.is_none());
         let to_send = to_send.map(|one| (one.sequence, one.batch.clone()));
         let to_send: Vec<_> = to_send.collect();
-        let mut is_alone = lane_of.unacked.iter().all(|one| one.call.is_none());
+        let mut is_alone = stream_of.unacked.iter().all(|one| one.call.is_none());
         let (leader, _) = leader;
         for (sequence, batch) in to_send {
             let call = self.next_call();
-            let mut unacked = self.lane(number, lane).unacked.iter_mut();
+            let mut unacked = self.stream(number, stream).unacked.iter_mut();
             if let Some(one) = unacked.find(|one| one.sequence == sequence) {
                 one.call = Some((call, now));
                 one.is_alone = std::mem::take(&mut is_alone);
@@ -345,7 +346,7 @@ impl Cluster {
         let Client::Reader(reader) = &mut self.clients[number] else {
             return;
         };
-        if reader.call.is_some_and(|(_, at)| now - at <= PATIENCE_MS) {
+        if reader.call.is_some_and(|(_, at)| now - at <= TIME_LIMIT_MS) {
             return;
         }
         if begins_anew {
@@ -383,40 +384,40 @@ impl Cluster {
             _ => {}
         }
         match (&mut self.clients[number], envelope.body) {
-            (Client::Producer { id, lanes, acks }, Message::Produced(answer)) => {
-                for lane in lanes {
-                    let found = lane
+            (Client::Producer { id, streams, acks }, Message::Produced(answer)) => {
+                for stream in streams {
+                    let found = stream
                         .unacked
                         .iter()
                         .position(|one| one.call.is_some_and(|(call, _)| call == envelope.call));
                     let Some(at) = found else { continue };
-                    let writer = (*id, lane.epoch);
+                    let writer = (*id, stream.epoch);
                     match answer {
                         Ok(offset) => {
-                            lane.is_known = true;
-                            let done = lane.unacked.remove(at);
+                            stream.is_known = true;
+                            let done = stream.unacked.remove(at);
                             if let Some(done) = done
                                 && *acks == Acks::All
                             {
-                                let (key, sequence) = (lane.key, done.sequence);
+                                let (key, sequence) = (stream.key, done.sequence);
                                 self.oracle.on_acknowledged(key, writer, sequence, offset);
                             }
                         }
                         Err(ErrorCode::OutOfOrderSequence)
-                            if lane.unacked[at].is_alone
+                            if stream.unacked[at].is_alone
                                 && (*acks != Acks::All
-                                    || self.oracle.may_refuse_retries(lane.key)) =>
+                                    || self.oracle.may_refuse_retries(stream.key)) =>
                         {
-                            let (sequence, name) = (lane.unacked[at].sequence, Name(lane.key));
+                            let (sequence, name) = (stream.unacked[at].sequence, Name(stream.key));
                             self.trace.note(
                                 self.now,
                                 format_args!("{id} gives up {sequence} and later ones in {name}"),
                             );
-                            self.oracle.given_up += lane.unacked.len();
-                            lane.begin_epoch();
+                            self.oracle.given_up += stream.unacked.len();
+                            stream.begin_epoch();
                         }
                         // This batch and the following ones are sent again.
-                        Err(_) => lane.hang_up(),
+                        Err(_) => stream.hang_up(),
                     }
                 }
             }
@@ -442,7 +443,9 @@ impl Cluster {
     /// Whether all batches of all producers are acknowledged or given up.
     pub(crate) fn all_batches_ended(&self) -> bool {
         self.clients.iter().all(|client| match client {
-            Client::Producer { lanes, .. } => lanes.iter().all(|lane| lane.unacked.is_empty()),
+            Client::Producer { streams, .. } => {
+                streams.iter().all(|stream| stream.unacked.is_empty())
+            }
             Client::Transactor(transactor) => transactor.is_done(),
             _ => true,
         })

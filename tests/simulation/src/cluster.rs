@@ -26,7 +26,7 @@ use crate::invariants::Oracle;
 use crate::lone_faults::LoneFaults;
 use crate::message::{CLIENTS, Envelope, Message, STORE, Sender};
 use crate::network::Network;
-use crate::node::{Node, Operation, Turn, node_id, number_of};
+use crate::node::{ControllerCall, Node, Operation, node_id, number_of};
 use crate::plan::{Faults, Pace, Plan};
 use crate::probes::WrongVerdicts;
 use crate::quorum::Quorum;
@@ -377,10 +377,12 @@ impl Cluster {
             Message::Fetch(_) if self.now < self.nodes[node].stranded_until => {}
             Message::Fetch(request) => self.on_fetch(node, sender, request),
             Message::Fetched(answer) => self.on_fetched(node, from, call, answer.ok()),
-            Message::Register(request) => self.enqueue(node, Turn::Register(sender, *request)),
-            Message::Death(request) => self.enqueue(node, Turn::Death(sender, request)),
+            Message::Register(request) => {
+                self.enqueue(node, ControllerCall::Register(sender, *request))
+            }
+            Message::Death(request) => self.enqueue(node, ControllerCall::Death(sender, request)),
             Message::Heartbeat(request) => self.on_heartbeat(node, sender, request),
-            Message::Alter(request) => self.enqueue(node, Turn::Alter(sender, request)),
+            Message::Alter(request) => self.enqueue(node, ControllerCall::Alter(sender, request)),
             Message::Registered(answer) => self.on_registered(node, call, answer.as_ref().ok()),
             Message::DeathNoted(answer) => self.on_death_noted(node, answer.is_ok()),
             Message::Heard(answer) => self.on_heard(node, call, answer),
@@ -429,11 +431,13 @@ impl Cluster {
                 self.on_delivered(node, call, Some(response));
             }
             Message::FromStore(answer) => self.on_tier_answer(node, call, Some(answer)),
-            Message::CommitTier(request) => self.enqueue(node, Turn::CommitTier(sender, request)),
+            Message::CommitTier(request) => {
+                self.enqueue(node, ControllerCall::CommitTier(sender, request))
+            }
             Message::TierCommitted(index) => self.on_tier_committed(node, call, index),
             Message::Work(worker, work) => self.on_work(node, sender, worker, work),
             body @ (Message::Produced(_) | Message::Grouped(_)) => {
-                self.end_errand(node, call, Some(body));
+                self.end_pending_rpc(node, call, Some(body));
             }
             Message::ToStore(_)
             | Message::Records(_)
@@ -456,19 +460,21 @@ impl Cluster {
             Timer::Housekeeping => self.keep_house(node),
             Timer::Metadata => self.learn(node),
             Timer::Roles => self.take_roles(node),
-            Timer::Fetch(leader, lane) => self.fetch(node, leader, lane),
-            Timer::WrittenBack(leader, lane) => self.on_written_back(node, leader, lane),
+            Timer::Fetch(leader, fetcher_kind) => self.fetch(node, leader, fetcher_kind),
+            Timer::WrittenBack(leader, fetcher_kind) => {
+                self.on_written_back(node, leader, fetcher_kind)
+            }
             Timer::Poll(number) => self.on_poll(node, number),
             Timer::Overdue(call) => self.on_overdue(node, call),
             Timer::Propose => self.propose(node),
             Timer::Register => self.register(node),
             Timer::ReportDeath => self.report_death(node),
-            Timer::Upkeep => self.keep_up(node),
+            Timer::PeriodicWork => self.keep_up(node),
             Timer::StopAnyway => self.stop_now(node),
             Timer::Tier => self.tick_tier(node),
             Timer::TierWait(call) => self.on_tier_answer(node, call, None),
             Timer::Queue => self.tick_queue(node),
-            Timer::QueueErrand(call) => self.end_errand(node, call, None),
+            Timer::QueuePendingRpc(call) => self.end_pending_rpc(node, call, None),
             Timer::Clean => self.clean(node),
             Timer::Coordinators => self.tick_coordinators(node),
             Timer::Load(kind, index) => self.load_coordinator(node, kind, index),

@@ -6,7 +6,7 @@ use highwater_protocol::messages::{ReplicaLogsRequest, ReplicaLogsResponse};
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
-use crate::node::{Turn, number_of};
+use crate::node::{ControllerCall, number_of};
 
 /// A question about logs, with its answer.
 pub(crate) type Answered = (LogQuestion, ReplicaLogsResponse);
@@ -22,21 +22,21 @@ impl Cluster {
         if questions.is_empty() {
             // One more decision ends the last waits.
             if !std::mem::take(&mut term.answers).is_empty() {
-                self.enqueue(node, Turn::Compare(Vec::new(), Vec::new()));
+                self.enqueue(node, ControllerCall::Compare(Vec::new(), Vec::new()));
             }
             return;
         }
         let is_queued = term
             .turns
             .iter()
-            .any(|turn| matches!(turn, Turn::Compare(..)));
+            .any(|turn| matches!(turn, ControllerCall::Compare(..)));
         if !is_queued && !term.answers.is_empty() {
             let answers = term.answers.values().cloned().collect();
             // In every other session, the questions without an answer count as timed out.
             let is_early = (self.now / self.plan.session_ms) % 2 == 1;
             let mut open = questions.clone();
             open.retain(|question| is_early && !term.answers.contains_key(&question.node));
-            self.enqueue(node, Turn::Compare(answers, open));
+            self.enqueue(node, ControllerCall::Compare(answers, open));
         }
         for question in questions {
             let (asked, call) = (number_of(question.node), self.next_call());

@@ -25,7 +25,7 @@ use highwater_storage::Durability;
 
 use crate::cluster::{Cluster, topic_name};
 use crate::message::{Message, Sender};
-use crate::node::{ControllerTerm, Operation, Reply, Turn, number_of};
+use crate::node::{ControllerCall, ControllerTerm, Operation, Reply, number_of};
 use crate::plan::Pace;
 use crate::quorum::{Leadership, Proposal};
 use crate::schedule::{Event, Timer};
@@ -207,7 +207,7 @@ impl Cluster {
             return;
         }
         if request.settings.is_some() {
-            return self.enqueue(node, Turn::Settings(from, request));
+            return self.enqueue(node, ControllerCall::Settings(from, request));
         }
         let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
         let arrived = self.moment(node);
@@ -216,18 +216,18 @@ impl Cluster {
                 let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
                 self.answer(node, from, Message::Heard(answer));
             }
-            None => self.enqueue(node, Turn::Heartbeat(from, request, arrived)),
+            None => self.enqueue(node, ControllerCall::Heartbeat(from, request, arrived)),
         }
     }
 
     pub(crate) fn operate(&mut self, operation: Operation) {
         if let Some(leader) = self.quorum.leader {
-            self.enqueue(leader.node, Turn::Operator(operation));
+            self.enqueue(leader.node, ControllerCall::Operator(operation));
         }
     }
 
     /// Lets a request wait for its turn, if the broker believes that it is the controller.
-    pub(crate) fn enqueue(&mut self, node: usize, turn: Turn) {
+    pub(crate) fn enqueue(&mut self, node: usize, turn: ControllerCall) {
         if let Some(term) = self.controller(node) {
             term.turns.push_back(turn);
             self.take_turns(node);
@@ -253,7 +253,7 @@ impl Cluster {
                     } else {
                         let number = self.quorum.propose(leadership, self.now, records);
                         let slowest = match turn {
-                            Turn::Silence(..) => self.plan.faults.fencing_ms,
+                            ControllerCall::Silence(..) => self.plan.faults.fencing_ms,
                             _ => 0,
                         };
                         let slowest = slowest + 2 + 2 * self.plan.faults.delay_ms;
@@ -275,7 +275,7 @@ impl Cluster {
         &mut self,
         node: usize,
         image: &ClusterImage,
-        turn: &Turn,
+        turn: &ControllerCall,
     ) -> Result<(Vec<MetadataRecord>, Reply), ErrorCode> {
         fn split<R>(
             decision: Decision<R>,
@@ -284,7 +284,7 @@ impl Cluster {
             (decision.records, reply(decision.reply))
         }
         Ok(match turn {
-            Turn::Register(_, request) => {
+            ControllerCall::Register(_, request) => {
                 if let Some(records) = self.replace_volume(node, image, request)? {
                     return Ok((records, Reply::Nothing));
                 }
@@ -306,7 +306,7 @@ impl Cluster {
                 };
                 (decision.records, Reply::Registered(response))
             }
-            Turn::Death(_, request) => {
+            ControllerCall::Death(_, request) => {
                 let decision =
                     self.ask_policy(node, |policy, now| policy.decide_death(now, request))?;
                 if decision.reply.is_registered {
@@ -314,12 +314,12 @@ impl Cluster {
                 }
                 split(decision, Reply::DeathNoted)
             }
-            Turn::Heartbeat(_, request, _) => {
+            ControllerCall::Heartbeat(_, request, _) => {
                 let judged =
                     self.ask_policy(node, |policy, now| policy.decide_heartbeat(now, request));
                 split(judged?, Reply::Heard)
             }
-            Turn::Settings(_, request) => {
+            ControllerCall::Settings(_, request) => {
                 let settings = request.settings.as_deref().unwrap_or_default();
                 let stored = store_report(image, request.node_id, request.broker_epoch, settings);
                 (
@@ -327,19 +327,19 @@ impl Cluster {
                     Reply::Nothing,
                 )
             }
-            Turn::Alter(_, request) => {
+            ControllerCall::Alter(_, request) => {
                 let decision =
                     decide::alter_partition(image, request).map_err(|error| error.code())?;
                 split(decision, Reply::Altered)
             }
-            Turn::CommitTier(_, request) => {
+            ControllerCall::CommitTier(_, request) => {
                 let decision =
                     decide::tier::commit_tier(image, request).map_err(|error| error.code())?;
                 split(decision, |response| {
                     Reply::TierCommitted(response.decisions[0].error == ErrorCode::None)
                 })
             }
-            Turn::Silence(answers) => {
+            ControllerCall::Silence(answers) => {
                 let decision =
                     self.ask_policy(node, |policy, now| policy.decide_silence(now, answers))?;
                 for (suspicion, _) in answers {
@@ -349,7 +349,7 @@ impl Cluster {
                 }
                 (decision.records, Reply::Nothing)
             }
-            Turn::Compare(answers, open) => {
+            ControllerCall::Compare(answers, open) => {
                 let decision = self.ask_policy(node, |policy, now| {
                     policy.decide_comparisons(now, answers, open)
                 })?;
@@ -358,12 +358,14 @@ impl Cluster {
                 }
                 (decision.records, Reply::Nothing)
             }
-            Turn::Upkeep(tick) => {
+            ControllerCall::PeriodicWork(tick) => {
                 let decision =
                     self.ask_policy(node, |policy, now| tick_once(policy, now, *tick))?;
                 split(decision, Reply::Ticked)
             }
-            Turn::Operator(operation) => (self.decide_operation(image, operation), Reply::Nothing),
+            ControllerCall::Operator(operation) => {
+                (self.decide_operation(image, operation), Reply::Nothing)
+            }
         })
     }
 
@@ -528,10 +530,10 @@ impl Cluster {
     }
 
     /// Ends a turn after its changes, if there were any, were applied up to `index`.
-    fn finish(&mut self, node: usize, turn: Turn, reply: Reply, index: usize) {
+    fn finish(&mut self, node: usize, turn: ControllerCall, reply: Reply, index: usize) {
         let now_ms = self.local_ms(node);
         match (turn, reply) {
-            (Turn::Register(from, request), Reply::Registered(mut response)) => {
+            (ControllerCall::Register(from, request), Reply::Registered(mut response)) => {
                 if response.broker_epoch.is_some() {
                     let policy = &mut self.nodes[node].running_mut().policy;
                     policy.registered(request.node_id, now_ms);
@@ -539,32 +541,34 @@ impl Cluster {
                 response.metadata_index = index as u64;
                 self.answer(node, from, Message::Registered(Ok(response)));
             }
-            (deferred @ Turn::Register(..), _) => self.refuse(node, &deferred, ErrorCode::Busy),
-            (Turn::Heartbeat(from, request, arrived), Reply::Heard(judged)) => {
+            (deferred @ ControllerCall::Register(..), _) => {
+                self.refuse(node, &deferred, ErrorCode::Busy)
+            }
+            (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(judged)) => {
                 let answer = self.ask_policy(node, |policy, now| {
                     Ok(policy.answer_heartbeat(now, &request, judged, index as u64))
                 });
                 let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
                 self.answer(node, from, Message::Heard(answer));
             }
-            (Turn::Settings(from, mut request), _) => {
+            (ControllerCall::Settings(from, mut request), _) => {
                 request.settings = None;
                 self.on_heartbeat(node, from, request);
             }
-            (Turn::Alter(from, _), Reply::Altered(response)) => {
+            (ControllerCall::Alter(from, _), Reply::Altered(response)) => {
                 self.answer(node, from, Message::Altered(Ok(response)));
             }
-            (Turn::CommitTier(from, _), Reply::TierCommitted(is_accepted)) => {
+            (ControllerCall::CommitTier(from, _), Reply::TierCommitted(is_accepted)) => {
                 self.answer(
                     node,
                     from,
                     Message::TierCommitted(is_accepted.then_some(index)),
                 );
             }
-            (Turn::Death(from, _), Reply::DeathNoted(response)) => {
+            (ControllerCall::Death(from, _), Reply::DeathNoted(response)) => {
                 self.answer(node, from, Message::DeathNoted(Ok(response)));
             }
-            (Turn::Upkeep(_), Reply::Ticked(ticked)) => {
+            (ControllerCall::PeriodicWork(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
                     self.note(format_args!("upkeep by {node}: {event:?}"));
                     let is_replaced =
@@ -573,7 +577,7 @@ impl Cluster {
                 }
                 if let Some(term) = self.controller(node) {
                     match ticked.next {
-                        Some(rest) => term.turns.push_back(Turn::Upkeep(rest)),
+                        Some(rest) => term.turns.push_back(ControllerCall::PeriodicWork(rest)),
                         None => {
                             term.is_ticking = false;
                             term.idle_since_ms = Some(now_ms);
@@ -585,28 +589,30 @@ impl Cluster {
         }
     }
 
-    fn refuse(&mut self, node: usize, turn: &Turn, code: ErrorCode) {
+    fn refuse(&mut self, node: usize, turn: &ControllerCall, code: ErrorCode) {
         let (from, body) = match turn {
-            Turn::Register(from, _) => (from, Message::Registered(Err(code))),
-            Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
-            Turn::Heartbeat(from, ..) | Turn::Settings(from, _) => {
+            ControllerCall::Register(from, _) => (from, Message::Registered(Err(code))),
+            ControllerCall::Death(from, _) => (from, Message::DeathNoted(Err(code))),
+            ControllerCall::Heartbeat(from, ..) | ControllerCall::Settings(from, _) => {
                 (from, Message::Heard(Err(code)))
             }
-            Turn::CommitTier(from, _) => (from, Message::TierCommitted(None)),
-            Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
-            Turn::Upkeep(tick) => {
+            ControllerCall::CommitTier(from, _) => (from, Message::TierCommitted(None)),
+            ControllerCall::Alter(from, _) => (from, Message::Altered(Err(code))),
+            ControllerCall::PeriodicWork(tick) => {
                 let what = format!("{tick:?} is refused: {code:?}");
                 self.oracle.broken("upkeep", what);
                 return;
             }
-            Turn::Silence(..) | Turn::Compare(..) | Turn::Operator(_) => return,
+            ControllerCall::Silence(..)
+            | ControllerCall::Compare(..)
+            | ControllerCall::Operator(_) => return,
         };
         self.answer(node, *from, body);
     }
 
-    // ---- upkeep ----
+    // ---- periodic work ----
 
-    /// Begins a round of upkeep, unless the previous one is still running.
+    /// Begins a round of periodic work, unless the previous one is still running.
     pub(crate) fn keep_up(&mut self, node: usize) {
         let now_ms = self.local_ms(node);
         let is_in_touch = self.can_lead(node);
@@ -623,11 +629,11 @@ impl Cluster {
         } else if !term.is_ticking {
             term.is_ticking = true;
             let tick = Tick::begin(term.idle_since_ms, now_ms);
-            term.turns.push_back(Turn::Upkeep(tick));
+            term.turns.push_back(ControllerCall::PeriodicWork(tick));
         }
         self.take_turns(node);
         self.compare_logs(node);
-        self.plan_timer(node, self.plan.session_ms / 12, Timer::Upkeep);
+        self.plan_timer(node, self.plan.session_ms / 12, Timer::PeriodicWork);
     }
 }
 
@@ -648,7 +654,7 @@ pub(crate) fn durability(durability: Durability) -> ConfigEntry {
     }
 }
 
-/// One decision of the upkeep. At the end of a round new brokers get their plan, which takes no time here.
+/// One decision of the periodic work. At the end of a round new brokers get their plan, which takes no time here.
 fn tick_once(
     policy: &mut ActiveController,
     now: &Situation<'_>,

@@ -19,9 +19,9 @@ use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use highwater_protocol::internal_topics::partition_of_id;
 use highwater_protocol::messages::CoordinatorKind;
 use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::refusal::Refusal;
 use highwater_storage::Durability;
 use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -285,7 +285,7 @@ impl Cluster {
         });
         match shard {
             Ok(shard) => self.let_decide(node, &shard, request, sender),
-            Err(refusal) => self.answer(node, sender, M::response(Err(refusal.code))),
+            Err(error) => self.answer(node, sender, M::response(Err(error.code))),
         }
     }
 
@@ -302,7 +302,7 @@ impl Cluster {
                 let coordinators = M::of(self.nodes[node].running_mut());
                 coordinators.accepted.push(Asked { sender, outcome });
             }
-            Err(refusal) => self.answer(node, sender, M::response(Err(refusal.code))),
+            Err(error) => self.answer(node, sender, M::response(Err(error.code))),
         }
     }
 
@@ -312,7 +312,7 @@ impl Cluster {
         node: usize,
         shard: &Shard<M>,
         request: M::Request,
-    ) -> Result<Accepted<M>, Refusal> {
+    ) -> Result<Accepted<M>, ApiError> {
         check_lease(Ok(()), self.has_lease(node))?;
         self.touched.push((node, shard.partition().key()));
         self.coordinate::<M, _>(node, |_, _, at| shard.request(request, &at))
@@ -343,7 +343,7 @@ impl Cluster {
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Closed) => Err(not_coordinator()),
             };
-            let response = M::response(outcome.map_err(|refusal| refusal.code));
+            let response = M::response(outcome.map_err(|error| error.code));
             answers.push((accepted.sender, response));
             false
         });

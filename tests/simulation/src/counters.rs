@@ -8,7 +8,7 @@ use crate::coordinators::Hosted;
 use crate::message::{CLIENTS, Envelope, Message};
 
 /// A client gives up a request after this time, in ms. Nobody learns whether it was a change.
-const PATIENCE_MS: u64 = 300;
+const TIME_LIMIT_MS: u64 = 300;
 /// Number of counters.
 const COUNTERS: u64 = 3;
 
@@ -34,7 +34,7 @@ impl Cluster {
         let Client::Counter(CounterClient { call }) = &self.clients[number] else {
             return;
         };
-        let is_waiting = |call: &Call| self.now - call.since <= PATIENCE_MS;
+        let is_waiting = |call: &Call| self.now - call.since <= TIME_LIMIT_MS;
         if call.as_ref().is_some_and(is_waiting) {
             return;
         }

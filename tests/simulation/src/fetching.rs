@@ -10,7 +10,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Sent, Situation};
-use highwater_replica::following::{Lane, Source};
+use highwater_replica::following::{FetcherKind, Source};
 use highwater_replica::key::Key;
 use highwater_replica::partition::{Followed, Partition};
 
@@ -23,13 +23,13 @@ use crate::schedule::Timer;
 #[derive(Debug)]
 pub(crate) struct Link {
     source: Arc<Source>,
-    /// By [`Lane`].
+    /// By [`FetcherKind`].
     tasks: [Task; 2],
     /// The report in flight.
     reporting: Option<Reporting>,
 }
 
-/// The fetches of one lane.
+/// The fetches of one kind of fetcher.
 #[derive(Debug)]
 struct Task {
     fetcher: Fetcher,
@@ -41,7 +41,7 @@ struct Task {
     waiting: Option<Waiting>,
     /// Time of the next fetch.
     due: Option<u64>,
-    /// Change counter of the lane's partitions at the last check.
+    /// Change counter of the kind of fetcher's partitions at the last check.
     changes: Option<usize>,
     /// The partitions whose last answer was a refusal or a failure, and which may therefore pause.
     failed: BTreeSet<Key>,
@@ -75,8 +75,8 @@ pub(crate) struct Poll {
 
 impl Link {
     pub(crate) fn new(source: Arc<Source>) -> Self {
-        let tasks = Lane::ALL.map(|lane| Task {
-            fetcher: Fetcher::new(Arc::clone(&source), lane),
+        let tasks = FetcherKind::ALL.map(|fetcher_kind| Task {
+            fetcher: Fetcher::new(Arc::clone(&source), fetcher_kind),
             fetching: None,
             writing_back: Vec::new(),
             waiting: None,
@@ -91,14 +91,15 @@ impl Link {
         }
     }
 
-    /// Whether the set of partitions in a lane has changed since the last check. If so, gives up the lane's fetch, unless its
-    /// answer has been applied. With `is_patient`, the lane that has a session waits for the answer instead.
-    pub(crate) fn has_changed(&mut self, lane: Lane, is_patient: bool) -> bool {
-        let changes = Some(self.source.changes(lane));
-        let task = &mut self.tasks[lane as usize];
+    /// Whether the set of partitions in a kind of fetcher has changed since the last check. If so, gives up the kind of fetcher's
+    /// fetch, unless its answer has been applied. With `is_patient`, the kind of fetcher that has a session waits for the answer
+    /// instead.
+    pub(crate) fn has_changed(&mut self, fetcher_kind: FetcherKind, is_patient: bool) -> bool {
+        let changes = Some(self.source.changes(fetcher_kind));
+        let task = &mut self.tasks[fetcher_kind as usize];
         let has_changed = task.changes != changes;
         task.changes = changes;
-        if has_changed && !(is_patient && lane == Lane::InSync) {
+        if has_changed && !(is_patient && fetcher_kind == FetcherKind::InSync) {
             task.fetching = None;
             task.waiting
                 .take_if(|step| matches!(step, Waiting::ToApply(_)));
@@ -107,11 +108,11 @@ impl Link {
     }
 
     /// Takes the fetch in flight that has this number.
-    fn take_fetch(&mut self, call: u64) -> Option<(Lane, Sent)> {
-        Lane::ALL.into_iter().find_map(|lane| {
-            let fetching = &mut self.tasks[lane as usize].fetching;
+    fn take_fetch(&mut self, call: u64) -> Option<(FetcherKind, Sent)> {
+        FetcherKind::ALL.into_iter().find_map(|fetcher_kind| {
+            let fetching = &mut self.tasks[fetcher_kind as usize].fetching;
             let (_, sent) = fetching.take_if(|(one, _)| *one == call)?;
-            Some((lane, sent))
+            Some((fetcher_kind, sent))
         })
     }
 
@@ -130,14 +131,20 @@ impl Cluster {
         links.get_mut(&leader).expect("the leader was followed")
     }
 
-    fn task(&mut self, node: usize, leader: usize, lane: Lane) -> &mut Task {
-        &mut self.link(node, leader).tasks[lane as usize]
+    fn task(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) -> &mut Task {
+        &mut self.link(node, leader).tasks[fetcher_kind as usize]
     }
 
-    /// Schedules the next fetch of a lane, instead of one that was scheduled before.
-    pub(crate) fn plan_fetch(&mut self, node: usize, leader: usize, lane: Lane, after: u64) {
-        self.task(node, leader, lane).due = Some(self.now + after);
-        self.plan_timer(node, after, Timer::Fetch(leader, lane));
+    /// Schedules the next fetch of a kind of fetcher, instead of one that was scheduled before.
+    pub(crate) fn plan_fetch(
+        &mut self,
+        node: usize,
+        leader: usize,
+        fetcher_kind: FetcherKind,
+        after: u64,
+    ) {
+        self.task(node, leader, fetcher_kind).due = Some(self.now + after);
+        self.plan_timer(node, after, Timer::Fetch(leader, fetcher_kind));
     }
 
     fn situation(&mut self, node: usize) -> Option<Situation> {
@@ -158,13 +165,13 @@ impl Cluster {
         })
     }
 
-    /// Sends the next fetch of a lane, if it is due.
-    pub(crate) fn fetch(&mut self, node: usize, leader: usize, lane: Lane) {
+    /// Sends the next fetch of a kind of fetcher, if it is due.
+    pub(crate) fn fetch(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) {
         let Some(situation) = self.situation(node) else {
             return;
         };
         let now = self.now;
-        let task = self.task(node, leader, lane);
+        let task = self.task(node, leader, fetcher_kind);
         let is_busy = task.fetching.is_some() || task.waiting.is_some();
         if is_busy || task.due.is_none_or(|due| due > now) {
             return;
@@ -172,30 +179,32 @@ impl Cluster {
         task.due = None;
         let (request, sent) = match task.fetcher.next(&situation) {
             Next::Fetch(request, sent) => (*request, sent),
-            Next::Pause(millis) => return self.plan_fetch(node, leader, lane, millis.max(1)),
+            Next::Pause(millis) => {
+                return self.plan_fetch(node, leader, fetcher_kind, millis.max(1));
+            }
         };
         self.oracle.on_progress(node, &request);
-        match lane {
-            Lane::InSync => {
+        match fetcher_kind {
+            FetcherKind::InSync => {
                 let link = self.link(node, leader);
-                let followed = link.source.partitions_in(lane);
-                let in_lane = followed.iter().map(|(key, _)| *key).collect();
+                let followed = link.source.partitions_in(fetcher_kind);
+                let in_fetcher_kind = followed.iter().map(|(key, _)| *key).collect();
                 let followed = followed.into_iter().filter_map(|(key, one)| {
                     let (ask, durable_end) = one.partition.ask()?;
                     Some((key, ask, durable_end))
                 });
                 let followed: Vec<_> = followed.collect();
                 let has_reported = link.has_reported();
-                let failed = link.tasks[lane as usize].failed.clone();
+                let failed = link.tasks[fetcher_kind as usize].failed.clone();
                 self.oracle
                     .on_fetch(node, leader, &request, &followed, &failed, has_reported);
-                self.oracle.on_lane(node, leader, &in_lane);
+                self.oracle.on_fetcher_kind(node, leader, &in_fetcher_kind);
             }
-            Lane::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
+            FetcherKind::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
         }
         let within = self.plan.pace().fetch_ms;
         let call = self.ask(node, leader, Message::Fetch(request), within);
-        self.task(node, leader, lane).fetching = Some((call, sent));
+        self.task(node, leader, fetcher_kind).fetching = Some((call, sent));
     }
 
     /// Reports durable ends to a leader, in parallel to the fetch that waits for records.
@@ -231,11 +240,11 @@ impl Cluster {
         let link = self.link(node, leader);
         if link.reporting.as_ref().is_some_and(|one| one.call == call) {
             self.on_reported(node, leader, answer.as_ref());
-        } else if let Some((lane, sent)) = link.take_fetch(call) {
-            let fetcher = &mut link.tasks[lane as usize].fetcher;
+        } else if let Some((fetcher_kind, sent)) = link.take_fetch(call) {
+            let fetcher = &mut link.tasks[fetcher_kind as usize].fetcher;
             match answer.and_then(|answer| fetcher.on_answer(sent, answer)) {
-                Some(received) => self.take_in(node, leader, lane, received),
-                None => self.on_fetch_failure(node, leader, lane),
+                Some(received) => self.take_in(node, leader, fetcher_kind, received),
+                None => self.on_fetch_failure(node, leader, fetcher_kind),
             }
         }
     }
@@ -254,10 +263,13 @@ impl Cluster {
         self.report(node, leader);
     }
 
-    fn on_fetch_failure(&mut self, node: usize, leader: usize, lane: Lane) {
+    fn on_fetch_failure(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) {
         let random = self.dice.below(u64::MAX);
-        let wait = self.task(node, leader, lane).fetcher.on_failure(random);
-        self.plan_fetch(node, leader, lane, wait);
+        let wait = self
+            .task(node, leader, fetcher_kind)
+            .fetcher
+            .on_failure(random);
+        self.plan_fetch(node, leader, fetcher_kind, wait);
     }
 
     /// The response to a fetch has timed out.
@@ -268,14 +280,20 @@ impl Cluster {
             if link.reporting.as_ref().is_some_and(|one| one.call == call) {
                 return self.on_reported(node, leader, None);
             }
-            if let Some((lane, _)) = link.take_fetch(call) {
-                return self.on_fetch_failure(node, leader, lane);
+            if let Some((fetcher_kind, _)) = link.take_fetch(call) {
+                return self.on_fetch_failure(node, leader, fetcher_kind);
             }
         }
     }
 
-    fn take_in(&mut self, node: usize, leader: usize, lane: Lane, received: Vec<Received>) {
-        let task = self.task(node, leader, lane);
+    fn take_in(
+        &mut self,
+        node: usize,
+        leader: usize,
+        fetcher_kind: FetcherKind,
+        received: Vec<Received>,
+    ) {
+        let task = self.task(node, leader, fetcher_kind);
         if !task.writing_back.is_empty() {
             task.waiting = Some(Waiting::ToApply(received));
             return;
@@ -287,36 +305,49 @@ impl Cluster {
         let is_disk_quick = self.dice.one_in(2) && self.ailments.sync_ms(node) == 0;
         let applied = self.apply_answers(node, received, is_disk_quick);
         if is_disk_quick {
-            self.write_back(node, leader, lane);
+            self.write_back(node, leader, fetcher_kind);
         }
         self.use_disk(node);
-        self.finish_round(node, leader, lane, applied);
+        self.finish_round(node, leader, fetcher_kind, applied);
     }
 
-    /// Completes the write-back of a lane. What has waited for it goes on in a step of its own, after the oracle has seen the
-    /// durable ends.
-    pub(crate) fn write_back(&mut self, node: usize, leader: usize, lane: Lane) {
-        let task = self.task(node, leader, lane);
+    /// Completes the write-back of a kind of fetcher. What has waited for it goes on in a step of its own, after the oracle has
+    /// seen the durable ends.
+    pub(crate) fn write_back(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) {
+        let task = self.task(node, leader, fetcher_kind);
         for replica in std::mem::take(&mut task.writing_back) {
             replica.log().write_back_now();
         }
         if task.waiting.is_some() {
-            self.plan_timer(node, 0, Timer::WrittenBack(leader, lane));
+            self.plan_timer(node, 0, Timer::WrittenBack(leader, fetcher_kind));
         }
     }
 
-    pub(crate) fn on_written_back(&mut self, node: usize, leader: usize, lane: Lane) {
-        let waiting = self.task(node, leader, lane).waiting.take();
+    pub(crate) fn on_written_back(
+        &mut self,
+        node: usize,
+        leader: usize,
+        fetcher_kind: FetcherKind,
+    ) {
+        let waiting = self.task(node, leader, fetcher_kind).waiting.take();
         match waiting {
-            Some(Waiting::ToApply(received)) => self.take_in(node, leader, lane, received),
-            Some(Waiting::ToFinish(applied)) => self.finish_round(node, leader, lane, applied),
+            Some(Waiting::ToApply(received)) => self.take_in(node, leader, fetcher_kind, received),
+            Some(Waiting::ToFinish(applied)) => {
+                self.finish_round(node, leader, fetcher_kind, applied)
+            }
             None => {}
         }
     }
 
-    fn finish_round(&mut self, node: usize, leader: usize, lane: Lane, applied: Vec<Applied>) {
+    fn finish_round(
+        &mut self,
+        node: usize,
+        leader: usize,
+        fetcher_kind: FetcherKind,
+        applied: Vec<Applied>,
+    ) {
         let (now, random) = (self.moment(node), self.dice.below(u64::MAX));
-        let task = self.task(node, leader, lane);
+        let task = self.task(node, leader, fetcher_kind);
         if !task.writing_back.is_empty() && applied.iter().any(|one| one.is_caught_up) {
             task.waiting = Some(Waiting::ToFinish(applied));
             return;
@@ -334,8 +365,8 @@ impl Cluster {
         } else {
             3 + self.dice.below(10)
         };
-        self.plan_fetch(node, leader, lane, again);
-        // A replica may have moved to the other lane.
+        self.plan_fetch(node, leader, fetcher_kind, again);
+        // A replica may have moved to the other kind of fetcher.
         self.note_sources(node);
     }
 
@@ -421,7 +452,7 @@ impl Cluster {
                 self.touch_all(node);
                 self.finish_or_wait(node, poll);
             }
-            Err(refusal) => self.answer(node, from, Message::Fetched(Err(refusal.code))),
+            Err(error) => self.answer(node, from, Message::Fetched(Err(error.code))),
         }
     }
 

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use highwater_cluster::replication::leader::AckWhen;
 use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordinator::shard::host::{Outcome, Shard};
-use highwater_coordinator::transactions::markers::write::{self, MarkerWrite, Place};
+use highwater_coordinator::transactions::markers::write::{self, MarkerWrite, ResultIndex};
 use highwater_coordinator::transactions::markers::{Delivered, Delivery, MarkerSender};
 use highwater_coordinator::transactions::{Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::{Acknowledgement, Partition};
-use highwater_replica::refusal::Refusal;
 use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -30,7 +30,7 @@ const COMMIT_MS: u64 = 100;
 
 /// The markers that a coordinator has to write.
 #[derive(Debug)]
-pub(crate) struct Errand {
+pub(crate) struct PendingRpc {
     shard: Arc<Shard<Transactions>>,
     sender: MarkerSender,
     poll: Option<Receiver<Outcome<Transactions>>>,
@@ -42,13 +42,13 @@ pub(crate) struct Errand {
 pub(crate) struct Marking {
     from: Sender,
     response: WriteMarkersResponse,
-    batches: Vec<(Place, Arc<Partition>, LeaderEpoch, AckWhen)>,
-    offsets: Vec<(Place, Receiver<Outcome<Groups>>)>,
+    batches: Vec<(ResultIndex, Arc<Partition>, LeaderEpoch, AckWhen)>,
+    offsets: Vec<(ResultIndex, Receiver<Outcome<Groups>>)>,
     until: u64,
 }
 
-fn refusal(code: ErrorCode) -> Refusal {
-    Refusal {
+fn refusal(code: ErrorCode) -> ApiError {
+    ApiError {
         code,
         message: String::new(),
     }
@@ -64,50 +64,52 @@ impl Cluster {
         }
         let process = self.nodes[node].running_mut();
         let shards = process.transactions.shards.all();
-        process.errands.retain(|_, errand| !errand.shard.is_over());
+        process
+            .pending_rpcs
+            .retain(|_, pending_rpc| !pending_rpc.shard.is_over());
         for shard in shards {
             let process = self.nodes[node].running_mut();
-            let mut errand = match process.errands.remove(&shard.index()) {
-                Some(errand) if Arc::ptr_eq(&errand.shard, &shard) => errand,
-                _ => Errand {
+            let mut pending_rpc = match process.pending_rpcs.remove(&shard.index()) {
+                Some(pending_rpc) if Arc::ptr_eq(&pending_rpc.shard, &shard) => pending_rpc,
+                _ => PendingRpc {
                     shard: Arc::clone(&shard),
                     sender: MarkerSender::new(shard.partition().key().1),
                     poll: None,
                     in_flight: BTreeMap::new(),
                 },
             };
-            self.run_errand(node, &mut errand);
-            let errands = &mut self.nodes[node].running_mut().errands;
-            errands.insert(shard.index(), errand);
+            self.run_pending_rpc(node, &mut pending_rpc);
+            let pending_rpcs = &mut self.nodes[node].running_mut().pending_rpcs;
+            pending_rpcs.insert(shard.index(), pending_rpc);
         }
     }
 
-    fn run_errand(&mut self, node: usize, errand: &mut Errand) {
+    fn run_pending_rpc(&mut self, node: usize, pending_rpc: &mut PendingRpc) {
         let now = self.moment(node);
-        if let Some(poll) = &mut errand.poll {
+        if let Some(poll) = &mut pending_rpc.poll {
             let markers = match poll.try_recv() {
                 Err(TryRecvError::Empty) => None,
                 Ok(Ok(Reply::Markers(markers))) if self.has_lease(node) => Some(Some(markers)),
                 _ => Some(None),
             };
             if let Some(markers) = markers {
-                errand.poll = None;
-                errand.sender.on_markers(markers, now);
+                pending_rpc.poll = None;
+                pending_rpc.sender.on_markers(markers, now);
             }
         }
-        while let Some(request) = errand.sender.next_request(now) {
+        while let Some(request) = pending_rpc.sender.next_request(now) {
             let is_poll = matches!(request, Request::Markers { .. });
-            match self.ask_shard(node, &errand.shard, request.clone()) {
-                Ok(accepted) if is_poll => errand.poll = Some(accepted.outcome),
+            match self.ask_shard(node, &pending_rpc.shard, request.clone()) {
+                Ok(accepted) if is_poll => pending_rpc.poll = Some(accepted.outcome),
                 Ok(_) => {}
-                Err(_) => errand.sender.on_refused(request, now),
+                Err(_) => pending_rpc.sender.on_refused(request, now),
             }
         }
         let image = Arc::clone(&self.nodes[node].running().image);
-        for delivery in errand.sender.due(&image, now) {
+        for delivery in pending_rpc.sender.due(&image, now) {
             let body = Message::WriteMarkers(delivery.request.clone());
             let call = self.ask(node, number_of(delivery.to), body, ANSWER_MS);
-            errand.in_flight.insert(call, delivery);
+            pending_rpc.in_flight.insert(call, delivery);
         }
     }
 
@@ -120,10 +122,10 @@ impl Cluster {
     ) -> bool {
         let now = self.moment(node);
         let process = self.nodes[node].running_mut();
-        for errand in process.errands.values_mut() {
-            if let Some(delivery) = errand.in_flight.remove(&call) {
+        for pending_rpc in process.pending_rpcs.values_mut() {
+            if let Some(delivery) = pending_rpc.in_flight.remove(&call) {
                 let delivered = response.map_or(Delivered::Unknown, Delivered::Answered);
-                errand.sender.on_answer(&delivery, &delivered, now);
+                pending_rpc.sender.on_answer(&delivery, &delivered, now);
                 return true;
             }
         }

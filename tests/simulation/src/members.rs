@@ -24,7 +24,7 @@ const GROUPS: usize = 2;
 /// Session and rebalance timeout, in ms: the shortest ones that a coordinator accepts.
 const TIMEOUT_MS: u64 = 1000;
 /// A member gives up a request after this time, in ms.
-const PATIENCE_MS: u64 = 400;
+const TIME_LIMIT_MS: u64 = 400;
 
 /// A member of a group, as a client library implements it.
 #[derive(Debug, Default)]
@@ -123,7 +123,7 @@ impl Member {
             .is_some_and(|reported| *reported != owned);
         let is_waiting = self
             .heartbeat
-            .is_some_and(|(_, since)| now - since <= PATIENCE_MS);
+            .is_some_and(|(_, since)| now - since <= TIME_LIMIT_MS);
         if is_waiting && !has_news {
             return None;
         }
@@ -253,7 +253,7 @@ impl Cluster {
         let now = self.now;
         let drawn = self.dice.below(1000) as usize;
         let member = self.clients[number].member();
-        let is_waiting = |call: &Call| now - call.since <= PATIENCE_MS;
+        let is_waiting = |call: &Call| now - call.since <= TIME_LIMIT_MS;
         if member.other.as_ref().is_some_and(is_waiting) {
             return;
         }
@@ -321,13 +321,13 @@ impl Cluster {
                     member.on_heartbeat(response, sent);
                     (member.epoch < before).then(|| format!("{before} becomes {response:?}"))
                 }
-                Ok(GroupReply::Refused(refusal)) => match refusal.code {
+                Ok(GroupReply::Refused(error)) => match error.code {
                     ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch => {
                         member.drop_all();
                         None
                     }
                     ErrorCode::CoordinatorUnavailable | ErrorCode::RequestTimedOut => None,
-                    _ => Some(format!("{refusal:?}")),
+                    _ => Some(format!("{error:?}")),
                 },
                 Ok(other) => Some(format!("{other:?}")),
                 // It goes to the coordinator again.

@@ -38,7 +38,7 @@ use crate::clock::Clock;
 use crate::comparisons::Answered;
 use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
-use crate::markers::{Errand, Marking};
+use crate::markers::{Marking, PendingRpc};
 use crate::message::Sender;
 use crate::probes::Health;
 use crate::queues::Queueing;
@@ -124,7 +124,7 @@ pub(crate) struct Renewal {
 
 /// A request that waits for the controller.
 #[derive(Debug, Clone)]
-pub(crate) enum Turn {
+pub(crate) enum ControllerCall {
     Register(Sender, RegisterBrokerRequest),
     Death(Sender, ReportDeathRequest),
     /// With the time of its arrival.
@@ -137,7 +137,7 @@ pub(crate) enum Turn {
     Silence(Vec<Inquired>),
     /// The answers to questions about logs, and the questions that are still open.
     Compare(Vec<Answered>, Vec<LogQuestion>),
-    Upkeep(Tick),
+    PeriodicWork(Tick),
     Operator(Operation),
 }
 
@@ -173,14 +173,14 @@ pub(crate) enum Operation {
 #[derive(Debug)]
 pub(crate) struct ControllerTerm {
     pub(crate) leadership: Leadership,
-    pub(crate) turns: VecDeque<Turn>,
+    pub(crate) turns: VecDeque<ControllerCall>,
     /// The request whose decision is being made durable.
-    pub(crate) busy: Option<(u64, Turn, Reply)>,
+    pub(crate) busy: Option<(u64, ControllerCall, Reply)>,
     /// This controller was replaced without knowing it: the index of the image from which it still answers.
     pub(crate) ended_at: Option<usize>,
     /// The last answer of each broker about its logs.
     pub(crate) answers: BTreeMap<NodeId, Answered>,
-    /// A round of upkeep is running.
+    /// A round of periodic work is running.
     pub(crate) is_ticking: bool,
     /// When the last round ended.
     pub(crate) idle_since_ms: Option<u64>,
@@ -249,7 +249,7 @@ pub(crate) struct Process {
     pub(crate) groups: Coordinators<Groups>,
     /// The coordinators of transactions, and the markers that each has to write.
     pub(crate) transactions: Coordinators<Transactions>,
-    pub(crate) errands: BTreeMap<PartitionId, Errand>,
+    pub(crate) pending_rpcs: BTreeMap<PartitionId, PendingRpc>,
     /// The newest request for markers of each coordinator.
     pub(crate) arrivals: Arc<Arrivals>,
     /// Requests for markers that are not committed yet.
@@ -364,7 +364,7 @@ impl Process {
                 epoch_max: EPOCH_MAX,
                 ..TransactionSettings::default()
             }),
-            errands: BTreeMap::new(),
+            pending_rpcs: BTreeMap::new(),
             arrivals: Arc::default(),
             marking: Vec::new(),
             unverified: BTreeMap::new(),

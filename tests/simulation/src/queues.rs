@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_coordinator::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordinator::queues::host::{
-    DeadLetters, Errand, LedQueue, LedQueues, Poll, Served, Settling, Step, Worker,
+    DeadLetters, LedQueue, LedQueues, PendingRpc, Poll, Served, Settling, Step, Worker,
 };
 use highwater_coordinator::queues::{QueueReply, QueueRequest, Time};
 use highwater_protocol::codec::Reserved;
@@ -15,9 +15,9 @@ use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicName};
 use highwater_protocol::messages::{
     Acks, LeaseRequest, QueueWriteResult, SettlePartition, StoreQueueResponse, Verdict,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::Cluster;
@@ -29,10 +29,10 @@ pub(crate) const QUEUE: &str = "jobs";
 /// Time between two ticks, in ms.
 const TICK_MS: u64 = 20;
 /// Time limit for the response of another broker, in ms.
-const ERRAND_MS: u64 = 80;
+const PENDING_RPC_MS: u64 = 80;
 /// Most bytes of a batch of dead letters. Every record fits.
 const LETTERS_BYTES: usize = 3000;
-/// Polls and errands that wake each other so often at one instant never stop.
+/// Polls and pending RPCs that wake each other so often at one instant never stop.
 const ROUNDS_MAX: usize = 200;
 
 /// What a worker sends to a leader.
@@ -54,7 +54,7 @@ pub(crate) struct Queueing {
     polls: Vec<(Sender, Poll, u64)>,
     /// Waiting verdicts, with the leader epoch at their arrival.
     verdicts: Vec<(Sender, SettlePartition, LeaderEpoch, Settling)>,
-    errands: BTreeMap<u64, Call>,
+    pending_rpcs: BTreeMap<u64, Call>,
     /// The results of the write in flight, so far.
     stored: Option<StoreQueueResponse>,
     /// The last request for the holds.
@@ -79,20 +79,20 @@ pub(crate) fn to_coordinator(request: QueueRequest) -> Message {
 }
 
 /// The coordinator's reply in a response, if one has come.
-pub(crate) fn reply_in(response: Option<Message>) -> Result<QueueReply, Refusal> {
+pub(crate) fn reply_in(response: Option<Message>) -> Result<QueueReply, ApiError> {
     let Some(Message::Grouped(outcome)) = response else {
         return Err(refusal(ErrorCode::CoordinatorUnavailable));
     };
     match *outcome.map_err(refusal)? {
         GroupReply::Queue(reply) => Ok(*reply),
-        GroupReply::Refused(refusal) => Err(refusal.into()),
+        GroupReply::Refused(error) => Err(error.into()),
         other => unreachable!("{other:?} is not about queues"),
     }
 }
 
-fn refusal(code: ErrorCode) -> Refusal {
+fn refusal(code: ErrorCode) -> ApiError {
     let message = String::new();
-    Refusal { code, message }
+    ApiError { code, message }
 }
 
 impl Cluster {
@@ -140,7 +140,7 @@ impl Cluster {
                         let waiting = (sender, asked, epoch, settling);
                         self.queueing(node).verdicts.push(waiting);
                     }
-                    Err(refusal) => self.answer(node, sender, Message::Settled(Err(refusal.code))),
+                    Err(error) => self.answer(node, sender, Message::Settled(Err(error.code))),
                 }
             }
             Work::Leave(verdict) => queue.leave(&worker.member_id, verdict, now),
@@ -176,7 +176,7 @@ impl Cluster {
     pub(crate) fn tick_queue(&mut self, node: usize) {
         self.drive_queue(node, true);
         let this = self.queueing(node);
-        let is_idle = this.errands.is_empty() && this.verdicts.is_empty();
+        let is_idle = this.pending_rpcs.is_empty() && this.verdicts.is_empty();
         let retired = this
             .queue
             .take_if(|queue| is_idle && this.queues.retire(queue));
@@ -192,8 +192,8 @@ impl Cluster {
         };
         for _ in 0..ROUNDS_MAX {
             let (now, time) = (self.now, self.queue_time(node));
-            for errand in queue.due(std::mem::take(&mut is_tick), time) {
-                self.begin_errand(node, &queue, errand);
+            for pending_rpc in queue.due(std::mem::take(&mut is_tick), time) {
+                self.begin_pending_rpc(node, &queue, pending_rpc);
             }
             let polls = &mut self.queueing(node).polls;
             let woken = polls
@@ -277,7 +277,7 @@ impl Cluster {
                         .on_settled((self.now, epoch), &asked, &settled.lost);
                     Ok((settled.lost, settled.lease_ms))
                 }
-                Ok(Err(refusal)) => Err(refusal.code),
+                Ok(Err(error)) => Err(error.code),
                 Err(TryRecvError::Closed) => Err(ErrorCode::RequestTimedOut),
                 Err(TryRecvError::Empty) => {
                     self.queueing(node)
@@ -291,14 +291,14 @@ impl Cluster {
         }
     }
 
-    fn begin_errand(&mut self, node: usize, queue: &LedQueue, errand: Errand) {
+    fn begin_pending_rpc(&mut self, node: usize, queue: &LedQueue, pending_rpc: PendingRpc) {
         let coordinator = self.coordinator_of::<Groups>(QUEUE);
-        match errand {
-            Errand::Load(served, request) => {
+        match pending_rpc {
+            PendingRpc::Load(served, request) => {
                 let request = to_coordinator(QueueRequest::Load(request));
-                self.send_errand(node, coordinator, request, Call::Load(served));
+                self.send_pending_rpc(node, coordinator, request, Call::Load(served));
             }
-            Errand::Store(request) => {
+            PendingRpc::Store(request) => {
                 let unknown = QueueWriteResult {
                     error: ErrorCode::RequestTimedOut,
                     message: None,
@@ -311,19 +311,26 @@ impl Cluster {
                 });
                 for (index, write) in request.partitions.into_iter().enumerate() {
                     let request = to_coordinator(QueueRequest::Store(QUEUE.to_owned(), write));
-                    self.send_errand(node, coordinator, request, Call::Store(index));
+                    self.send_pending_rpc(node, coordinator, request, Call::Store(index));
                 }
             }
-            Errand::DeadLetters(served, topic) => match self.dead_letters(node, &served, &topic) {
-                Ok((key, letters)) if !letters.records.is_empty() => {
-                    let request = Message::Produce(key, Acks::All, letters.records.clone());
-                    self.send_errand(node, Some(key), request, Call::DeadLetters(served, letters));
+            PendingRpc::DeadLetters(served, topic) => {
+                match self.dead_letters(node, &served, &topic) {
+                    Ok((key, letters)) if !letters.records.is_empty() => {
+                        let request = Message::Produce(key, Acks::All, letters.records.clone());
+                        self.send_pending_rpc(
+                            node,
+                            Some(key),
+                            request,
+                            Call::DeadLetters(served, letters),
+                        );
+                    }
+                    other => {
+                        let result = other.map(|(_, letters)| letters);
+                        queue.on_dead_letters(&served, result, self.moment(node));
+                    }
                 }
-                other => {
-                    let result = other.map(|(_, letters)| letters);
-                    queue.on_dead_letters(&served, result, self.moment(node));
-                }
-            },
+            }
         }
     }
 
@@ -332,7 +339,7 @@ impl Cluster {
         node: usize,
         served: &Served,
         topic: &TopicName,
-    ) -> Result<(Key, DeadLetters), Refusal> {
+    ) -> Result<(Key, DeadLetters), ApiError> {
         let topic = self.nodes[node].running().image.topic(topic.as_str());
         let topic = topic.ok_or_else(|| refusal(ErrorCode::UnknownTopicOrPartition))?;
         let index = served.dead_letter_partition(topic.partitions.len() as u32);
@@ -346,28 +353,35 @@ impl Cluster {
     }
 
     /// Sends a request to the leader of a partition. Without one, it times out.
-    fn send_errand(&mut self, node: usize, to: Option<Key>, request: Message, errand: Call) {
+    fn send_pending_rpc(
+        &mut self,
+        node: usize,
+        to: Option<Key>,
+        request: Message,
+        pending_rpc: Call,
+    ) {
         let call = self.next_call();
         let image = &self.nodes[node].running().image;
         if let Some(leader) = to.and_then(|key| Self::leader_in(image, key)) {
             self.ask_again(node, leader, call, request);
         }
-        self.queueing(node).errands.insert(call, errand);
-        self.plan_timer(node, ERRAND_MS, Timer::QueueErrand(call));
+        self.queueing(node).pending_rpcs.insert(call, pending_rpc);
+        self.plan_timer(node, PENDING_RPC_MS, Timer::QueuePendingRpc(call));
     }
 
     /// A call has ended, unless it had before.
-    pub(crate) fn end_errand(&mut self, node: usize, call: u64, response: Option<Message>) {
+    pub(crate) fn end_pending_rpc(&mut self, node: usize, call: u64, response: Option<Message>) {
         let holds_call = &mut self.queueing(node).holds_call;
         if holds_call.take_if(|asked| *asked == call).is_some() {
             return self.on_holds(node, response);
         }
         let time = self.queue_time(node);
         let this = &mut self.nodes[node].running_mut().queueing;
-        let Some((errand, queue)) = this.errands.remove(&call).zip(this.queue.clone()) else {
+        let Some((pending_rpc, queue)) = this.pending_rpcs.remove(&call).zip(this.queue.clone())
+        else {
             return;
         };
-        match errand {
+        match pending_rpc {
             Call::Load(served) => {
                 let loaded = reply_in(response).map(|reply| match reply {
                     QueueReply::Load(loaded) => loaded,
@@ -395,10 +409,10 @@ impl Cluster {
                         stored.definition = Some(definition);
                     }
                     Ok(other) => unreachable!("{other:?} is no write"),
-                    Err(refusal) => result.error = refusal.code,
+                    Err(error) => result.error = error.code,
                 }
                 if !this
-                    .errands
+                    .pending_rpcs
                     .values()
                     .any(|one| matches!(one, Call::Store(_)))
                 {

@@ -16,7 +16,7 @@ use highwater_protocol::messages::{FetchPartitionResult, Isolation};
 use highwater_protocol::record_batch::{BatchHeader, Batches};
 use highwater_replica::key::Key;
 
-use crate::client::{Client, PATIENCE_MS, client_partitions};
+use crate::client::{Client, TIME_LIMIT_MS, client_partitions};
 use crate::cluster::{Cluster, partition_in};
 use crate::message::{CLIENTS, Envelope, Message, Name, Sender};
 use crate::node::{node_id, number_of};
@@ -113,7 +113,7 @@ impl Cluster {
         let now = self.now;
         let reader = self.rack_reader(number);
         if let Some((_, sent)) = reader.call {
-            if now - sent <= PATIENCE_MS {
+            if now - sent <= TIME_LIMIT_MS {
                 return;
             }
             reader.follower = None;

@@ -10,7 +10,7 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_config::BrokerConfig;
 use highwater_replica::agreed_settings::AgreedSettings;
 use highwater_replica::fetch::{ConsumerNeeds, FetchSessions, Fetches, TierReads};
-use highwater_replica::following::{Following, Lane};
+use highwater_replica::following::{FetcherKind, Following};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
 use highwater_replica::partition::Partition;
@@ -240,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Fetches from a leader at once in each lane whose partitions have changed.
+    /// Fetches from a leader at once in each kind of fetcher whose partitions have changed.
     pub(crate) fn note_sources(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
         let mut changed = Vec::new();
@@ -248,14 +248,14 @@ impl Cluster {
             let leader = number_of(source.leader());
             let link = process.links.entry(leader);
             let link = link.or_insert_with(|| Link::new(source));
-            for lane in Lane::ALL {
-                if link.has_changed(lane, self.dice.one_in(2)) {
-                    changed.push((leader, lane));
+            for fetcher_kind in FetcherKind::ALL {
+                if link.has_changed(fetcher_kind, self.dice.one_in(2)) {
+                    changed.push((leader, fetcher_kind));
                 }
             }
         }
-        for (leader, lane) in changed {
-            self.plan_fetch(node, leader, lane, 1);
+        for (leader, fetcher_kind) in changed {
+            self.plan_fetch(node, leader, fetcher_kind, 1);
         }
     }
 

@@ -4,7 +4,7 @@
 use highwater_cluster::replication::leader::AlterOutcome;
 use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use highwater_replica::by_topic;
-use highwater_replica::following::Lane;
+use highwater_replica::following::FetcherKind;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Name};
@@ -159,8 +159,8 @@ impl Cluster {
         let leaders: Vec<usize> = process.links.keys().copied().collect();
         self.touch_all(node);
         for leader in leaders {
-            for lane in Lane::ALL {
-                self.write_back(node, leader, lane);
+            for fetcher_kind in FetcherKind::ALL {
+                self.write_back(node, leader, fetcher_kind);
             }
             self.report(node, leader);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::CoordinatorKind;
-use highwater_replica::following::Lane;
+use highwater_replica::following::FetcherKind;
 
 use crate::message::Envelope;
 
@@ -68,10 +68,10 @@ pub(crate) enum Timer {
     Metadata,
     /// The broker takes its roles in the newest metadata.
     Roles,
-    /// Time for this lane to fetch from this leader.
-    Fetch(usize, Lane),
-    /// The disk has the backlog that this lane has fetched from this leader.
-    WrittenBack(usize, Lane),
+    /// Time for this kind of fetcher to fetch from this leader.
+    Fetch(usize, FetcherKind),
+    /// The disk has the backlog that this kind of fetcher has fetched from this leader.
+    WrittenBack(usize, FetcherKind),
     /// A waiting fetch checks again for records.
     Poll(u64),
     /// The response to a call has timed out.
@@ -81,7 +81,7 @@ pub(crate) enum Timer {
     Register,
     ReportDeath,
     /// The controller's own work.
-    Upkeep,
+    PeriodicWork,
     /// A clean shutdown has timed out.
     StopAnyway,
     /// The cleaner takes its next step.
@@ -92,14 +92,14 @@ pub(crate) enum Timer {
     Load(CoordinatorKind, PartitionId),
     /// The coordinator of a transaction is asked again to add a partition.
     Verify(u64),
-    /// Keepers do what is due.
+    /// Tier tasks do what is due.
     Tier,
     /// A step of tiered storage waits no longer for this call.
     TierWait(u64),
     /// The queue does what is due.
     Queue,
     /// The queue waits no longer for this call.
-    QueueErrand(u64),
+    QueuePendingRpc(u64),
 }
 
 /// A kind of fault.

@@ -162,7 +162,7 @@ impl Cluster {
                 Ok((Bytes::copy_from_slice(&result.records), result.log_start))
             }
             Ok(result) => Err(result.map_or(ErrorCode::Internal, |result| result.error)),
-            Err(refusal) => Err(refusal.code),
+            Err(error) => Err(error.code),
         };
         // Check the lease after the read and before the answer.
         let answer = if self.has_lease(node) {

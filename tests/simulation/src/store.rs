@@ -16,7 +16,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::TierCommit;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_tier::{Host, StoreError};
 use tokio::sync::oneshot;
 
@@ -235,9 +235,9 @@ impl Host for SimHost {
         self.ask(Request::Delete(name.to_owned())).await.map(drop)
     }
 
-    async fn commit(&self, commit: TierCommit, _is_urgent: bool) -> Result<(), Refusal> {
+    async fn commit(&self, commit: TierCommit, _is_urgent: bool) -> Result<(), ApiError> {
         let answer = self.wait(Wait::Commit(commit)).await;
-        answer.map(drop).ok_or_else(|| Refusal {
+        answer.map(drop).ok_or_else(|| ApiError {
             code: ErrorCode::NotController,
             message: "refused or timed out".to_owned(),
         })

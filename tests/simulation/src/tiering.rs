@@ -1,4 +1,4 @@
-//! Tiered storage on a broker: the keepers and the cache of `highwater-tier`, in place of the tasks of
+//! Tiered storage on a broker: the tier tasks and the cache of `highwater-tier`, in place of the tasks of
 //! `broker/src/tasks/tier.rs`. Their futures are polled whenever a wait of the process has ended.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
-use highwater_tier::{Cache, CacheLimits, Conditions, Host, Keeper, Manifests, purge};
+use highwater_tier::{Cache, CacheLimits, Conditions, Host, Manifests, TierTask, purge};
 use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, partition_in, partitions, topic_name};
@@ -85,7 +85,7 @@ impl fmt::Debug for Task {
 pub(crate) struct Tiering {
     plan: TierPlan,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) keepers: BTreeMap<Key, Arc<Keeper>>,
+    pub(crate) tier_tasks: BTreeMap<Key, Arc<TierTask>>,
     tasks: BTreeMap<Job, Task>,
     loads: u64,
     waits: Waits,
@@ -111,7 +111,7 @@ impl Tiering {
                 manifests: Manifests::default(),
                 cache,
             }),
-            keepers: BTreeMap::new(),
+            tier_tasks: BTreeMap::new(),
             tasks: BTreeMap::new(),
             loads: 0,
             waits,
@@ -131,21 +131,22 @@ impl Tiering {
     fn keep(&mut self, partition: Arc<Partition>, conditions: Conditions) {
         let key = partition.key();
         let known = self
-            .keepers
+            .tier_tasks
             .remove(&key)
-            .filter(|keeper| Arc::ptr_eq(keeper.partition(), &partition));
-        let keeper = known.unwrap_or_else(|| Arc::new(Keeper::new(partition, self.plan.limits)));
-        self.keepers.insert(key, Arc::clone(&keeper));
-        if keeper.is_due(&self.shared.host, conditions) {
-            let keeper = Arc::clone(&keeper);
+            .filter(|tier_task| Arc::ptr_eq(tier_task.partition(), &partition));
+        let tier_task =
+            known.unwrap_or_else(|| Arc::new(TierTask::new(partition, self.plan.limits)));
+        self.tier_tasks.insert(key, Arc::clone(&tier_task));
+        if tier_task.is_due(&self.shared.host, conditions) {
+            let tier_task = Arc::clone(&tier_task);
             self.spawn(Job::Visit(key), async move |shared| {
-                keeper
+                tier_task
                     .visit(&shared.host, &shared.manifests, conditions)
                     .await;
             });
         }
         self.spawn(Job::Tidy(key), async move |shared| {
-            keeper
+            tier_task
                 .tidy(&shared.host, &shared.manifests, conditions)
                 .await;
         });
@@ -169,14 +170,14 @@ impl Tiering {
             }
             for load in loads {
                 self.loads += 1;
-                let keeper = self.keepers.get(&load.key()).cloned();
+                let tier_task = self.tier_tasks.get(&load.key()).cloned();
                 self.spawn(Job::Load(self.loads), async move |shared| {
                     let loaded = shared
                         .cache
                         .load(&shared.host, &shared.manifests, load)
                         .await;
-                    if let Some((keeper, error)) = keeper.zip(loaded.err()) {
-                        keeper.on_damage(&error);
+                    if let Some((tier_task, error)) = tier_task.zip(loaded.err()) {
+                        tier_task.on_damage(&error);
                     }
                 });
             }
@@ -216,8 +217,8 @@ impl Cluster {
         }
         let tiering = self.tiering(node);
         tiering
-            .keepers
-            .retain(|_, keeper| !keeper.partition().is_retired());
+            .tier_tasks
+            .retain(|_, tier_task| !tier_task.partition().is_retired());
         for partition in online {
             if partition.config().tiered != Tiered::Off || partition.tier().is_some() {
                 let is_moving =
@@ -253,9 +254,9 @@ impl Cluster {
             tiering.end_call(call, Some(Answer::Done));
         }
         let logs = tiering
-            .keepers
+            .tier_tasks
             .values()
-            .map(|keeper| Arc::clone(keeper.partition()));
+            .map(|tier_task| Arc::clone(tier_task.partition()));
         let before: Vec<_> = logs
             .map(|one| (one.log().log_start(), one.is_offline(), one))
             .collect();
@@ -272,7 +273,7 @@ impl Cluster {
         while let Ok((wait, waiter)) = self.tiering(node).waits.try_recv() {
             let call = self.next_call();
             self.tiering(node).calls.insert(call, waiter);
-            let patience = match wait {
+            let time_limit = match wait {
                 Wait::Store(mut request) => {
                     if let Request::Put(name, bytes) = &mut request {
                         self.oracle.on_object_written(name, bytes);
@@ -288,7 +289,7 @@ impl Cluster {
                 Wait::Thread if self.is_faulty && self.dice.one_in(20) => self.dice.below(200),
                 Wait::Thread => self.dice.below(2),
             };
-            self.plan_timer(node, patience, Timer::TierWait(call));
+            self.plan_timer(node, time_limit, Timer::TierWait(call));
         }
     }
 

@@ -32,7 +32,7 @@ const IDS: usize = 3;
 /// After this time the coordinator aborts a transaction, in ms.
 const TIMEOUT_MS: u32 = 700;
 /// A producer repeats a request without a response after this time, in ms.
-const PATIENCE_MS: u64 = 400;
+const TIME_LIMIT_MS: u64 = 400;
 /// A producer aborts a transaction that it could not complete in this time, in ms.
 const EFFORT_MS: u64 = 2500;
 
@@ -215,7 +215,7 @@ impl Cluster {
         }
         let is_waiting = this
             .call
-            .is_some_and(|(_, since)| now - since <= PATIENCE_MS);
+            .is_some_and(|(_, since)| now - since <= TIME_LIMIT_MS);
         if now >= this.rests_until && !is_waiting {
             self.transact(number);
         }
@@ -481,7 +481,7 @@ impl Cluster {
                 self.oracle.on_offsets(&id, &known, &offsets.collect());
                 return false;
             }
-            (_, Ok(GroupReply::Refused(refusal))) => refusal.code,
+            (_, Ok(GroupReply::Refused(error))) => error.code,
             (_, Ok(_)) => ErrorCode::Internal,
             (_, Err(code)) => code,
         };
@@ -554,7 +554,7 @@ impl Cluster {
                 }
                 return false;
             }
-            Ok(Reply::Refused(refusal)) => refusal.code,
+            Ok(Reply::Refused(error)) => error.code,
             Ok(_) => ErrorCode::Internal,
             Err(code) => code,
         };

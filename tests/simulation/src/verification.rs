@@ -82,7 +82,7 @@ impl Cluster {
                 let work = Work::Write { write, attempts: 0 };
                 self.go_on(node, self.unverified(from, transaction, version, work));
             }
-            Err(refusal) => self.answer(node, from, Message::Produced(Err(refusal.code))),
+            Err(error) => self.answer(node, from, Message::Produced(Err(error.code))),
         }
     }
 
@@ -114,7 +114,7 @@ impl Cluster {
                 let work = Work::Commit(shard, Box::new(request));
                 self.verify(node, self.unverified(from, transaction, version, work));
             }
-            Err(refusal) => self.answer(node, from, Message::Grouped(Err(refusal.code))),
+            Err(error) => self.answer(node, from, Message::Grouped(Err(error.code))),
         }
     }
 
@@ -195,16 +195,16 @@ impl Cluster {
         };
         let code = match answer {
             Ok(Reply::Done) => return self.go_on(node, waiting),
-            Ok(Reply::Refused(refusal)) => refusal.code,
+            Ok(Reply::Refused(error)) => error.code,
             Ok(_) => ErrorCode::Internal,
             Err(code) => code,
         };
         if !code.is_retriable() {
-            let refusal = waiting.work.refusal(code);
-            self.answer(node, waiting.from, refusal);
+            let error = waiting.work.refusal(code);
+            self.answer(node, waiting.from, error);
         } else if self.now >= waiting.until {
-            let refusal = waiting.work.refusal(ErrorCode::Busy);
-            self.answer(node, waiting.from, refusal);
+            let error = waiting.work.refusal(ErrorCode::Busy);
+            self.answer(node, waiting.from, error);
         } else {
             let number = self.verify_later(node);
             let unverified = &mut self.nodes[node].running_mut().unverified;

@@ -11,7 +11,7 @@ use highwater_protocol::ids::BrokerEpoch;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
-use crate::node::{Turn, Wish, node_id, number_of};
+use crate::node::{ControllerCall, Wish, node_id, number_of};
 use crate::schedule::Timer;
 
 /// A broker asks for a vouch.
@@ -170,8 +170,8 @@ impl Cluster {
     /// Whether a broker has no lease, and this is more than a short lapse.
     pub(crate) fn is_cut_off(&self, node: usize) -> bool {
         let (lease, now) = (&self.nodes[node].running().lease, self.moment(node));
-        let patience_ms = self.plan.failover_ms(node).unwrap_or(0);
-        now >= lease.session_end() || now >= lease.valid_until().plus_millis(patience_ms)
+        let time_limit_ms = self.plan.failover_ms(node).unwrap_or(0);
+        now >= lease.session_end() || now >= lease.valid_until().plus_millis(time_limit_ms)
     }
 
     // ---- the controller ----
@@ -269,7 +269,7 @@ impl Cluster {
             let ended = std::mem::take(inquiries).into_values();
             let ended = ended.filter(|one| !(one.has_objection && heeds_objections));
             let answers = ended.map(|one| (one.suspicion, one.agreed)).collect();
-            self.enqueue(node, Turn::Silence(answers));
+            self.enqueue(node, ControllerCall::Silence(answers));
         }
     }
 

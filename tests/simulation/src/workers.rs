@@ -24,7 +24,7 @@ use crate::queues::{QUEUE, Work, reply_in, to_coordinator};
 /// Longest wait of a request for leases, in ms.
 const WAIT_MS: u32 = 40;
 /// A worker gives up a call after this time, in ms.
-const PATIENCE_MS: u64 = 110;
+const TIME_LIMIT_MS: u64 = 110;
 /// One record in so many fails at every attempt.
 const POISONED: u64 = 23;
 /// Length of the workers' breaks, in ms.
@@ -204,7 +204,7 @@ impl Cluster {
     pub(crate) fn worker_acts(&mut self, number: usize) {
         let now = self.now;
         let this = self.worker(number);
-        let overdue = this.call.take_if(|call| now - call.sent > PATIENCE_MS);
+        let overdue = this.call.take_if(|call| now - call.sent > TIME_LIMIT_MS);
         if overdue.is_some() && this.has_session {
             this.restart();
         }
@@ -402,7 +402,7 @@ impl Cluster {
         let Some((sent, asked)) = this.calls.remove(&envelope.call) else {
             return;
         };
-        match reply_in(Some(envelope.body)).map_err(|refusal| refusal.code) {
+        match reply_in(Some(envelope.body)).map_err(|error| error.code) {
             Ok(QueueReply::Describe(queue)) => {
                 for stored in queue
                     .partitions

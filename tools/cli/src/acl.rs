@@ -24,7 +24,7 @@ Examples:
   highwater acl delete alice")]
 pub(crate) struct AclArgs {
     #[command(subcommand)]
-    verb: AclVerb,
+    verb: AclSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -32,7 +32,7 @@ pub(crate) struct AclArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum AclVerb {
+enum AclSubcommand {
     /// Add rules that allow operations
     Allow(AddArgs),
     /// Add rules that deny operations, whatever other rules allow
@@ -196,7 +196,7 @@ impl SelectArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &AclArgs) -> Outcome {
-    if let AclVerb::Allow(add) | AclVerb::Deny(add) = &args.verb
+    if let AclSubcommand::Allow(add) | AclSubcommand::Deny(add) = &args.verb
         && add.resources.named().is_empty()
     {
         let failure = Failure::usage("the rule names no resource");
@@ -204,10 +204,10 @@ pub(crate) async fn run(args: &AclArgs) -> Outcome {
     }
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        AclVerb::Allow(args) => add(args.rules(AclPermission::Allow), &session).await,
-        AclVerb::Deny(args) => add(args.rules(AclPermission::Deny), &session).await,
-        AclVerb::List(args) => print(&args.selected(&session).await?, &session),
-        AclVerb::Delete { select, yes } => {
+        AclSubcommand::Allow(args) => add(args.rules(AclPermission::Allow), &session).await,
+        AclSubcommand::Deny(args) => add(args.rules(AclPermission::Deny), &session).await,
+        AclSubcommand::List(args) => print(&args.selected(&session).await?, &session),
+        AclSubcommand::Delete { select, yes } => {
             let selected = select.selected(&session).await?;
             if selected.is_empty() {
                 let message = "no rule agrees with the arguments";

@@ -27,7 +27,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
     #[command(subcommand)]
-    verb: BalanceVerb,
+    verb: BalanceSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct BalanceArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum BalanceVerb {
+enum BalanceSubcommand {
     /// Show the moves that would give every broker its share
     #[command(after_help = "\
 Examples:
@@ -77,8 +77,8 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
     match &args.verb {
-        BalanceVerb::Plan => print(&admin.plan_balance().await?, "to make", session.json)?,
-        BalanceVerb::Run(args) => {
+        BalanceSubcommand::Plan => print(&admin.plan_balance().await?, "to make", session.json)?,
+        BalanceSubcommand::Run(args) => {
             if args.watch {
                 await_restarts(&session).await?;
             }
@@ -96,10 +96,10 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
                 }
             }
         }
-        BalanceVerb::Status(args) if args.watch => watch(&session, is_healed).await?,
-        BalanceVerb::Status(_) => print_status(&session).await?,
-        BalanceVerb::Cancel => return cancel(&session).await,
-        BalanceVerb::Unthrottle => unthrottle(&session).await?,
+        BalanceSubcommand::Status(args) if args.watch => watch(&session, is_healed).await?,
+        BalanceSubcommand::Status(_) => print_status(&session).await?,
+        BalanceSubcommand::Cancel => return cancel(&session).await,
+        BalanceSubcommand::Unthrottle => unthrottle(&session).await?,
     }
     Ok(Exit::Ok)
 }

@@ -19,7 +19,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    verb: ClusterVerb,
+    verb: ClusterSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(crate) struct ClusterArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum ClusterVerb {
+enum ClusterSubcommand {
     /// Show the cluster and its brokers
     #[command(after_help = "\
 Examples:
@@ -54,16 +54,18 @@ Examples:
 
 /// Runs the command.
 pub(crate) async fn run(args: &ClusterArgs) -> Outcome {
-    if let ClusterVerb::Health(health) = &args.verb {
+    if let ClusterSubcommand::Health(health) = &args.verb {
         return health::run(health, &args.connect, &args.output).await;
     }
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        ClusterVerb::Info | ClusterVerb::Health(_) => info::run(&session).await,
-        ClusterVerb::Quorum => quorum::run(&session).await,
-        ClusterVerb::Settings(which) => settings::run(which, &session, args.connect.timeout).await,
-        ClusterVerb::Grow(args) => grow::run(args, &session).await,
-        ClusterVerb::Voters(args) => voters::run(args, &session).await,
-        ClusterVerb::Upgrade(args) => upgrade::run(args, &session).await,
+        ClusterSubcommand::Info | ClusterSubcommand::Health(_) => info::run(&session).await,
+        ClusterSubcommand::Quorum => quorum::run(&session).await,
+        ClusterSubcommand::Settings(which) => {
+            settings::run(which, &session, args.connect.timeout).await
+        }
+        ClusterSubcommand::Grow(args) => grow::run(args, &session).await,
+        ClusterSubcommand::Voters(args) => voters::run(args, &session).await,
+        ClusterSubcommand::Upgrade(args) => upgrade::run(args, &session).await,
     }
 }

@@ -20,13 +20,13 @@ use crate::security;
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
-    verb: ConfigVerb,
+    verb: ConfigSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum ConfigVerb {
+enum ConfigSubcommand {
     /// Find all errors in a configuration; exit status 2 if there are any
     #[command(after_help = "\
 The environment (HIGHWATER_…) is checked along, as the broker would read it.
@@ -76,8 +76,8 @@ pub(crate) fn file_name() -> impl TypedValueParser<Value = PathBuf> {
 pub(crate) fn run(args: &ConfigArgs) -> Outcome {
     let json = args.output.json();
     match &args.verb {
-        ConfigVerb::Check(check) => run_check(check, json),
-        ConfigVerb::Explain(explain) => run_explain(explain, json),
+        ConfigSubcommand::Check(check) => run_check(check, json),
+        ConfigSubcommand::Explain(explain) => run_explain(explain, json),
     }
 }
 

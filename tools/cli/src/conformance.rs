@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use highwater_conformance::{RunError, SCENARIOS, Scenario, Task, Verdict, find};
+use highwater_conformance::{ClientReport, RunError, SCENARIOS, Scenario, Task, find};
 use serde_json::json;
 
 use crate::exit::{Exit, Failure, Outcome};
@@ -27,13 +27,13 @@ Exit status: 0 the client passed, 2 it did not.";
 #[derive(Debug, Args)]
 pub(crate) struct ConformanceArgs {
     #[command(subcommand)]
-    verb: ConformanceVerb,
+    verb: ConformanceSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum ConformanceVerb {
+enum ConformanceSubcommand {
     /// List the scenarios, and the behaviour that each requires
     #[command(after_help = EXAMPLES)]
     List,
@@ -62,8 +62,8 @@ struct RunArgs {
 pub(crate) async fn run(args: &ConformanceArgs) -> Outcome {
     let json = args.output.json();
     match &args.verb {
-        ConformanceVerb::List => list(json),
-        ConformanceVerb::Run(run) => run_scenarios(run, json).await,
+        ConformanceSubcommand::List => list(json),
+        ConformanceSubcommand::Run(run) => run_scenarios(run, json).await,
     }
 }
 
@@ -129,7 +129,7 @@ async fn run_scenarios(args: &RunArgs, json: bool) -> Outcome {
     Ok(Exit::ok_or_findings(all_passed))
 }
 
-async fn play(scenario: &Scenario, args: &RunArgs) -> Result<Verdict, Failure> {
+async fn play(scenario: &Scenario, args: &RunArgs) -> Result<ClientReport, Failure> {
     let announce = |bootstrap: &str| {
         output::note(format_args!("{}: bootstrap {bootstrap}", scenario.name));
         output::note(format_args!("  failure: {}", scenario.happens));
@@ -151,7 +151,7 @@ async fn play(scenario: &Scenario, args: &RunArgs) -> Result<Verdict, Failure> {
     })
 }
 
-fn print(verdict: &Verdict) -> Result<(), Failure> {
+fn print(verdict: &ClientReport) -> Result<(), Failure> {
     let word = if verdict.passed { "PASSED" } else { "FAILED" };
     let mut text = format!("{word}  {}  ({} s)\n", verdict.scenario, verdict.seconds);
     for fault in &verdict.faults {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::{Arg, Args, Command};
 use highwater_diagnosis::text::with_options;
-use highwater_diagnosis::{Finding, Gap, Report, Scope, State, Survey, Surveyor, checks};
+use highwater_diagnosis::{
+    ClusterSnapshot, Finding, Gap, Report, Scope, SnapshotTaker, State, checks,
+};
 use highwater_terminal::hidden;
 use serde_json::json;
 
@@ -64,17 +66,17 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
         return Ok(Exit::Ok);
     }
     let session = Session::open(&args.connect, &args.output).await?;
-    let mut survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
-    if matches!(survey.topics, Err(Gap::TimedOut(_))) && survey.loads.is_empty() {
-        survey = refused_survey(args).await.unwrap_or(survey);
+    let mut snapshot = snapshot(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    if matches!(snapshot.topics, Err(Gap::TimedOut(_))) && snapshot.loads.is_empty() {
+        snapshot = refused_snapshot(args).await.unwrap_or(snapshot);
     }
-    let mut report = Report::without(&survey, &args.skip);
-    if survey.topics.is_ok()
+    let mut report = Report::without(&snapshot, &args.skip);
+    if snapshot.topics.is_ok()
         && let Some(gap) = hidden_topics(&session, args.connect.timeout).await
     {
         // The findings about the visible topics stand, but no check of topics has passed.
-        survey.topics = Err(gap);
-        let blind = Report::without(&survey, &args.skip);
+        snapshot.topics = Err(gap);
+        let blind = Report::without(&snapshot, &args.skip);
         (report.passed, report.unchecked) = (blind.passed, blind.unchecked);
         if report.verdict.state < State::Unknown {
             report.verdict = blind.verdict;
@@ -101,12 +103,12 @@ pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Optio
 
 /// A survey whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
 /// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
-async fn refused_survey(args: &DoctorArgs) -> Option<Survey> {
+async fn refused_snapshot(args: &DoctorArgs) -> Option<ClusterSnapshot> {
     let mut connect = args.connect.clone();
     connect.timeout = part_of(connect.timeout, REFUSAL_TIMEOUT);
     let session = Session::open(&connect, &args.output).await.ok()?;
-    let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
-    matches!(survey.topics, Err(Gap::Failed(_))).then_some(survey)
+    let snapshot = snapshot(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    matches!(snapshot.topics, Err(Gap::Failed(_))).then_some(snapshot)
 }
 
 /// Makes the commands of findings go to the same cluster, as the same user.
@@ -147,9 +149,13 @@ fn credentials(mut words: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 /// Takes one survey, with more patience than a page that refreshes itself.
-pub(crate) async fn survey(session: &Session, mut scope: Scope, timeout: Duration) -> Survey {
+pub(crate) async fn snapshot(
+    session: &Session,
+    mut scope: Scope,
+    timeout: Duration,
+) -> ClusterSnapshot {
     scope.deadline = part_of(timeout, DEADLINE);
-    Surveyor::new(session.admin()).survey(&scope).await
+    SnapshotTaker::new(session.admin()).snapshot(&scope).await
 }
 
 fn list(json: bool) -> Result<(), Failure> {

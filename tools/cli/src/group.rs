@@ -22,7 +22,7 @@ use crate::topic::partitions_of;
 #[derive(Debug, Args)]
 pub(crate) struct GroupArgs {
     #[command(subcommand)]
-    verb: GroupVerb,
+    verb: GroupSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(crate) struct GroupArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum GroupVerb {
+enum GroupSubcommand {
     /// List consumer groups
     List(list::ListArgs),
     /// Show the offsets and the lag of a group, or its members
@@ -47,11 +47,11 @@ enum GroupVerb {
 pub(crate) async fn run(args: &GroupArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        GroupVerb::List(args) => list::run(args, &session).await,
-        GroupVerb::Describe(args) => describe::run(args, &session).await,
-        GroupVerb::Reset(args) => reset::run(args, &session).await,
-        GroupVerb::Delete(args) => delete::run(args, &session).await,
-        GroupVerb::Forget(args) => forget::run(args, &session).await,
+        GroupSubcommand::List(args) => list::run(args, &session).await,
+        GroupSubcommand::Describe(args) => describe::run(args, &session).await,
+        GroupSubcommand::Reset(args) => reset::run(args, &session).await,
+        GroupSubcommand::Delete(args) => delete::run(args, &session).await,
+        GroupSubcommand::Forget(args) => forget::run(args, &session).await,
     }
 }
 

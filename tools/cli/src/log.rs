@@ -19,13 +19,13 @@ use crate::options::OutputArgs;
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
     #[command(subcommand)]
-    verb: LogVerb,
+    verb: LogSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum LogVerb {
+enum LogSubcommand {
     /// Print the batches or the records of segment files
     Dump(dump::DumpArgs),
     /// Find damage in segment files and indexes; exit status 2 if there is any
@@ -37,8 +37,8 @@ enum LogVerb {
 /// Runs the command.
 pub(crate) fn run(args: &LogArgs) -> Outcome {
     match &args.verb {
-        LogVerb::Dump(dump) => dump::run(dump, args.output.json()),
-        LogVerb::Verify(verify) => verify::run(verify, args.output.json()),
-        LogVerb::Replay(replay) => replay::run(replay, args.output.json()),
+        LogSubcommand::Dump(dump) => dump::run(dump, args.output.json()),
+        LogSubcommand::Verify(verify) => verify::run(verify, args.output.json()),
+        LogSubcommand::Replay(replay) => replay::run(replay, args.output.json()),
     }
 }

@@ -15,11 +15,11 @@ use crate::output;
 #[command(after_help = "docs/operating/MONITORING.md has the configuration of Prometheus.")]
 pub(crate) struct MonitoringArgs {
     #[command(subcommand)]
-    verb: MonitoringVerb,
+    verb: MonitoringSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum MonitoringVerb {
+enum MonitoringSubcommand {
     /// Print alert rules for Prometheus
     #[command(after_help = "\
 The rules have the codes and remedies of `highwater doctor`.
@@ -59,11 +59,13 @@ enum Kind {
 /// Runs the command.
 pub(crate) fn run(args: &MonitoringArgs) -> Outcome {
     output::print(match &args.verb {
-        MonitoringVerb::Alerts { skip, pending_max } => alert_rules(skip, *pending_max),
-        MonitoringVerb::Dashboard {
+        MonitoringSubcommand::Alerts { skip, pending_max } => alert_rules(skip, *pending_max),
+        MonitoringSubcommand::Dashboard {
             kind: Kind::Cluster,
         } => format!("{:#}\n", cluster_dashboard()),
-        MonitoringVerb::Dashboard { kind: Kind::Topic } => format!("{:#}\n", topic_dashboard()),
+        MonitoringSubcommand::Dashboard { kind: Kind::Topic } => {
+            format!("{:#}\n", topic_dashboard())
+        }
     })?;
     Ok(Exit::Ok)
 }

@@ -19,7 +19,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
-    verb: NodeVerb,
+    verb: NodeSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum NodeVerb {
+enum NodeSubcommand {
     /// List the brokers
     #[command(after_help = "\
 Examples:
@@ -54,19 +54,19 @@ pub(crate) async fn run(args: &NodeArgs) -> Outcome {
     args.connect.settings()?;
     // Before a connection is opened, because the user may take long to answer.
     match &args.verb {
-        NodeVerb::Remove(args) => remove::confirm(args)?,
-        NodeVerb::Replace(args) => replace::confirm(args)?,
+        NodeSubcommand::Remove(args) => remove::confirm(args)?,
+        NodeSubcommand::Replace(args) => replace::confirm(args)?,
         _ => {}
     }
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        NodeVerb::List => list::run(&session).await,
-        NodeVerb::Describe(args) => describe::run(args, &session).await,
-        NodeVerb::LogLevel(args) => log_level::run(args, &session).await,
-        NodeVerb::Drain(args) => drain::run(args, &session).await,
-        NodeVerb::Undrain(args) => drain::end(args, &session).await,
-        NodeVerb::Remove(args) => remove::run(args, &session).await,
-        NodeVerb::Replace(args) => replace::run(args, &session).await,
+        NodeSubcommand::List => list::run(&session).await,
+        NodeSubcommand::Describe(args) => describe::run(args, &session).await,
+        NodeSubcommand::LogLevel(args) => log_level::run(args, &session).await,
+        NodeSubcommand::Drain(args) => drain::run(args, &session).await,
+        NodeSubcommand::Undrain(args) => drain::end(args, &session).await,
+        NodeSubcommand::Remove(args) => remove::run(args, &session).await,
+        NodeSubcommand::Replace(args) => replace::run(args, &session).await,
     }
 }
 

@@ -19,7 +19,7 @@ use crate::output;
 #[derive(Debug, Args)]
 pub(crate) struct PartitionArgs {
     #[command(subcommand)]
-    verb: PartitionVerb,
+    verb: PartitionSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -27,7 +27,7 @@ pub(crate) struct PartitionArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum PartitionVerb {
+enum PartitionSubcommand {
     /// List partitions with their leaders and replicas
     List(list::ListArgs),
     /// Move replicas to other brokers
@@ -40,9 +40,9 @@ enum PartitionVerb {
 pub(crate) async fn run(args: &PartitionArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        PartitionVerb::List(args) => list::run(args, &session).await,
-        PartitionVerb::Move(args) => move_replicas::run(args, &session).await,
-        PartitionVerb::Elect(args) => elect::run(args, &session).await,
+        PartitionSubcommand::List(args) => list::run(args, &session).await,
+        PartitionSubcommand::Move(args) => move_replicas::run(args, &session).await,
+        PartitionSubcommand::Elect(args) => elect::run(args, &session).await,
     }
 }
 

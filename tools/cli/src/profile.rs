@@ -26,13 +26,13 @@ Examples:
   highwater profile use prod")]
 pub(crate) struct ProfileArgs {
     #[command(subcommand)]
-    verb: ProfileVerb,
+    verb: ProfileSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum ProfileVerb {
+enum ProfileSubcommand {
     /// Save the addresses and credentials of a cluster under a name
     #[command(after_help = "\
 The profile has the paths of the files, not their contents. Environment variables are not saved.
@@ -121,24 +121,24 @@ struct Listed {
 pub(crate) fn run(args: &ProfileArgs) -> Outcome {
     let (profiles, json) = (Profiles::of_user()?, args.output.json());
     let text = match &args.verb {
-        ProfileVerb::List => return list(&profiles, json),
-        ProfileVerb::Add(args) => {
+        ProfileSubcommand::List => return list(&profiles, json),
+        ProfileSubcommand::Add(args) => {
             let file = add(&profiles, args)?;
             format!("profile {} saved in {}", args.name, file.display())
         }
-        ProfileVerb::Use {
+        ProfileSubcommand::Use {
             name: Some(name), ..
         } => {
             profiles.read(name)?;
             write(&profiles.default_file(), name)?;
             format!("profile {name} is the default")
         }
-        ProfileVerb::Use { none, .. } => {
+        ProfileSubcommand::Use { none, .. } => {
             debug_assert!(*none);
             remove(&profiles.default_file())?;
             "no profile is the default".to_owned()
         }
-        ProfileVerb::Remove { name } => {
+        ProfileSubcommand::Remove { name } => {
             let file = profiles.existing_file(name)?;
             // In this order, a failure never leaves a default that does not exist.
             if profiles.default_name()?.as_ref() == Some(name) {

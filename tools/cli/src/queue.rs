@@ -41,7 +41,7 @@ Examples:
   highwater queue delete mail")]
 pub(crate) struct QueueArgs {
     #[command(subcommand)]
-    verb: QueueVerb,
+    verb: QueueSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub(crate) struct QueueArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum QueueVerb {
+enum QueueSubcommand {
     /// Create a queue, and the topic for its dead letters
     Create(Box<config::CreateArgs>),
     /// Run a program for each record
@@ -88,19 +88,19 @@ struct Named {
 pub(crate) async fn run(args: &QueueArgs) -> Outcome {
     let session = &Session::open(&args.connect, &args.output).await?;
     let outcome = match &args.verb {
-        QueueVerb::Create(args) => config::create(args, session).await,
-        QueueVerb::Work(args) => work::run(args, session).await,
-        QueueVerb::List => show::list(session).await,
-        QueueVerb::Describe(queue) => show::describe(&queue.name, session).await,
-        QueueVerb::Peek(args) => peek::run(args, session).await,
-        QueueVerb::Config(args) => config::run(args, session).await,
-        QueueVerb::Dead(args) => dead::list(args, session).await,
-        QueueVerb::Redrive(args) => dead::redrive(args, session).await,
-        QueueVerb::Discard(args) => dead::discard(args, session).await,
-        QueueVerb::Pause(queue) => change::pause(&queue.name, true, session).await,
-        QueueVerb::Resume(queue) => change::pause(&queue.name, false, session).await,
-        QueueVerb::Reset(args) => change::reset(args, session).await,
-        QueueVerb::Delete(args) => change::delete(args, session).await,
+        QueueSubcommand::Create(args) => config::create(args, session).await,
+        QueueSubcommand::Work(args) => work::run(args, session).await,
+        QueueSubcommand::List => show::list(session).await,
+        QueueSubcommand::Describe(queue) => show::describe(&queue.name, session).await,
+        QueueSubcommand::Peek(args) => peek::run(args, session).await,
+        QueueSubcommand::Config(args) => config::run(args, session).await,
+        QueueSubcommand::Dead(args) => dead::list(args, session).await,
+        QueueSubcommand::Redrive(args) => dead::redrive(args, session).await,
+        QueueSubcommand::Discard(args) => dead::discard(args, session).await,
+        QueueSubcommand::Pause(queue) => change::pause(&queue.name, true, session).await,
+        QueueSubcommand::Resume(queue) => change::pause(&queue.name, false, session).await,
+        QueueSubcommand::Reset(args) => change::reset(args, session).await,
+        QueueSubcommand::Delete(args) => change::delete(args, session).await,
     };
     outcome.map_err(with_hint)
 }

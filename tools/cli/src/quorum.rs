@@ -19,13 +19,13 @@ use crate::{output, replicas};
 #[derive(Debug, Args)]
 pub(crate) struct QuorumArgs {
     #[command(subcommand)]
-    verb: QuorumVerb,
+    verb: QuorumSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum QuorumVerb {
+enum QuorumSubcommand {
     /// Start a new metadata quorum after a majority of the voters was lost permanently
     Recover(RecoverArgs),
     /// Let a broker whose metadata files are damaged rejoin a healthy quorum, with its replicas
@@ -74,9 +74,9 @@ struct RecoverArgs {
 /// Runs the command.
 pub(crate) async fn run(quorum: &QuorumArgs) -> Outcome {
     match &quorum.verb {
-        QuorumVerb::Recover(args) => recover(quorum, args).await,
-        QuorumVerb::Rejoin(args) => rejoin::run(args, &quorum.output).await,
-        QuorumVerb::StopWaiting(args) => stop_waiting::run(args, &quorum.output),
+        QuorumSubcommand::Recover(args) => recover(quorum, args).await,
+        QuorumSubcommand::Rejoin(args) => rejoin::run(args, &quorum.output).await,
+        QuorumSubcommand::StopWaiting(args) => stop_waiting::run(args, &quorum.output),
     }
 }
 

@@ -39,7 +39,7 @@ Examples:
   highwater quota list")]
 pub(crate) struct QuotaArgs {
     #[command(subcommand)]
-    verb: QuotaVerb,
+    verb: QuotaSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) struct QuotaArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum QuotaVerb {
+enum QuotaSubcommand {
     /// Set limits
     Set {
         #[command(flatten)]
@@ -135,24 +135,24 @@ pub(crate) fn parse_value(limit: QuotaLimit, text: &str) -> Result<u64, &'static
 pub(crate) async fn run(args: &QuotaArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let quotas: Vec<_> = match &args.verb {
-        QuotaVerb::List => return list(&session).await,
-        QuotaVerb::Set { entity, limits } => limits
+        QuotaSubcommand::List => return list(&session).await,
+        QuotaSubcommand::Set { entity, limits } => limits
             .iter()
             .map(|(limit, value)| entity.quota(*limit, Some(*value)))
             .collect(),
-        QuotaVerb::Delete { entity, limits } if limits.is_empty() => {
+        QuotaSubcommand::Delete { entity, limits } if limits.is_empty() => {
             let own = QuotaLimit::ALL.into_iter().filter(|limit| {
                 (*limit == QuotaLimit::StorageBytes) == entity.topic_prefix.is_some()
             });
             own.map(|limit| entity.quota(limit, None)).collect()
         }
-        QuotaVerb::Delete { entity, limits } => limits
+        QuotaSubcommand::Delete { entity, limits } => limits
             .iter()
             .map(|limit| entity.quota(*limit, None))
             .collect(),
     };
     let changed = session.admin().alter_quotas(quotas).await?;
-    if changed == 0 && matches!(args.verb, QuotaVerb::Delete { .. }) {
+    if changed == 0 && matches!(args.verb, QuotaSubcommand::Delete { .. }) {
         let failure = Failure::new(Exit::NotFound, "NoQuota", "there is no such quota");
         return Err(failure.hint("`highwater quota list` lists all quotas"));
     }

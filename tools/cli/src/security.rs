@@ -27,7 +27,7 @@ use crate::output;
 )]
 pub(crate) struct SecurityArgs {
     #[command(subcommand)]
-    verb: SecurityVerb,
+    verb: SecuritySubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct SecurityArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum SecurityVerb {
+enum SecuritySubcommand {
     /// Make authorities, and certificates and configurations for the brokers and the user admin
     Init(InitArgs),
     /// Make the certificate and configuration of a further node or user
@@ -171,11 +171,13 @@ const HAND_OUT: &str = "Copy each directory to its machine. Running brokers use 
 /// Runs the command.
 pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
     let (pki, changed, advice) = match &args.verb {
-        SecurityVerb::Check(check) => return check::run(check, &args.connect, &args.output).await,
-        SecurityVerb::Reload => {
+        SecuritySubcommand::Check(check) => {
+            return check::run(check, &args.connect, &args.output).await;
+        }
+        SecuritySubcommand::Reload => {
             return reload::run(&Session::open(&args.connect, &args.output).await?).await;
         }
-        SecurityVerb::Init(init) => {
+        SecuritySubcommand::Init(init) => {
             let (dir, lifetime) = (&init.dir.dir, init.lifetime.lifetime);
             let pki = directory::init(dir, init.domain.as_deref(), &init.node, lifetime)?;
             let advice = format!(
@@ -188,7 +190,7 @@ pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
             );
             (pki.clone(), pki.holders()?, advice)
         }
-        SecurityVerb::Issue(issue) => {
+        SecuritySubcommand::Issue(issue) => {
             let pki = issue.dir.open()?;
             if !issue.for_user.is_empty() {
                 // A certificate's dates have whole seconds, and it must be later than a deletion of its user just before.
@@ -200,7 +202,7 @@ pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
                 directory::issue(&pki, &issue.node, &issue.for_user, issue.lifetime.lifetime)?;
             (pki, issued, HAND_OUT.to_owned())
         }
-        SecurityVerb::Renew(renew) => {
+        SecuritySubcommand::Renew(renew) => {
             let (pki, lifetime) = (renew.dir.open()?, renew.lifetime.lifetime);
             let changed = match renew.authorities {
                 None => pki.renew(lifetime)?,
@@ -216,7 +218,7 @@ pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
             };
             (pki, changed, HAND_OUT.to_owned())
         }
-        SecurityVerb::Revoke(revoke) => {
+        SecuritySubcommand::Revoke(revoke) => {
             let pki = revoke.dir.open()?;
             let nodes = revoke.node.iter().map(|id| Holder::Node(NodeId::new(*id)));
             for holder in nodes.chain(revoke.for_user.iter().cloned().map(Holder::User)) {

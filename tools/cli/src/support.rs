@@ -26,7 +26,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub(crate) struct SupportArgs {
     #[command(subcommand)]
-    verb: SupportVerb,
+    verb: SupportSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub(crate) struct SupportArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum SupportVerb {
+enum SupportSubcommand {
     /// Write the findings, metadata, settings, metrics and last log lines of all brokers to one file
     #[command(after_help = "\
 The bundle has no records, passwords, tokens or keys. It names topics, groups, users and hosts.
@@ -53,7 +53,7 @@ Examples:
 
 /// Runs the command.
 pub(crate) async fn run(args: &SupportArgs) -> Outcome {
-    let SupportVerb::Bundle { file } = &args.verb;
+    let SupportSubcommand::Bundle { file } = &args.verb;
     let now = moment::now();
     let name = name(now);
     let path = file

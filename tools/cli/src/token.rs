@@ -25,7 +25,7 @@ Examples:
   highwater token revoke deploy")]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
-    verb: TokenVerb,
+    verb: TokenSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub(crate) struct TokenArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum TokenVerb {
+enum TokenSubcommand {
     /// Create a token, and print it
     Create {
         /// The name under which it is listed and revoked
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &TokenArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
     match &args.verb {
-        TokenVerb::Create {
+        TokenSubcommand::Create {
             name,
             owner,
             lifetime,
@@ -88,11 +88,11 @@ pub(crate) async fn run(args: &TokenArgs) -> Outcome {
             })?;
             Ok(Exit::Ok)
         }
-        TokenVerb::List => {
+        TokenSubcommand::List => {
             let tokens = admin.list_tokens().await?;
             session.reply_list(&tokens, &to_rows(&tokens), "no tokens yet")
         }
-        TokenVerb::Revoke { name } => {
+        TokenSubcommand::Revoke { name } => {
             let token = admin.revoke_token(name).await?;
             session.reply(&token, &format!("token {name} is revoked\n"))
         }

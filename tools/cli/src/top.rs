@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::Args;
-use highwater_diagnosis::{LoadScope, Scope, Surveyor};
+use highwater_diagnosis::{LoadScope, Scope, SnapshotTaker};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::frame::{Frame, Order};
@@ -67,8 +67,12 @@ pub(crate) async fn run(args: &TopArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     // A missing right is an error with its exit status, not an empty screen.
     session.admin().describe_cluster().await?;
-    let surveyor = Surveyor::new(session.admin());
-    let mut frame = look(&surveyor, part_of(args.connect.timeout, FIRST_DEADLINE)).await;
+    let snapshot_taker = SnapshotTaker::new(session.admin());
+    let mut frame = look(
+        &snapshot_taker,
+        part_of(args.connect.timeout, FIRST_DEADLINE),
+    )
+    .await;
     frame.sort(args.sort);
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -78,23 +82,27 @@ pub(crate) async fn run(args: &TopArgs) -> Outcome {
         let width = terminal::size().map_or(WIDTH_WITHOUT_TERMINAL, |(width, _)| width);
         output::print(view::printed(&frame, width, args.rows))?;
     } else {
-        let shown = live(args, &surveyor, frame).await;
+        let shown = live(args, &snapshot_taker, frame).await;
         return shown.map_err(|error| Failure::error(format!("cannot use the terminal: {error}")));
     }
     Ok(Exit::ok_or_findings(frame.missing.is_empty()))
 }
 
-async fn look(surveyor: &Surveyor, deadline: Duration) -> Frame {
+async fn look(snapshot_taker: &SnapshotTaker, deadline: Duration) -> Frame {
     let scope = Scope {
         load: LoadScope::Topics,
         deadline,
         ..Scope::OVERVIEW
     };
-    Frame::of(&surveyor.survey(&scope).await)
+    Frame::of(&snapshot_taker.snapshot(&scope).await)
 }
 
 /// Updates the screen until a key or a signal ends it. Keys work while brokers are slow to respond.
-async fn live(args: &TopArgs, surveyor: &Surveyor, mut frame: Frame) -> io::Result<Exit> {
+async fn live(
+    args: &TopArgs,
+    snapshot_taker: &SnapshotTaker,
+    mut frame: Frame,
+) -> io::Result<Exit> {
     let mut resized = signal(SignalKind::window_change())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -104,7 +112,7 @@ async fn live(args: &TopArgs, surveyor: &Surveyor, mut frame: Frame) -> io::Resu
     let mut view = View::overview(args.sort);
     let next = || async {
         tokio::time::sleep(args.interval).await;
-        look(surveyor, Scope::OVERVIEW.deadline).await
+        look(snapshot_taker, Scope::OVERVIEW.deadline).await
     };
     let mut coming = Box::pin(next());
     loop {

@@ -25,7 +25,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
-    verb: TopicVerb,
+    verb: TopicSubcommand,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub(crate) struct TopicArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum TopicVerb {
+enum TopicSubcommand {
     /// Create topics
     Create(create::CreateArgs),
     /// List topics
@@ -101,14 +101,14 @@ pub(crate) async fn meant_topic(client: &Client, typed: &str) -> Option<String> 
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        TopicVerb::Create(args) => create::run(args, &session).await,
-        TopicVerb::List(args) => list::run(args, &session).await,
-        TopicVerb::Describe(args) => describe::run(args, &session).await,
-        TopicVerb::Delete(args) => delete::run(args, &session).await,
-        TopicVerb::AddPartitions(args) => add_partitions::run(args, &session).await,
-        TopicVerb::SetReplicas(args) => set_replicas::run(args, &session).await,
-        TopicVerb::Config(args) => config::run(args, &session).await,
-        TopicVerb::Offsets(args) => offsets::run(args, &session).await,
-        TopicVerb::Trim(args) => trim::run(args, &session).await,
+        TopicSubcommand::Create(args) => create::run(args, &session).await,
+        TopicSubcommand::List(args) => list::run(args, &session).await,
+        TopicSubcommand::Describe(args) => describe::run(args, &session).await,
+        TopicSubcommand::Delete(args) => delete::run(args, &session).await,
+        TopicSubcommand::AddPartitions(args) => add_partitions::run(args, &session).await,
+        TopicSubcommand::SetReplicas(args) => set_replicas::run(args, &session).await,
+        TopicSubcommand::Config(args) => config::run(args, &session).await,
+        TopicSubcommand::Offsets(args) => offsets::run(args, &session).await,
+        TopicSubcommand::Trim(args) => trim::run(args, &session).await,
     }
 }

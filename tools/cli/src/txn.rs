@@ -16,7 +16,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct TxnArgs {
     #[command(subcommand)]
-    verb: TxnVerb,
+    verb: TxnSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct TxnArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum TxnVerb {
+enum TxnSubcommand {
     /// List transactional ids and their transactions
     List(list::ListArgs),
     /// Show the transaction of a transactional id
@@ -39,10 +39,10 @@ enum TxnVerb {
 pub(crate) async fn run(args: &TxnArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        TxnVerb::List(args) => list::run(args, &session).await,
-        TxnVerb::Describe(args) => describe::run(args, &session).await,
-        TxnVerb::Hanging(args) => hanging::run(args, &session).await,
-        TxnVerb::Abort(args) => abort::run(args, &session).await,
+        TxnSubcommand::List(args) => list::run(args, &session).await,
+        TxnSubcommand::Describe(args) => describe::run(args, &session).await,
+        TxnSubcommand::Hanging(args) => hanging::run(args, &session).await,
+        TxnSubcommand::Abort(args) => abort::run(args, &session).await,
     }
 }
 

@@ -28,7 +28,7 @@ Examples:
   highwater user delete billing")]
 pub(crate) struct UserArgs {
     #[command(subcommand)]
-    verb: UserVerb,
+    verb: UserSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -36,7 +36,7 @@ pub(crate) struct UserArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum UserVerb {
+enum UserSubcommand {
     /// Create a user
     Create {
         /// The name, without User:
@@ -81,7 +81,7 @@ pub(crate) async fn run(args: &UserArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
     let (user, done) = match &args.verb {
-        UserVerb::Create {
+        UserSubcommand::Create {
             name,
             administrator,
             password,
@@ -90,7 +90,7 @@ pub(crate) async fn run(args: &UserArgs) -> Outcome {
             let created = admin.create_user(password.apply(user)?).await;
             (password.settle(created)?, "is created")
         }
-        UserVerb::Password { name, password } => {
+        UserSubcommand::Password { name, password } => {
             let changed = admin.alter_user(password.apply(UserChange::new(name))?);
             let user = password.settle(changed.await)?;
             match user.passwords.is_empty() {
@@ -98,19 +98,19 @@ pub(crate) async fn run(args: &UserArgs) -> Outcome {
                 false => (user, "has a new password"),
             }
         }
-        UserVerb::Promote { name } => {
+        UserSubcommand::Promote { name } => {
             let change = UserChange::new(name).administrator(true);
             (admin.alter_user(change).await?, "is an administrator")
         }
-        UserVerb::Demote { name } => {
+        UserSubcommand::Demote { name } => {
             let change = UserChange::new(name).administrator(false);
             (admin.alter_user(change).await?, "is no administrator")
         }
-        UserVerb::List => {
+        UserSubcommand::List => {
             let users = admin.list_users().await?;
             return session.reply_list(&users, &to_rows(&users), "no users yet");
         }
-        UserVerb::Delete { name, yes } => return delete(&session, name, *yes).await,
+        UserSubcommand::Delete { name, yes } => return delete(&session, name, *yes).await,
     };
     session.reply(&user, &format!("user {} {done}\n", user.name))
 }

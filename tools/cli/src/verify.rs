@@ -16,7 +16,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     #[command(subcommand)]
-    verb: VerifyVerb,
+    verb: VerifySubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct VerifyArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum VerifyVerb {
+enum VerifySubcommand {
     /// Write and read while brokers fail, then check all responses
     Run(Box<run::RunArgs>),
     /// Check a history that was saved with `run --history`
@@ -35,7 +35,7 @@ enum VerifyVerb {
 pub(crate) async fn run(args: &VerifyArgs) -> Outcome {
     let json = args.output.json();
     match &args.verb {
-        VerifyVerb::Run(run) => run::run(run, &args.connect, json).await,
-        VerifyVerb::Check(check) => check::run(check, json),
+        VerifySubcommand::Run(run) => run::run(run, &args.connect, json).await,
+        VerifySubcommand::Check(check) => check::run(check, json),
     }
 }

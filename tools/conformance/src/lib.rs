@@ -25,5 +25,5 @@ mod scripts;
 mod stage;
 mod transactions;
 
-pub use run::{RunError, Verdict, play};
+pub use run::{ClientReport, RunError, play};
 pub use scenario::{SCENARIOS, Scenario, Task, find};

@@ -33,7 +33,7 @@ pub enum RunError {
 
 /// The verdict on a client.
 #[derive(Debug, Serialize)]
-pub struct Verdict {
+pub struct ClientReport {
     /// The name of the scenario.
     pub scenario: &'static str,
     /// Whether there are no faults.
@@ -56,7 +56,7 @@ pub async fn play(
     command: &[String],
     time_limit: Duration,
     listening: &dyn Fn(&str),
-) -> Result<Verdict, RunError> {
+) -> Result<ClientReport, RunError> {
     let cluster = Cluster::start(listen, (scenario.script)()).await?;
     let bootstrap = cluster.theatre.play.lock().0.bootstrap();
     listening(&bootstrap);
@@ -72,7 +72,7 @@ pub async fn play(
         Ok(result) => result?,
         Err(_) => findings.fault(format!("it did not finish within {time_limit:?}")),
     }
-    Ok(Verdict {
+    Ok(ClientReport {
         scenario: scenario.name,
         passed: findings.faults.is_empty(),
         faults: findings.faults,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use highwater_client::{Client, ClientConfig, ConnectError, Credentials, ErrorCode, Secret};
-use highwater_diagnosis::Surveyor;
+use highwater_diagnosis::SnapshotTaker;
 use highwater_security::failures::Failures;
 use highwater_security::{random, token};
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ const NOTES_MAX: usize = 16;
 /// A client, and what was learned with its rights.
 pub(crate) struct Link {
     pub(crate) client: Client,
-    pub(crate) surveyor: Surveyor,
+    pub(crate) snapshot_taker: SnapshotTaker,
     pub(crate) cache: Cache,
 }
 
@@ -363,7 +363,7 @@ impl Session {
             .connect();
         let link = connecting.await.map(|client| {
             Arc::new(Link {
-                surveyor: Surveyor::new(client.admin()),
+                snapshot_taker: SnapshotTaker::new(client.admin()),
                 cache: Cache::default(),
                 client,
             })

@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use highwater_client::{Admin, Client};
 use highwater_diagnosis::text::{quote, with_broker};
-use highwater_diagnosis::{GroupScope, LoadScope, Scope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, GroupScope, LoadScope, Scope};
 use highwater_registry::{Decoder, Registry};
 use parking_lot::Mutex;
 
@@ -46,7 +46,7 @@ pub(crate) struct Visit {
     parts: routes::Parts,
     state: Arc<State>,
     refresh: Mutex<Duration>,
-    /// The addresses of some brokers, if a survey has named them.
+    /// The addresses of some brokers, if a snapshot has named them.
     seeds: Mutex<Vec<String>>,
 }
 
@@ -122,17 +122,17 @@ impl Visit {
     }
 
     /// The state of the cluster, at most a second old. In large clusters it may be older, which bounds the cost of a viewer.
-    pub(crate) async fn survey(&self, scope: Scope) -> Arc<Survey> {
+    pub(crate) async fn snapshot(&self, scope: Scope) -> Arc<ClusterSnapshot> {
         let link = &self.viewer.link;
-        let fetch = link.surveyor.survey(&scope).map(|survey| {
-            let partitions = survey.counts().partitions;
-            (survey, lifetime(partitions))
+        let fetch = link.snapshot_taker.snapshot(&scope).map(|snapshot| {
+            let partitions = snapshot.counts().partitions;
+            (snapshot, lifetime(partitions))
         });
-        let survey = link.cache.get(format!("{scope:?}"), fetch.boxed()).await;
-        let topics = survey.topics.iter().flatten();
+        let snapshot = link.cache.get(format!("{scope:?}"), fetch.boxed()).await;
+        let topics = snapshot.topics.iter().flatten();
         let partitions = topics.map(|topic| topic.partitions.len()).sum();
         *self.refresh.lock() = lifetime(partitions).max(REFRESH_MIN);
-        let brokers = survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+        let brokers = snapshot.cluster.iter().flat_map(|cluster| &cluster.brokers);
         let brokers = brokers.filter(|broker| !broker.fenced).take(SEEDS_SHOWN);
         *self.seeds.lock() = brokers
             .map(|broker| match broker.port {
@@ -140,32 +140,32 @@ impl Visit {
                 port => format!("{}:{port}", broker.host),
             })
             .collect();
-        survey
+        snapshot
     }
 
-    /// A survey of brokers, topics and these groups.
-    pub(crate) async fn survey_groups(&self, groups: GroupScope) -> Arc<Survey> {
+    /// A snapshot of brokers, topics and these groups.
+    pub(crate) async fn snapshot_groups(&self, groups: GroupScope) -> Arc<ClusterSnapshot> {
         let mut scope = Scope::BASIC;
         scope.groups = groups;
-        self.survey(scope).await
+        self.snapshot(scope).await
     }
 
-    /// A survey of brokers, topics, and these groups and queues.
-    pub(crate) async fn survey_readers(
+    /// A snapshot of brokers, topics, and these groups and queues.
+    pub(crate) async fn snapshot_readers(
         &self,
         groups: GroupScope,
         queues: GroupScope,
-    ) -> Arc<Survey> {
+    ) -> Arc<ClusterSnapshot> {
         let mut scope = Scope::BASIC;
         (scope.groups, scope.queues) = (groups, queues);
-        self.survey(scope).await
+        self.snapshot(scope).await
     }
 
-    /// A survey of brokers, their load, and topics.
-    pub(crate) async fn survey_loads(&self) -> Arc<Survey> {
+    /// A snapshot of brokers, their load, and topics.
+    pub(crate) async fn snapshot_loads(&self) -> Arc<ClusterSnapshot> {
         let mut scope = Scope::BASIC;
         scope.load = LoadScope::Brokers;
-        self.survey(scope).await
+        self.snapshot(scope).await
     }
 
     /// The viewer's recent value of `key`, or that of `fetch`, which also says how long it may be used.
@@ -177,7 +177,7 @@ impl Visit {
         self.viewer.link.cache.get(key.to_owned(), fetch).await
     }
 
-    /// The time after which the browser asks for the page again. An earlier request would get the same survey.
+    /// The time after which the browser asks for the page again. An earlier request would get the same snapshot.
     pub(crate) fn refresh(&self) -> Duration {
         *self.refresh.lock()
     }

@@ -1,4 +1,4 @@
-//! The form of a check: one condition, with its test on a survey and its alert rule.
+//! The form of a check: one condition, with its test on a snapshot and its alert rule.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::finding::Subject;
 use crate::reading::Reading;
 use crate::report::State;
-use crate::survey::{Gap, Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Gap, Part};
 use crate::text::{NAMED_MAX, count, listed, short_duration};
 
 /// The urgency of a finding, the highest first.
@@ -60,7 +60,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// Whether a survey can show the condition. The others need a longer history, and only their alert finds them.
+    /// Whether a snapshot can show the condition. The others need a longer history, and only their alert finds them.
     #[must_use]
     pub const fn is_surveyed(&self) -> bool {
         !matches!(self.judge, Judge::AlertOnly)
@@ -112,11 +112,11 @@ pub(crate) const fn alert(expression: &'static str, pending_minutes: u64) -> Opt
 /// The test of a check.
 #[derive(Debug)]
 pub(crate) enum Judge {
-    /// Looks at the whole survey.
-    Survey(fn(&Survey) -> Part<Option<Seen>>),
+    /// Looks at the whole snapshot.
+    ClusterSnapshot(fn(&ClusterSnapshot) -> Part<Option<Seen>>),
     /// Looks at each broker. Returns the rest of a sentence that begins with the broker.
     Broker(fn(&Reading) -> Option<String>),
-    /// Like `Broker`, for a condition that only matters if it lasts. One survey cannot tell, so the finding is a note.
+    /// Like `Broker`, for a condition that only matters if it lasts. One snapshot cannot tell, so the finding is a note.
     Passing(fn(&Reading) -> Option<String>),
     /// Like `Broker`, for events of the last minutes. The finding outlasts its cause, and its remedy says so.
     Recent(fn(&Reading) -> Option<String>),

@@ -1,4 +1,4 @@
-//! The application of the checks to a survey.
+//! The application of the checks to a snapshot.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::check::{Check, Judge, Seen, Severity};
 use crate::checks::checks;
 use crate::fixes::{Fix, fixes};
-use crate::survey::{Gap, Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Gap, Part};
 
 /// Number of subjects that a finding keeps.
 const SUBJECTS_MAX: usize = 20;
@@ -65,7 +65,7 @@ impl Serialize for Subject {
     }
 }
 
-/// All cases of one check's condition in a survey.
+/// All cases of one check's condition in a snapshot.
 #[derive(Debug, Clone)]
 pub struct Finding {
     /// The check.
@@ -126,9 +126,9 @@ impl Serialize for Finding {
 
 /// The findings of all checks, the most severe first.
 #[must_use]
-pub fn findings(survey: &Survey) -> Vec<Finding> {
+pub fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let found = checks().filter_map(|check| {
-        let mut seen = apply(check, survey).ok()??;
+        let mut seen = apply(check, snapshot).ok()??;
         let count = seen.subjects.len();
         seen.subjects.truncate(SUBJECTS_MAX);
         let mut remedy = seen.remedy.unwrap_or(check.remedy).replace('`', "");
@@ -141,7 +141,7 @@ pub fn findings(survey: &Survey) -> Vec<Finding> {
                 Judge::Passing(_) => Severity::Note,
                 _ => check.severity,
             },
-            fixes: fixes(check.code, &seen.subjects, survey),
+            fixes: fixes(check.code, &seen.subjects, snapshot),
             subjects: seen.subjects,
             count,
             evidence: seen.evidence,
@@ -155,12 +155,12 @@ pub fn findings(survey: &Survey) -> Vec<Finding> {
     found
 }
 
-/// The checks for which a part of the survey is missing, with the reason. Parts outside the scope do not count.
+/// The checks for which a part of the snapshot is missing, with the reason. Parts outside the scope do not count.
 #[must_use]
-pub fn unchecked(survey: &Survey) -> Vec<(&'static Check, String)> {
-    let without_loads = survey.loads_gap().map(|gap| gap.to_string());
+pub fn unchecked(snapshot: &ClusterSnapshot) -> Vec<(&'static Check, String)> {
+    let without_loads = snapshot.loads_gap().map(|gap| gap.to_string());
     let reasons = checks().filter_map(|check| {
-        let reason = match (apply(check, survey), &check.judge) {
+        let reason = match (apply(check, snapshot), &check.judge) {
             (Err(Gap::NotAsked), _) => None,
             (Err(gap), _) => Some(gap.to_string()),
             (Ok(_), Judge::Broker(_) | Judge::Passing(_) | Judge::Recent(_)) => {
@@ -173,12 +173,12 @@ pub fn unchecked(survey: &Survey) -> Vec<(&'static Check, String)> {
     reasons.collect()
 }
 
-pub(crate) fn apply(check: &Check, survey: &Survey) -> Part<Option<Seen>> {
+pub(crate) fn apply(check: &Check, snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
     match check.judge {
-        Judge::Survey(judge) => judge(survey),
+        Judge::ClusterSnapshot(judge) => judge(snapshot),
         Judge::Broker(judge) | Judge::Passing(judge) | Judge::Recent(judge) => {
-            survey.require_loads()?;
-            let readings = survey.readings();
+            snapshot.require_loads()?;
+            let readings = snapshot.readings();
             let cases = readings.filter_map(|(node, one)| Some(Seen::broker(node, &judge(one)?)));
             Ok(Seen::fold(cases))
         }

@@ -1,4 +1,4 @@
-//! The commands that cure findings, with the names and numbers of the survey. Other findings need more than a command.
+//! The commands that cure findings, with the names and numbers of the snapshot. Other findings need more than a command.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use crate::finding::Subject;
 use crate::skew::TopicSkew;
-use crate::survey::Survey;
-use crate::survey::safety::Safety;
+use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::safety::Safety;
 use crate::text::{arguments, quote};
 
 /// The number of replicas that is recommended, if there are enough brokers.
@@ -27,8 +27,8 @@ pub struct Fix {
 }
 
 /// The fixes for these subjects of a finding.
-pub(crate) fn fixes(code: &str, subjects: &[Subject], survey: &Survey) -> Vec<Fix> {
-    let case = Case { subjects, survey };
+pub(crate) fn fixes(code: &str, subjects: &[Subject], snapshot: &ClusterSnapshot) -> Vec<Fix> {
+    let case = Case { subjects, snapshot };
     let (purpose, commands) = match code {
         "broker-down" => (
             "If its disk is lost, start it with an empty one at its old address; its log says if it has to wait. At another \
@@ -78,20 +78,20 @@ fn set(topic: &TopicDescription, assignment: &str) -> Option<String> {
 
 struct Case<'a> {
     subjects: &'a [Subject],
-    survey: &'a Survey,
+    snapshot: &'a ClusterSnapshot,
 }
 
 impl Case<'_> {
     /// The brokers that can get replicas.
     fn serving(&self) -> Vec<&BrokerDescription> {
-        let mut brokers = self.survey.brokers().unwrap_or_default();
+        let mut brokers = self.snapshot.brokers().unwrap_or_default();
         brokers.retain(|broker| !broker.fenced && !broker.draining);
         brokers
     }
 
     /// The topics that are subjects, or have a partition that is one. The controller looks after internal topics.
     fn topics(&self) -> impl Iterator<Item = &TopicDescription> {
-        self.survey.topics.iter().flatten().filter(|topic| {
+        self.snapshot.topics.iter().flatten().filter(|topic| {
             let is_meant = self.subjects.iter().any(|subject| match subject {
                 Subject::Topic(name) => *name == topic.name,
                 Subject::Partition(name) => name.topic == topic.name,
@@ -106,7 +106,7 @@ impl Case<'_> {
             let Subject::Partition(name) = subject else {
                 return None;
             };
-            let mut topics = self.survey.topics.iter().flatten();
+            let mut topics = self.snapshot.topics.iter().flatten();
             let mut all = topics.find(|t| t.name == name.topic)?.partitions.iter();
             Some((subject, all.find(|p| p.partition == name.partition)?))
         })
@@ -114,9 +114,9 @@ impl Case<'_> {
 
     /// A broker that runs is fenced because of a link or a disk, and the fault may not even be its own.
     fn remove_brokers(&self) -> Vec<String> {
-        let mut brokers = self.survey.brokers().unwrap_or_default();
+        let mut brokers = self.snapshot.brokers().unwrap_or_default();
         brokers.retain(|broker| self.subjects.contains(&Subject::Broker(broker.node_id)));
-        brokers.retain(|broker| !self.survey.shows_life(broker.node_id));
+        brokers.retain(|broker| !self.snapshot.shows_life(broker.node_id));
         let remove = |broker: &BrokerDescription| {
             let force = if broker.replicas > 0 { " --force" } else { "" };
             format!("highwater node remove {}{force}", broker.node_id)
@@ -126,7 +126,7 @@ impl Case<'_> {
 
     /// Only a replica on a running broker can be elected.
     fn elect_unclean(&self) -> Vec<String> {
-        let brokers = self.survey.brokers().unwrap_or_default();
+        let brokers = self.snapshot.brokers().unwrap_or_default();
         let is_up = |node: &NodeId| brokers.iter().any(|b| b.node_id == *node && !b.fenced);
         let electable = self.partitions().filter(|(_, partition)| {
             let replicas = &partition.replicas;
@@ -144,7 +144,7 @@ impl Case<'_> {
 
     /// Brokers that are only down count, because their replicas come back.
     fn lower_replicas(&self) -> Vec<String> {
-        let brokers = self.survey.brokers().unwrap_or_default().len();
+        let brokers = self.snapshot.brokers().unwrap_or_default().len();
         let has_too_few = |topic: &&TopicDescription| {
             (1..usize::from(topic.replication_factor())).contains(&brokers)
         };
@@ -160,7 +160,7 @@ impl Case<'_> {
     }
 
     fn safety(&self, topic: &TopicDescription) -> Safety {
-        let all = self.survey.safety.as_ref().ok();
+        let all = self.snapshot.safety.as_ref().ok();
         all.and_then(|all| all.get(&topic.name).copied())
             .unwrap_or_default()
     }
@@ -201,7 +201,7 @@ impl Case<'_> {
 
     /// Replaces the last replica of each partition with the broker in another rack that has the fewest.
     fn leave_racks(&self) -> Vec<String> {
-        let brokers = self.survey.brokers().unwrap_or_default();
+        let brokers = self.snapshot.brokers().unwrap_or_default();
         let serving = self.serving().into_iter();
         let mut targets: Vec<_> = serving.map(|broker| (broker.replicas, broker)).collect();
         let moves = self.partitions().filter_map(|(name, partition)| {
@@ -224,14 +224,16 @@ impl Case<'_> {
     fn spread_leaders(&self) -> Vec<String> {
         let serving = self.serving().into_iter();
         let mut preferred: BTreeMap<_, usize> = serving.map(|b| (b.node_id, 0)).collect();
-        let topics = self.survey.topics.iter().flatten();
+        let topics = self.snapshot.topics.iter().flatten();
         let all = topics.flat_map(|topic| &topic.partitions);
         for first in all.filter_map(|partition| partition.replicas.first()) {
             preferred.entry(*first).and_modify(|count| *count += 1);
         }
         let extremes = preferred.values().max().zip(preferred.values().min());
         let is_uneven = extremes.is_some_and(|(most, least)| *most > 2 * least);
-        let skews = TopicSkew::all(self.survey, |partition| partition.replicas.first().copied());
+        let skews = TopicSkew::all(self.snapshot, |partition| {
+            partition.replicas.first().copied()
+        });
         let balance = (is_uneven || !skews.is_empty()).then_some("highwater balance run --watch");
         let commands = balance.into_iter().chain(["highwater partition elect"]);
         commands.map(str::to_owned).collect()
@@ -248,7 +250,7 @@ impl Case<'_> {
 
     fn forget_topics(&self) -> Vec<String> {
         let mut commands = Vec::new();
-        for group in self.survey.all_groups() {
+        for group in self.snapshot.all_groups() {
             if !self.subjects.contains(&Subject::Group(group.name.clone())) {
                 continue;
             }
@@ -263,7 +265,11 @@ impl Case<'_> {
     /// Names only the overtaken partitions, because the others would be read again. A group with members cannot be reset.
     fn reset_groups(&self) -> Vec<String> {
         let mut commands = Vec::new();
-        for group in self.survey.all_groups().filter(|group| group.members == 0) {
+        for group in self
+            .snapshot
+            .all_groups()
+            .filter(|group| group.members == 0)
+        {
             if !self.subjects.contains(&Subject::Group(group.name.clone())) {
                 continue;
             }

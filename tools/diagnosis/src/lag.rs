@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use highwater_client::{GroupPosition, Timestamp};
 
-use crate::survey::Group;
+use crate::snapshot::Group;
 
 /// A pace is measured over one to two times this period. Consumers commit every few seconds, so a shorter one would jump.
 const WINDOW: Duration = Duration::from_secs(15);

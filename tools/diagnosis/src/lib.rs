@@ -1,6 +1,6 @@
 //! Finds what is wrong with a Highwater cluster, and says what to do.
 //!
-//! A [`Surveyor`] asks a cluster for its state. [`findings`] applies the [`checks`] to that [`Survey`], without I/O or a
+//! A [`SnapshotTaker`] asks a cluster for its state. [`findings`] applies the [`checks`] to that [`ClusterSnapshot`], without I/O or a
 //! clock, and [`verdict`] sums them up in a word and a sentence. The console, `cluster health` and `doctor` show the
 //! results. The alert rules ([`monitoring`]) and the table in `docs/reference/ALARMS.md` are made from the same checks.
 //!
@@ -11,8 +11,8 @@
 //! # let client = highwater_client::Client::connect(broker.address().to_string()).await?;
 //! use highwater_diagnosis::{Scope, Surveyor, findings};
 //!
-//! let survey = Surveyor::new(client.admin()).survey(&Scope::OVERVIEW).await;
-//! for finding in findings(&survey) {
+//! let snapshot = Surveyor::new(client.admin()).survey(&Scope::OVERVIEW).await;
+//! for finding in findings(&snapshot) {
 //!     println!("{}: {} {}", finding.check.code, finding.evidence, finding.remedy);
 //! }
 //! # Ok(()) }
@@ -36,7 +36,7 @@ pub mod monitoring;
 mod reading;
 mod report;
 mod skew;
-mod survey;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -58,7 +58,7 @@ pub use lag::{Lag, Pace};
 pub use reading::Reading;
 pub use report::{Report, State, Unchecked, Verdict, verdict};
 pub use skew::TopicSkew;
-pub use survey::{
-    Counts, Faults, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Queues, Scope, Survey,
-    Surveyor, TierPartition, Tiers, Transactions,
+pub use snapshot::{
+    ClusterSnapshot, Counts, Faults, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe,
+    Queues, Scope, SnapshotTaker, TierPartition, Tiers, Transactions,
 };

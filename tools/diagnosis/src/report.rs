@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::check::{Check, Severity};
 use crate::checks::checks;
 use crate::finding::{Finding, apply, findings, unchecked};
-use crate::survey::{Gap, Survey};
+use crate::snapshot::{ClusterSnapshot, Gap};
 use crate::text::count;
 
 /// The state of a cluster, the best first.
@@ -16,7 +16,7 @@ pub enum State {
     Healthy,
     /// A broker, a replica, a link, a disk or an address is missing or slow, but every partition has a leader and enough replicas.
     Degraded,
-    /// The survey lacks the brokers or the topics.
+    /// The snapshot lacks the brokers or the topics.
     Unknown,
     /// Some clients cannot work.
     Impaired,
@@ -44,17 +44,17 @@ pub struct Verdict {
     pub sentence: String,
 }
 
-/// Sums up the findings of a survey.
+/// Sums up the findings of a snapshot.
 #[must_use]
-pub fn verdict(survey: &Survey, findings: &[Finding]) -> Verdict {
+pub fn verdict(snapshot: &ClusterSnapshot, findings: &[Finding]) -> Verdict {
     // A client without rights on the cluster still sees the state of its own topics.
-    let cluster = survey.cluster.as_ref().err();
+    let cluster = snapshot.cluster.as_ref().err();
     let gap = cluster.filter(|gap| !matches!(gap, Gap::Refused(_)));
-    let gap = survey.topics.as_ref().err().or(gap);
+    let gap = snapshot.topics.as_ref().err().or(gap);
     let effects = findings.iter().map(|finding| finding.check.effect);
     // Without the leaders, no check of replicas can find anything, and that must not pass for a cluster that works.
     let seems_writable = effects.clone().all(|effect| effect <= State::Degraded);
-    let leaders_gap = survey.leaders_gap().filter(|_| seems_writable);
+    let leaders_gap = snapshot.leaders_gap().filter(|_| seems_writable);
     let gap = gap.or(leaders_gap.as_ref());
     let state = effects.chain(gap.map(|_| State::Unknown)).max();
     let state = state.unwrap_or(State::Healthy);
@@ -102,31 +102,31 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The codes of the checks that found nothing.
     pub passed: Vec<&'static str>,
-    /// The checks for which a part of the survey is missing.
+    /// The checks for which a part of the snapshot is missing.
     pub unchecked: Vec<Unchecked>,
 }
 
 impl Report {
     /// Applies all checks.
     #[must_use]
-    pub fn of(survey: &Survey) -> Self {
-        Self::without(survey, &[])
+    pub fn of(snapshot: &ClusterSnapshot) -> Self {
+        Self::without(snapshot, &[])
     }
 
     /// Applies all checks but those with these codes.
     #[must_use]
-    pub fn without(survey: &Survey, skipped: &[String]) -> Self {
+    pub fn without(snapshot: &ClusterSnapshot, skipped: &[String]) -> Self {
         let counts = |code: &str| !skipped.iter().any(|skipped| skipped == code);
-        let mut findings = findings(survey);
+        let mut findings = findings(snapshot);
         findings.retain(|finding| counts(finding.check.code));
-        let unchecked = unchecked(survey).into_iter();
+        let unchecked = unchecked(snapshot).into_iter();
         let unchecked = unchecked.map(|(&Check { code, .. }, reason)| Unchecked { code, reason });
         let unchecked: Vec<_> = unchecked.filter(|one| counts(one.code)).collect();
-        let passed = checks().filter(|check| matches!(apply(check, survey), Ok(None)));
+        let passed = checks().filter(|check| matches!(apply(check, snapshot), Ok(None)));
         let is_whole = |code: &&str| unchecked.iter().all(|one| one.code != *code);
         let passed = passed.map(|check| check.code).filter(is_whole);
         Self {
-            verdict: verdict(survey, &findings),
+            verdict: verdict(snapshot, &findings),
             passed: passed.filter(|code| counts(code)).collect(),
             findings,
             unchecked,

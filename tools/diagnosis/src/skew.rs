@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use highwater_client::{NodeId, PartitionDescription, TopicDescription};
 use highwater_protocol::internal_topics::is_internal;
 
-use crate::survey::Survey;
+use crate::snapshot::ClusterSnapshot;
 
 /// Smaller differences between the numbers of partitions that brokers lead matter only in a small topic.
 pub(crate) const LEADERS_APART_MIN: usize = 10;
@@ -35,14 +35,14 @@ impl TopicSkew {
     }
 
     /// All such topics. There are none while a broker is down, because balancing then ends with an error.
-    pub(crate) fn all(survey: &Survey, leader: Leader) -> Vec<Self> {
-        let brokers = survey.brokers().unwrap_or_default();
+    pub(crate) fn all(snapshot: &ClusterSnapshot, leader: Leader) -> Vec<Self> {
+        let brokers = snapshot.brokers().unwrap_or_default();
         if brokers.iter().any(|broker| broker.fenced) {
             return Vec::new();
         }
         let serving = brokers.iter().filter(|b| !b.draining && !b.shutting_down);
         let serving: Vec<NodeId> = serving.map(|broker| broker.node_id).collect();
-        let topics = survey.topics.iter().flatten();
+        let topics = snapshot.topics.iter().flatten();
         let skews = topics.filter_map(|topic| Self::of(topic, &serving, leader));
         skews.collect()
     }

@@ -1,5 +1,5 @@
 //! Every check finds its fault. In `tests/faults/remedies` the fault is real and the remedy cures it, and in `altered` one value
-//! of a real survey is changed.
+//! of a real snapshot is changed.
 
 mod addresses;
 mod altered;
@@ -7,7 +7,7 @@ mod document;
 mod gaps;
 mod half_alive;
 mod planted_groups;
-mod surveys;
+mod snapshots;
 
 use std::time::{Duration, Instant};
 
@@ -15,21 +15,24 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, PartitionId, PartitionName, ProducerRecord};
 use highwater_config::BrokerConfig;
 
-use crate::{Finding, Report, Scope, Survey, Surveyor, checks, findings};
+use crate::{ClusterSnapshot, Finding, Report, Scope, SnapshotTaker, checks, findings};
 
 /// No condition in these tests takes this long unless it never comes.
 const WITHIN: Duration = Duration::from_secs(60);
 
 struct Patient {
     client: Client,
-    surveyor: Surveyor,
+    snapshot_taker: SnapshotTaker,
 }
 
 impl Patient {
     async fn at(address: impl std::fmt::Display) -> Self {
         let client = Client::connect(address.to_string()).await.unwrap();
-        let surveyor = Surveyor::new(client.admin());
-        Self { client, surveyor }
+        let snapshot_taker = SnapshotTaker::new(client.admin());
+        Self {
+            client,
+            snapshot_taker,
+        }
     }
 
     /// Starts a broker with these settings.
@@ -52,24 +55,24 @@ impl Patient {
         producer.close(WITHIN).await.unwrap();
     }
 
-    /// Takes surveys until one has the wanted property.
-    async fn until(&self, what: &str, holds: impl Fn(&Survey) -> bool) -> Survey {
+    /// Takes snapshots until one has the wanted property.
+    async fn until(&self, what: &str, holds: impl Fn(&ClusterSnapshot) -> bool) -> ClusterSnapshot {
         let began = Instant::now();
         loop {
-            let survey = self.surveyor.survey(&Scope::EVERYTHING).await;
-            if holds(&survey) {
-                return survey;
+            let snapshot = self.snapshot_taker.snapshot(&Scope::EVERYTHING).await;
+            if holds(&snapshot) {
+                return snapshot;
             }
-            let report = serde_json::to_string_pretty(&Report::of(&survey)).unwrap();
+            let report = serde_json::to_string_pretty(&Report::of(&snapshot)).unwrap();
             assert!(began.elapsed() < WITHIN, "never {what}: {report}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 
     /// Waits until every check is made and none finds more than a note.
-    async fn is_well(&self) -> Survey {
-        let is_well = |survey: &Survey| {
-            let mut report = Report::of(survey);
+    async fn is_well(&self) -> ClusterSnapshot {
+        let is_well = |snapshot: &ClusterSnapshot| {
+            let mut report = Report::of(snapshot);
             // A shared disk may stall, and that finding lasts for minutes.
             report.findings.retain(|one| one.check.code != "slow-sync");
             !report.needs_attention() && report.unchecked.is_empty()
@@ -79,9 +82,11 @@ impl Patient {
 
     /// Waits for a finding with this code and this text in its evidence.
     async fn has(&self, code: &str, evidence: &str) -> Finding {
-        let fits = |survey: &Survey| find(survey, code).filter(|f| f.evidence.contains(evidence));
-        let survey = self.until(code, |survey| fits(survey).is_some()).await;
-        fits(&survey).unwrap()
+        let fits = |snapshot: &ClusterSnapshot| {
+            find(snapshot, code).filter(|f| f.evidence.contains(evidence))
+        };
+        let snapshot = self.until(code, |snapshot| fits(snapshot).is_some()).await;
+        fits(&snapshot).unwrap()
     }
 }
 
@@ -89,9 +94,11 @@ fn partition(topic: &str, number: u32) -> PartitionName {
     PartitionName::new(topic, PartitionId::new(number))
 }
 
-fn find(survey: &Survey, code: &str) -> Option<Finding> {
+fn find(snapshot: &ClusterSnapshot, code: &str) -> Option<Finding> {
     assert!(checks().any(|check| check.code == code), "no check {code}");
-    findings(survey).into_iter().find(|f| f.check.code == code)
+    findings(snapshot)
+        .into_iter()
+        .find(|f| f.check.code == code)
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_client::{Admin, GroupPosition, Offset, PartitionId};
 use highwater_protocol::views::QueuePartitionView;
 
-use crate::survey::Group;
+use crate::snapshot::Group;
 use crate::text::count;
 
 /// Counting dead letters reads them, which must not hold up a preview.

@@ -56,7 +56,7 @@ enum Node {
 
 /// The result of a filter for one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FilterResult {
     /// The record meets the conditions.
     Hit,
     /// It does not.
@@ -118,7 +118,7 @@ pub type NumericTimes<'a> = &'a dyn Fn() -> Option<Vec<u8>>;
 
 impl Filter {
     /// Applies the filter to a record. Once `cancel` is set, the verdict means nothing.
-    pub fn check(&self, record: &RecordRef<'_>, cancel: &Cancel) -> Verdict {
+    pub fn check(&self, record: &RecordRef<'_>, cancel: &Cancel) -> FilterResult {
         self.check_with_times(record, &|| None, cancel)
     }
 
@@ -128,28 +128,33 @@ impl Filter {
         record: &RecordRef<'_>,
         numeric: NumericTimes<'_>,
         cancel: &Cancel,
-    ) -> Verdict {
+    ) -> FilterResult {
         self.root.check(record, numeric, cancel)
     }
 }
 
 impl Node {
-    fn check(&self, record: &RecordRef<'_>, numeric: NumericTimes<'_>, cancel: &Cancel) -> Verdict {
+    fn check(
+        &self,
+        record: &RecordRef<'_>,
+        numeric: NumericTimes<'_>,
+        cancel: &Cancel,
+    ) -> FilterResult {
         match self {
-            Self::Bytes(part, test) => Verdict::of(part.passes(test, record, cancel)),
+            Self::Bytes(part, test) => FilterResult::of(part.passes(test, record, cancel)),
             Self::Field(field) => field.check(record.value, numeric, cancel),
             Self::All(nodes) => {
                 let mut verdicts = nodes.iter().map(|node| node.check(record, numeric, cancel));
-                let failed = verdicts.find(|verdict| *verdict != Verdict::Hit);
-                failed.unwrap_or(Verdict::Hit)
+                let failed = verdicts.find(|verdict| *verdict != FilterResult::Hit);
+                failed.unwrap_or(FilterResult::Hit)
             }
             Self::Any(nodes) => {
-                let mut verdict = Verdict::Miss;
+                let mut verdict = FilterResult::Miss;
                 for node in nodes {
                     match node.check(record, numeric, cancel) {
-                        Verdict::Hit => return Verdict::Hit,
-                        Verdict::NotJson => verdict = Verdict::NotJson,
-                        Verdict::Miss => {}
+                        FilterResult::Hit => return FilterResult::Hit,
+                        FilterResult::NotJson => verdict = FilterResult::NotJson,
+                        FilterResult::Miss => {}
                     }
                 }
                 verdict
@@ -180,7 +185,7 @@ impl Literal {
     }
 }
 
-impl Verdict {
+impl FilterResult {
     fn of(is_hit: bool) -> Self {
         if is_hit { Self::Hit } else { Self::Miss }
     }
@@ -218,21 +223,26 @@ impl Test {
 }
 
 impl Field {
-    fn check(&self, value: Option<&[u8]>, numeric: NumericTimes<'_>, cancel: &Cancel) -> Verdict {
+    fn check(
+        &self,
+        value: Option<&[u8]>,
+        numeric: NumericTimes<'_>,
+        cancel: &Cancel,
+    ) -> FilterResult {
         let Some(value) = value else {
-            return Verdict::Miss;
+            return FilterResult::Miss;
         };
         let (_, value) = json::split_schema_id(value);
         let Ok(text) = std::str::from_utf8(value) else {
-            return Verdict::NotJson;
+            return FilterResult::NotJson;
         };
         match json::find(text, &self.path, || cancel.is_set()) {
             Ok(Some(found)) if self.compares_number_with_text(found) => match numeric() {
                 Some(value) => self.check(Some(value.as_slice()), &|| None, cancel),
-                None => Verdict::of(self.holds(found, cancel)),
+                None => FilterResult::of(self.holds(found, cancel)),
             },
-            Ok(found) => Verdict::of(found.is_some_and(|found| self.holds(found, cancel))),
-            Err(_) => Verdict::NotJson,
+            Ok(found) => FilterResult::of(found.is_some_and(|found| self.holds(found, cancel))),
+            Err(_) => FilterResult::NotJson,
         }
     }
 
@@ -307,12 +317,12 @@ mod tests {
         }
     }
 
-    fn verdict_in(case: Case, text: &str, value: &str) -> Verdict {
+    fn verdict_in(case: Case, text: &str, value: &str) -> FilterResult {
         let filter = Filter::parse(text, case).unwrap_or_else(|error| panic!("{text}: {error}"));
         filter.check(&record(value), &Cancel::default())
     }
 
-    fn verdict(filter: &str, value: &str) -> Verdict {
+    fn verdict(filter: &str, value: &str) -> FilterResult {
         verdict_in(Case::Match, filter, value)
     }
 
@@ -320,9 +330,9 @@ mod tests {
     fn a_record_filter_stops_searching_a_json_value_once_the_search_is_cancelled() {
         let filter = Filter::parse("$ contains 2", Case::Match).unwrap();
         let cancel = Cancel::default();
-        assert_eq!(filter.check(&record("[1,2]"), &cancel), Verdict::Hit);
+        assert_eq!(filter.check(&record("[1,2]"), &cancel), FilterResult::Hit);
         cancel.set();
-        assert_ne!(filter.check(&record("[1,2]"), &cancel), Verdict::Hit);
+        assert_ne!(filter.check(&record("[1,2]"), &cancel), FilterResult::Hit);
     }
 
     #[test]
@@ -339,7 +349,7 @@ mod tests {
                 ("( ( A ) or (B and $.c != false) )", a || (b && c)),
             ] {
                 let found = verdict(filter, &value);
-                assert_eq!(found, Verdict::of(expected), "{filter}: {value}");
+                assert_eq!(found, FilterResult::of(expected), "{filter}: {value}");
             }
         }
     }
@@ -354,19 +364,19 @@ mod tests {
             ("value = :)", ":)", ":"),
             ("f(x) or g", "f(x)", "f(x"),
         ] {
-            assert_eq!(verdict(filter, hit), Verdict::Hit, "{filter}");
-            assert_eq!(verdict(filter, miss), Verdict::Miss, "{filter}");
+            assert_eq!(verdict(filter, hit), FilterResult::Hit, "{filter}");
+            assert_eq!(verdict(filter, miss), FilterResult::Miss, "{filter}");
         }
     }
 
     #[test]
     fn a_filter_reports_invalid_json_only_if_its_result_depends_on_a_json_condition() {
         for (filter, expected) in [
-            ("$.a = 1 or plain", Verdict::Hit),
-            ("$.a = 1 or other", Verdict::NotJson),
-            ("$.a = 1 and plain", Verdict::NotJson),
-            ("$.a = 1 and other", Verdict::Miss),
-            ("($.a = 1 or $.b = 1) and other", Verdict::Miss),
+            ("$.a = 1 or plain", FilterResult::Hit),
+            ("$.a = 1 or other", FilterResult::NotJson),
+            ("$.a = 1 and plain", FilterResult::NotJson),
+            ("$.a = 1 and other", FilterResult::Miss),
+            ("($.a = 1 or $.b = 1) and other", FilterResult::Miss),
         ] {
             assert_eq!(verdict(filter, "plain"), expected, "{filter}");
         }
@@ -384,9 +394,9 @@ mod tests {
             "$.name > a",
             "$.tags contains gift",
         ] {
-            assert_eq!(verdict(filter, value), Verdict::Miss, "{filter}");
+            assert_eq!(verdict(filter, value), FilterResult::Miss, "{filter}");
             let found = verdict_in(Case::Ignore, filter, value);
-            assert_eq!(found, Verdict::Hit, "{filter}");
+            assert_eq!(found, FilterResult::Hit, "{filter}");
         }
         for filter in [
             "key != KEY",
@@ -395,7 +405,7 @@ mod tests {
             "key = 0x6b6579",
         ] {
             let found = verdict_in(Case::Ignore, filter, value);
-            assert_eq!(found, Verdict::Miss, "{filter}");
+            assert_eq!(found, FilterResult::Miss, "{filter}");
         }
     }
 
@@ -414,7 +424,7 @@ mod tests {
             "$.items[0].price = 15e-1 and $.items[0].price <= 1.5",
             "$.tags contains x and $.tags contains 2.0",
         ] {
-            assert_eq!(verdict(hit, value), Verdict::Hit, "{hit}");
+            assert_eq!(verdict(hit, value), FilterResult::Hit, "{hit}");
         }
         for miss in [
             "$.id = 9223372036854775806",
@@ -426,23 +436,29 @@ mod tests {
             "$.c = c7 and $.ok = false",
             "$.tags contains y",
         ] {
-            assert_eq!(verdict(miss, value), Verdict::Miss, "{miss}");
+            assert_eq!(verdict(miss, value), FilterResult::Miss, "{miss}");
         }
-        assert_eq!(verdict("$ = 5", " 5 "), Verdict::Hit);
-        assert_eq!(verdict("$.a = 1", "\0\0\0\0\x07{\"a\":1}"), Verdict::Hit);
-        assert_eq!(verdict("$.a = 1", r#"{"a":1,"#), Verdict::NotJson);
+        assert_eq!(verdict("$ = 5", " 5 "), FilterResult::Hit);
+        assert_eq!(
+            verdict("$.a = 1", "\0\0\0\0\x07{\"a\":1}"),
+            FilterResult::Hit
+        );
+        assert_eq!(verdict("$.a = 1", r#"{"a":1,"#), FilterResult::NotJson);
     }
 
     #[test]
     fn dates_and_times_are_compared_as_moments() {
         let value = r#"{"at":"2026-03-04T00:00:00.000Z"}"#;
         for (filter, expected) in [
-            ("$.at = 2026-03-04T00:00:00Z", Verdict::Hit),
-            (r#"$.at = "2026-03-04T01:00:00+01:00""#, Verdict::Hit),
-            ("$.at < 2026-03-04T00:30:00+01:00", Verdict::Miss),
-            ("$.at = 2026-03-04T05:00+05", Verdict::Hit),
-            (r#"$.at < "2026-03-04 00:01""#, Verdict::Hit),
-            ("$.at >= 2026-03-04 and $.at < 2026-03-05", Verdict::Hit),
+            ("$.at = 2026-03-04T00:00:00Z", FilterResult::Hit),
+            (r#"$.at = "2026-03-04T01:00:00+01:00""#, FilterResult::Hit),
+            ("$.at < 2026-03-04T00:30:00+01:00", FilterResult::Miss),
+            ("$.at = 2026-03-04T05:00+05", FilterResult::Hit),
+            (r#"$.at < "2026-03-04 00:01""#, FilterResult::Hit),
+            (
+                "$.at >= 2026-03-04 and $.at < 2026-03-05",
+                FilterResult::Hit,
+            ),
         ] {
             assert_eq!(verdict(filter, value), expected, "{filter}");
         }
@@ -456,7 +472,7 @@ mod tests {
         ) {
             if let Ok(filter) = Filter::parse(&text, Case::Ignore) {
                 let verdict = filter.check(&record(&value), &Cancel::default());
-                prop_assert_ne!(verdict, Verdict::NotJson);
+                prop_assert_ne!(verdict, FilterResult::NotJson);
             }
         }
 
@@ -467,7 +483,7 @@ mod tests {
             let wanted = wanted.as_str().unwrap_or("a");
             let filter = format!("$[0] < {}", Value::from(wanted));
             let expected = read(&a).as_str().is_some_and(|found| found < wanted);
-            prop_assert_eq!(verdict(&filter, &value) == Verdict::Hit, expected);
+            prop_assert_eq!(verdict(&filter, &value) == FilterResult::Hit, expected);
         }
     }
 }

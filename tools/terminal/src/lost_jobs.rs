@@ -10,7 +10,7 @@ use highwater_client::{Admin, AdminError, ErrorCode};
 use highwater_diagnosis::trim_losses::{
     FirstKept, pending_letters, unfinished_jobs, unread_records,
 };
-use highwater_diagnosis::{Gap, GroupScope, Groups, Scope, Surveyor};
+use highwater_diagnosis::{Gap, GroupScope, Groups, Scope, SnapshotTaker};
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::DescribeQueueRequest;
 use highwater_protocol::views::{QueuePartitionView, QueueView};
@@ -47,8 +47,8 @@ pub async fn warn_of_trim(admin: &Admin, topic: &str, starts: &FirstKept) {
 async fn warn_of_groups(admin: &Admin, topic: &str, starts: &FirstKept) {
     let mut scope = Scope::BASIC;
     scope.groups = GroupScope::All;
-    let survey = Surveyor::new(admin.clone()).survey(&scope).await;
-    for group in survey.all_groups() {
+    let snapshot = SnapshotTaker::new(admin.clone()).snapshot(&scope).await;
+    for group in snapshot.all_groups() {
         if let Some(loss) = unread_records(group, topic, starts) {
             note(format_args!(
                 "warning: group {} {loss} of {topic}",
@@ -56,7 +56,7 @@ async fn warn_of_groups(admin: &Admin, topic: &str, starts: &FirstKept) {
             ));
         }
     }
-    let gap = survey
+    let gap = snapshot
         .groups
         .as_ref()
         .map_or_else(|gap| Some(gap.clone()), Groups::gap);

@@ -61,7 +61,7 @@ Examples:
   highwater backup restore orders.tar.gz --as orders-before --until 2026-01-31T12:00Z")]
 pub struct BackupArgs {
     #[command(subcommand)]
-    verb: BackupVerb,
+    verb: BackupSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -72,7 +72,7 @@ pub struct BackupArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum BackupVerb {
+enum BackupSubcommand {
     /// Copy topics to a directory, a tar file or a bucket, while they are in use
     Create(CreateArgs),
     /// Create topics from a backup, or continue an interrupted restore
@@ -94,14 +94,14 @@ pub(crate) async fn run(args: &BackupArgs) -> Outcome {
     let json = args.output.json();
     let store = |backup: &Path| args.bucket.open(backup, args.connect.timeout);
     match &args.verb {
-        BackupVerb::Create(create) => {
+        BackupSubcommand::Create(create) => {
             create::run(create, store(&create.backup)?, &args.connect, json).await
         }
-        BackupVerb::Restore(restore) => {
+        BackupSubcommand::Restore(restore) => {
             restore::run(restore, store(&restore.backup)?, &args.connect, json).await
         }
-        BackupVerb::Verify { backup } => show::verify(backup, store(backup)?, json).await,
-        BackupVerb::Show { backup } => show::show(backup, store(backup)?, json).await,
+        BackupSubcommand::Verify { backup } => show::verify(backup, store(backup)?, json).await,
+        BackupSubcommand::Show { backup } => show::show(backup, store(backup)?, json).await,
     }
 }
 

@@ -5,7 +5,7 @@
 //! are the same case: continue at the end that the leader reports.
 //!
 //! A [`job`] has one [`worker`] for each leader of the source, which reads over a [`link`] and lets a [`cursor`] decide what to
-//! append. [`survey`] follows topics, partitions and [`settings`], and [`groups`] the offsets of consumers. [`partition`] has the
+//! append. [`topic_sync`] follows topics, partitions and [`settings`], and [`groups`] the offsets of consumers. [`partition`] has the
 //! progress, of which a [`checkpoint`] keeps what the [`target`] cannot tell. [`verify`] has the last checks of a promotion.
 //! [`queues`] are read as [`share_groups`], or over the [`native`] protocol. [`schemas`] are followed
 //! too, and [`acls`] on request. [`hidden`] checks that the user can see all that it has selected.
@@ -30,8 +30,8 @@ mod schemas;
 mod settings;
 mod share_groups;
 mod status;
-mod survey;
 mod target;
+mod topic_sync;
 mod verify;
 mod worker;
 
@@ -68,7 +68,7 @@ Examples:
   highwater mirror promote '*' --force                         # the source is lost")]
 pub struct MirrorArgs {
     #[command(subcommand)]
-    verb: MirrorVerb,
+    verb: MirrorSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -77,7 +77,7 @@ pub struct MirrorArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum MirrorVerb {
+enum MirrorSubcommand {
     /// Copy topics with their settings, groups and queues, and follow them
     Run(Box<run::RunArgs>),
     /// List the mirrors, and with --from their lag; exit status 2 if one cannot continue, or is not whole
@@ -153,9 +153,9 @@ impl GroupsArgs {
 pub(crate) async fn run(args: &MirrorArgs) -> Outcome {
     let json = args.output.json();
     match &args.verb {
-        MirrorVerb::Run(verb) => run::run(verb, &args.connect, json).await,
-        MirrorVerb::Status(verb) => status::run(verb, &args.connect, json).await,
-        MirrorVerb::Promote(verb) => promote::run(verb, &args.connect, json).await,
+        MirrorSubcommand::Run(verb) => run::run(verb, &args.connect, json).await,
+        MirrorSubcommand::Status(verb) => status::run(verb, &args.connect, json).await,
+        MirrorSubcommand::Promote(verb) => promote::run(verb, &args.connect, json).await,
     }
 }
 

@@ -27,7 +27,7 @@ const TOPICS_AT_ONCE: usize = 1000;
 #[derive(Debug, Args)]
 pub struct TierArgs {
     #[command(subcommand)]
-    verb: TierVerb,
+    verb: TierSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -36,7 +36,7 @@ pub struct TierArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum TierVerb {
+enum TierSubcommand {
     /// Show what is local, what is in the store, and what waits for its upload
     Status(status::StatusArgs),
     /// Upload all that is committed, and wait until a recovery would find it
@@ -55,12 +55,12 @@ enum TierVerb {
 pub(crate) async fn run(args: &TierArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     match &args.verb {
-        TierVerb::Status(args) => status::run(args, &session).await,
-        TierVerb::Flush(args) => flush::run(args, &session).await,
-        TierVerb::Check(args) => check::check(args, &session).await,
-        TierVerb::Repair(args) => check::repair(args, &session).await,
-        TierVerb::Drop(args) => drop::run(args, &session).await,
-        TierVerb::Recover(args) => recover::run(args, &session).await,
+        TierSubcommand::Status(args) => status::run(args, &session).await,
+        TierSubcommand::Flush(args) => flush::run(args, &session).await,
+        TierSubcommand::Check(args) => check::check(args, &session).await,
+        TierSubcommand::Repair(args) => check::repair(args, &session).await,
+        TierSubcommand::Drop(args) => drop::run(args, &session).await,
+        TierSubcommand::Recover(args) => recover::run(args, &session).await,
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! A *turn* means that one decision is made at a time, on an image with every earlier one. [`on_tick`] and all
 //! functions called `decide_...` need one. Only [`on_heartbeat`] does not: heartbeats must not wait for slow
-//! changes. While a decision is being computed, a [`Deputy`] answers those that change nothing.
+//! changes. While a decision is being computed, a [`FastPath`] answers those that change nothing.
 //!
 //! The state here is never written to the metadata log. It starts empty in each term, except for the incarnations that
 //! are known to be dead and the nodes that have recently lost their votes.
@@ -19,19 +19,19 @@
 mod comparisons;
 mod copies;
 mod deaths;
-mod deputy;
 mod disks;
+mod fast_path;
+mod healthy_sets;
 mod heartbeats;
 mod joint_fencing;
 mod moves;
 mod newcomers;
+mod periodic_work;
 mod presence;
 mod regular;
 mod rest;
 mod shares;
 mod silence;
-mod teams;
-mod upkeep;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,11 +51,11 @@ use crate::placement::node_loads::{NodeLoad, NodeLoads};
 use crate::placement::reassignment::MovesBegun;
 
 pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
-pub use deputy::Deputy;
+pub use fast_path::FastPath;
 pub use heartbeats::Judged;
+pub use periodic_work::{Event, Tick, Ticked};
 pub use shares::{AddedBrokers, Shares};
 pub use silence::{Inquired, Suspicion};
-pub use upkeep::{Event, Tick, Ticked};
 
 /// What a decision is based on.
 #[derive(Debug, Clone, Copy)]
@@ -126,15 +126,15 @@ struct Memory {
     departures: silence::Departures,
     /// The nodes whose next process waits to register until the last one is fenced.
     replaced: BTreeSet<NodeId>,
-    /// When the last round of upkeep began. Only sessions that had expired by then count as ended: that round has made sure
+    /// When the last round of periodic work began. Only sessions that had expired by then count as ended: that round has made sure
     /// that this process was not suspended.
     round_began_ms: u64,
     /// Since when the fencing of failed brokers waits for others that are overdue.
     deferred_since_ms: Option<u64>,
     /// The partitions that wait for the log of an eligible replica.
     waits: comparisons::Waits,
-    /// The leaders that are being replaced for lack of a team.
-    teams: teams::Teams,
+    /// The leaders that are being replaced for lack of a healthy set.
+    healthy_sets: healthy_sets::HealthySets,
     /// The reports about disks, and the moves off those that fill.
     disks: disks::DiskMemory,
     /// The reasons for the moves under way.
@@ -169,7 +169,7 @@ impl Memory {
             round_began_ms: now_ms,
             deferred_since_ms: None,
             waits: comparisons::Waits::new(),
-            teams: teams::Teams::default(),
+            healthy_sets: healthy_sets::HealthySets::default(),
             disks: disks::DiskMemory::default(),
             begun: MovesBegun::new(),
             balancing: None,

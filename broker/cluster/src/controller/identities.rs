@@ -298,7 +298,7 @@ pub fn create_token(
         digest: request.digest.clone(),
         expires: request.expires,
     };
-    let refusal = match identities.token(name) {
+    let error = match identities.token(name) {
         Some(same) if *same == token => return Ok(Decision::nothing(token)),
         Some(_) => IdentityError::Exists("token", name.clone()),
         None if identities.user(&token.user).is_none() => {
@@ -313,7 +313,7 @@ pub fn create_token(
         None if identities.tokens().len() >= ENTRIES_MAX => IdentityError::TooMany("token"),
         None => return Ok(Decision::one(token.record(name), token)),
     };
-    Err(refusal.into())
+    Err(error.into())
 }
 
 /// Revokes a token, and returns it.

@@ -199,8 +199,7 @@ mod tests {
         }
         let version = Some(FLOOR);
         let request = RaiseMetadataVersionRequest { version };
-        let refusal =
-            |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
+        let error = |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
         let taken = Some(ControllerError::NameOfInternalTopic { name });
         assert_eq!(refusal(&cluster), taken);
         cluster.fence(2);

@@ -166,7 +166,7 @@ pub(crate) fn follow_moves_of(
     }
     let mut change = TopicChange::of(topic, isr_min_default);
     let factor = change.factor;
-    // The upkeep runs while the cluster waits for the floor, and would fail at a record that cannot be stored yet.
+    // The periodic work runs while the cluster waits for the floor, and would fail at a record that cannot be stored yet.
     if image.metadata_version() >= REPLICATION_FACTOR {
         change.replicas = factor;
     }

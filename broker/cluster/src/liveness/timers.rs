@@ -5,7 +5,7 @@
 //! | Time | Length | Default | What happens after that much silence |
 //! |---|---|---|---|
 //! | the session | the setting | 6 s | The controller fences a broker. |
-//! | the patience | a third of it, at least 2 s | 2 s | A link or a disk is down ([`crate::liveness::health`]). |
+//! | the time limit | a third of it, at least 2 s | 2 s | A link or a disk is down ([`crate::liveness::health`]). |
 //! | the failover timeout | a fifth of it, if any | 1.2 s | The witnesses give a broker up ([`crate::liveness::witness`]). |
 //!
 //! A rule that waits for exactly a session or a failover timeout has no entry here. The tests state the order that the timers
@@ -30,14 +30,14 @@ pub const HEARTBEATS_PER_SESSION_MIN: u32 = 6;
 /// derive from the session, but a shorter interval of balancing shortens it.
 pub(crate) const LEADERSHIPS_RETURN_MS: u64 = 60_000;
 
-/// A shorter patience would take the stalls of an ordinary busy machine for faults.
-const PATIENCE_MIN_MS: u64 = 2000;
+/// A shorter time limit would take the stalls of an ordinary busy machine for faults.
+const TIME_LIMIT_MIN_MS: u64 = 2000;
 
-/// Rounds of probes within the patience. A broker counts its own rounds, so one that has stood still accuses nobody.
-pub const ROUNDS_PER_PATIENCE: u64 = 4;
+/// Rounds of probes within the time limit. A broker counts its own rounds, so one that has stood still accuses nobody.
+pub const ROUNDS_PER_TIME_LIMIT: u64 = 4;
 
 /// The measurements of another broker count for this many rounds, so that they outlast the wait for a verdict on its link.
-pub(crate) const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_PATIENCE;
+pub(crate) const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_TIME_LIMIT;
 
 /// Parts that become slow together are not all seen to be so in the same round, so a part must be slow in this many.
 pub(crate) const SLOW_ROUNDS: u64 = 3;
@@ -51,8 +51,8 @@ pub(crate) const HOLD_ROUNDS_MAX: u64 = 80;
 /// A fault is a relapse within this many times the last hold after its end. A later one probably has another cause.
 pub(crate) const PROBATION_HOLDS: u64 = 4;
 
-/// A broker whose registration takes this many times the patience begins to probe, because a link may be the cause.
-pub const STUCK_PATIENCES: u32 = 3;
+/// A broker whose registration takes this many times the time limit begins to probe, because a link may be the cause.
+pub const STUCK_TIME_LIMITS: u32 = 3;
 
 /// Rounds of pings in one failover timeout. A vouch lasts for several, so a single lost ping costs no lease.
 pub const ROUNDS_PER_TIMEOUT: u64 = 6;
@@ -84,13 +84,13 @@ impl Timers {
 
     /// The time without an answer after which a link or a disk is down.
     #[must_use]
-    pub fn patience_ms(self) -> u64 {
-        (self.session_ms / 3).max(PATIENCE_MIN_MS)
+    pub fn time_limit_ms(self) -> u64 {
+        (self.session_ms / 3).max(TIME_LIMIT_MIN_MS)
     }
 
     /// The pause between two rounds of probes.
     pub(crate) fn round_ms(self) -> u64 {
-        self.patience_ms() / ROUNDS_PER_PATIENCE
+        self.time_limit_ms() / ROUNDS_PER_TIME_LIMIT
     }
 }
 
@@ -130,24 +130,24 @@ impl Timers {
     /// A leader is replaced when it has lacked its team for this long. The verdicts about one fault come from several brokers
     /// within a round or two, and the first of them may point at the wrong end of a link.
     pub(crate) fn settle_ms(self) -> u64 {
-        self.patience_ms() / 3
+        self.time_limit_ms() / 3
     }
 
     /// The same if the successor's team is not sound either. The links of a controller that loses packets fail in turn, and it
     /// must not move the leaders back and forth.
     pub(crate) fn settle_in_doubt_ms(self) -> u64 {
-        self.patience_ms()
+        self.time_limit_ms()
     }
 
     /// For this long after a broker's return, the verdicts on it may still be those on its absence. One heartbeat unfences it,
     /// whereas verdicts are renewed and passed on in rounds. A fault that begins after its return takes as long to be found.
     pub(crate) fn return_grace_ms(self) -> u64 {
-        self.patience_ms()
+        self.time_limit_ms()
     }
 
     /// Leaders make way for the ELR at most once in this time, because the comparison of logs may elect them again.
     pub(crate) fn vacancy_pause_ms(self) -> u64 {
-        self.patience_ms() * 5
+        self.time_limit_ms() * 5
     }
 }
 
@@ -155,25 +155,25 @@ impl Timers {
 impl Timers {
     /// An ill broker falls silent when it has been behind the metadata log for this long. It knows why, so it need not wait.
     pub(crate) fn behind_while_ill_ms(self) -> u64 {
-        self.patience_ms() / 4
+        self.time_limit_ms() / 4
     }
 
     /// A broker's metadata is outdated when it has been behind for this long, or has had no answer to a heartbeat and has no
     /// lease. Until then, it or the controller may only be busy.
     pub(crate) fn outdated_ms(self) -> u64 {
-        self.patience_ms()
+        self.time_limit_ms()
     }
 
     /// A broker without a majority stops its pings after this long without an answer to a heartbeat. The wait is short, because
     /// the verdicts have already put the blame on this broker.
     pub(crate) fn cut_off_ms(self) -> u64 {
-        self.patience_ms() / 2
+        self.time_limit_ms() / 2
     }
 
     /// The same for a broker that cannot call the controller. The wait lets the verdicts of the others show whether the
     /// controller is deaf.
     pub(crate) fn shut_out_ms(self) -> u64 {
-        self.patience_ms() * 3 / 2
+        self.time_limit_ms() * 3 / 2
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
     use crate::liveness::lease::lease_ms;
 
-    /// The bounds of the setting, both sides of the least patience, and lengths that divide with a remainder.
+    /// The bounds of the setting, both sides of the least time limit, and lengths that divide with a remainder.
     const SESSIONS_MS: [u64; 8] = [200, 1000, 5999, 6000, 6007, 9000, 45_001, 3_600_000];
 
     #[track_caller]
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn the_default_session_gives_the_documented_times() {
         let timers = Timers::of(6000);
-        assert_eq!(timers.patience_ms(), 2000);
+        assert_eq!(timers.time_limit_ms(), 2000);
         assert_eq!(timers.round_ms(), 500);
         assert_eq!(timers.routine_delay_ms(), 250);
         assert_eq!(timers.overdue_ms(), 1500);
@@ -273,7 +273,7 @@ mod tests {
     fn a_broker_that_cannot_call_the_controller_waits_for_the_verdicts_of_the_others() {
         assert_ascending(|timers| {
             [
-                timers.patience_ms() + timers.round_ms(),
+                timers.time_limit_ms() + timers.round_ms(),
                 timers.shut_out_ms(),
             ]
         });
@@ -281,10 +281,10 @@ mod tests {
 
     #[test]
     fn measurements_and_holds_outlast_the_detection_of_a_fault() {
-        assert_ascending(|timers| [timers.patience_ms(), FRESH_ROUNDS * timers.round_ms()]);
+        assert_ascending(|timers| [timers.time_limit_ms(), FRESH_ROUNDS * timers.round_ms()]);
         assert_ascending(|timers| {
             [
-                timers.patience_ms(),
+                timers.time_limit_ms(),
                 HOLD_ROUNDS_MIN * timers.round_ms(),
                 HOLD_ROUNDS_MAX * timers.round_ms(),
             ]

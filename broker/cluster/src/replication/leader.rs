@@ -6,7 +6,7 @@
 //! `synced`, what `fdatasync` covered; with `replicated`, what is in the page cache.
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
-//! - `team` followers whose link or disk is in trouble
+//! - `healthy_set` followers whose link or disk is in trouble
 //! - `readers` followers that serve consumers; `rest` when time alone changes nothing
 //! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
@@ -22,10 +22,10 @@ use crate::mutant::{Mutant, mutate};
 
 mod follower;
 mod handover;
+mod healthy_set;
 mod isr;
 mod readers;
 mod rest;
-mod team;
 mod tier;
 mod trim;
 
@@ -230,7 +230,7 @@ pub enum FetchAnswer {
 
 /// Why a follower's fetch is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FetchRefusal {
+pub enum FollowerFetchError {
     /// The follower's leader epoch is older than this leader's.
     FencedLeaderEpoch,
     /// The follower's leader epoch is newer than this leader's, or this leader does not know the follower as
@@ -414,14 +414,14 @@ impl PartitionLeader {
     /// and a follower whose log diverges has proved nothing about its progress.
     ///
     /// # Errors
-    /// [`FetchRefusal`]; the follower's progress stays as it was.
+    /// [`FollowerFetchError`]; the follower's progress stays as it was.
     pub fn on_fetch(
         &mut self,
         fetch: &FollowerFetch,
         log_start: Offset,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
         now: Moment,
-    ) -> Result<FetchAnswer, FetchRefusal> {
+    ) -> Result<FetchAnswer, FollowerFetchError> {
         let answer = self.check_fetch(fetch, log_start, epoch_end)?;
         if answer == FetchAnswer::Records
             && let Some(follower) = self.followers.get_mut(&fetch.follower)
@@ -450,39 +450,39 @@ impl PartitionLeader {
     /// and has waited since: a later fetch may have reported more progress.
     ///
     /// # Errors
-    /// [`FetchRefusal`].
+    /// [`FollowerFetchError`].
     pub fn check_fetch(
         &self,
         fetch: &FollowerFetch,
         log_start: Offset,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
-    ) -> Result<FetchAnswer, FetchRefusal> {
+    ) -> Result<FetchAnswer, FollowerFetchError> {
         if fetch.leader_epoch < self.epoch {
-            return Err(FetchRefusal::FencedLeaderEpoch);
+            return Err(FollowerFetchError::FencedLeaderEpoch);
         }
         if fetch.leader_epoch > self.epoch {
-            return Err(FetchRefusal::UnknownLeaderEpoch);
+            return Err(FollowerFetchError::UnknownLeaderEpoch);
         }
         let Some(follower) = self.followers.get(&fetch.follower) else {
-            return Err(FetchRefusal::UnknownLeaderEpoch);
+            return Err(FollowerFetchError::UnknownLeaderEpoch);
         };
         let known = follower
             .progress
             .map(|progress| progress.broker_epoch)
             .max(follower.broker.epoch);
         if known.is_some_and(|known| fetch.broker_epoch < known) {
-            return Err(FetchRefusal::StaleBrokerEpoch);
+            return Err(FollowerFetchError::StaleBrokerEpoch);
         }
         if fetch.offset < log_start {
-            return Err(FetchRefusal::OutOfRange);
+            return Err(FollowerFetchError::OutOfRange);
         }
         if let Some(last) = fetch.last_epoch {
-            let found = epoch_end(last).ok_or(FetchRefusal::EpochAhead)?;
+            let found = epoch_end(last).ok_or(FollowerFetchError::EpochAhead)?;
             if found.epoch < last || found.end < fetch.offset {
                 return Ok(FetchAnswer::Diverging(found));
             }
         } else if fetch.offset > self.log_end {
-            return Err(FetchRefusal::OutOfRange);
+            return Err(FollowerFetchError::OutOfRange);
         }
         Ok(FetchAnswer::Records)
     }
@@ -524,7 +524,7 @@ impl PartitionLeader {
             CommittedIsrOnly => self.isr.contains(&node)
         );
         let is_about_to_join = || {
-            let lag_ms_max = follower.patience_ms(self.now).min(self.lag_ms_max);
+            let lag_ms_max = follower.time_limit_ms(self.now).min(self.lag_ms_max);
             follower.is_eligible()
                 && self.is_welcome(node)
                 && follower.is_caught_up(self.written_means, self.log_end, self.now, lag_ms_max)

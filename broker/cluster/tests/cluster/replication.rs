@@ -3,8 +3,8 @@
 
 mod divergence;
 mod handover;
+mod healthy_set;
 mod in_sync;
 mod joining;
 mod leader;
 mod model_log;
-mod team;

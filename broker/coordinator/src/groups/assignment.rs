@@ -10,24 +10,24 @@ use highwater_protocol::messages::GroupEngine;
 
 use super::assignor::{Reader, Selected, Situation, range, uniform};
 use super::draft::Draft;
+use super::effects::{Effects, MemberId, no_room};
 use super::limits::ASSIGNED_BYTES;
 use super::live::LiveGroup;
 use super::sight::Sight;
 use super::subscription::{RANGE, Subscriptions, Topic, UNIFORM};
-use super::turn::{MemberId, Turn, no_room};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// After an assignment of this many steps, the group waits for 1 ms. So it uses a tenth of the coordinator's time at most, even
 /// if its members change all the time.
 const STEPS_PER_MS: u64 = 1_000;
 
 /// When a new assignment has to be computed; `None` if the present one is up to date.
-pub(super) fn due(draft: &Draft<'_>, live: &LiveGroup, turn: &Turn<'_>) -> Option<Moment> {
+pub(super) fn due(draft: &Draft<'_>, live: &LiveGroup, effects: &Effects<'_>) -> Option<Moment> {
     let value = &draft.value;
     let is_due = value.engine == GroupEngine::Consumer
         && value.epoch > value.target_epoch
         && draft.has_members();
-    is_due.then(|| live.assign_from.max(turn.at.now))
+    is_due.then(|| live.assign_from.max(effects.at.now))
 }
 
 /// The topics of the members that are subscribed to now. New partitions for which the shard has no room are left out, until a
@@ -35,10 +35,10 @@ pub(super) fn due(draft: &Draft<'_>, live: &LiveGroup, turn: &Turn<'_>) -> Optio
 pub(super) fn subscriptions<'a>(
     draft: &Draft<'_>,
     live: &mut LiveGroup,
-    turn: &Turn<'a>,
+    effects: &Effects<'a>,
 ) -> Subscriptions<'a> {
     let members = draft.members().map(|(id, member)| {
-        if turn.settings.enforces_rights {
+        if effects.settings.enforces_permissions {
             (
                 member,
                 Sight::of(member, live.users.get(id), draft.target(id)),
@@ -49,24 +49,25 @@ pub(super) fn subscriptions<'a>(
     });
     let mut subscriptions = Subscriptions::resolve(
         members,
-        turn.at.cluster,
-        turn.topics_hash,
+        effects.at.cluster,
+        effects.topics_hash,
         &mut live.matches,
     );
     if subscriptions.hash() != draft.value.topics_hash {
         let last = live.assigned.get_or_insert_with(|| draft.last_assigned());
         let present = draft.members().map(|(id, _)| draft.target(id).len());
-        let max = present.sum::<usize>() + turn.room() / ASSIGNED_BYTES;
+        let max = present.sum::<usize>() + effects.room() / ASSIGNED_BYTES;
         subscriptions.limit_growth(last, max);
     }
     subscriptions
 }
 
 /// Whether the topics have changed since the last assignment, or a member may no longer see one that its pattern gave it.
-pub(super) fn is_outdated(draft: &Draft<'_>, live: &mut LiveGroup, turn: &Turn<'_>) -> bool {
-    let subscriptions = subscriptions(draft, live, turn);
+pub(super) fn is_outdated(draft: &Draft<'_>, live: &mut LiveGroup, effects: &Effects<'_>) -> bool {
+    let subscriptions = subscriptions(draft, live, effects);
     // The targets of a group whose assignment is due belong to earlier subscriptions.
-    let is_checked = turn.settings.enforces_rights && draft.value.epoch == draft.value.target_epoch;
+    let is_checked =
+        effects.settings.enforces_permissions && draft.value.epoch == draft.value.target_epoch;
     let has_hidden = || {
         draft.members().enumerate().any(|(place, (id, member))| {
             let is_hidden = |at: &TopicPartition| !subscriptions.selects(place, at.topic_id);
@@ -83,20 +84,20 @@ pub(super) fn is_outdated(draft: &Draft<'_>, live: &mut LiveGroup, turn: &Turn<'
 pub(super) fn check_room(
     draft: &Draft<'_>,
     live: &mut LiveGroup,
-    turn: &Turn<'_>,
-) -> Result<(), ShardRefusal> {
-    let subscriptions = subscriptions(draft, live, turn);
+    effects: &Effects<'_>,
+) -> Result<(), ShardError> {
+    let subscriptions = subscriptions(draft, live, effects);
     match subscriptions.without_room {
-        Some(_) if subscriptions.partition_count() == 0 => Err(no_room(turn.settings.bytes_max)),
+        Some(_) if subscriptions.partition_count() == 0 => Err(no_room(effects.settings.bytes_max)),
         _ => Ok(()),
     }
 }
 
 /// Computes a new target for every member.
-pub(super) fn assign(draft: &mut Draft<'_>, live: &mut LiveGroup, turn: &mut Turn<'_>) {
-    let subscriptions = subscriptions(draft, live, turn);
+pub(super) fn assign(draft: &mut Draft<'_>, live: &mut LiveGroup, effects: &mut Effects<'_>) {
+    let subscriptions = subscriptions(draft, live, effects);
     let steps = subscriptions.steps();
-    turn.assigned += steps;
+    effects.assigned += steps;
     let selected = subscriptions.selected.iter().copied();
     let mut members: Vec<(&MemberId, &MemberValue, Selected)> = draft
         .members()
@@ -117,7 +118,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, live: &mut LiveGroup, turn: &mut Tur
         topics: topics.map(|topic| (topic.id, topic.size)).collect(),
         selections: &subscriptions.selections,
         members: readers.collect(),
-        racks: racks.of_partitions(&subscriptions, turn.at.cluster),
+        racks: racks.of_partitions(&subscriptions, effects.at.cluster),
     };
     let assignor = preferred(members.iter().map(|(_, member, _)| *member));
     let targets = match assignor {
@@ -139,8 +140,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, live: &mut LiveGroup, turn: &mut Tur
     assignor.clone_into(&mut draft.value.assignor);
     draft.value.topics_hash = subscriptions.hash();
     live.assigned = Some(subscriptions.sizes().collect());
-    let pause = turn.settings.assignment_interval_ms;
-    live.assign_from = turn.after(pause.max(steps as u64 / STEPS_PER_MS));
+    let pause = effects.settings.assignment_interval_ms;
+    live.assign_from = effects.after(pause.max(steps as u64 / STEPS_PER_MS));
 }
 
 /// The assignor that most members prefer; among equals the first by name.

@@ -16,12 +16,12 @@ use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::draft::{Draft, new_group};
+use super::effects::{Effects, GroupId, MemberId, refusal};
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
-use super::turn::{GroupId, MemberId, Turn, refusal};
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{ShardError, Ticket};
 
 pub mod consumer_protocol;
 mod join;
@@ -248,13 +248,13 @@ pub(super) struct Classic<'a, 't> {
     group_id: &'a GroupId,
     stored: &'a StoredGroup,
     live: &'a mut LiveGroup,
-    turn: &'a mut Turn<'t>,
+    effects: &'a mut Effects<'t>,
 }
 
 impl<'a, 't> Classic<'a, 't> {
     pub(super) fn new(
         (group_id, stored, live): (&'a GroupId, &'a StoredGroup, &'a mut LiveGroup),
-        turn: &'a mut Turn<'t>,
+        effects: &'a mut Effects<'t>,
     ) -> Self {
         let generation = generation(stored);
         live.rebalance
@@ -263,7 +263,7 @@ impl<'a, 't> Classic<'a, 't> {
             group_id,
             stored,
             live,
-            turn,
+            effects,
         };
         if group.is_leaderless() {
             group.prepare(consumer_protocol::PROTOCOL_TYPE);
@@ -301,7 +301,7 @@ impl<'a, 't> Classic<'a, 't> {
     ///
     /// # Errors
     /// `GroupNotEmpty` if the members are not consumers.
-    pub(super) fn subscribed(&self) -> Result<Option<BTreeSet<TopicId>>, ShardRefusal> {
+    pub(super) fn subscribed(&self) -> Result<Option<BTreeSet<TopicId>>, ShardError> {
         if self.protocol_type() != consumer_protocol::PROTOCOL_TYPE {
             return Err(refusal(
                 ErrorCode::GroupNotEmpty,
@@ -311,7 +311,7 @@ impl<'a, 't> Classic<'a, 't> {
         let mut subscribed = BTreeSet::new();
         for (_, member) in self.next_members() {
             for protocol in &member.protocols {
-                match consumer_protocol::subscribed(&protocol.metadata, self.turn.at.cluster) {
+                match consumer_protocol::subscribed(&protocol.metadata, self.effects.at.cluster) {
                     Some(topics) => subscribed.extend(topics),
                     None => return Ok(None),
                 }
@@ -324,7 +324,7 @@ impl<'a, 't> Classic<'a, 't> {
     ///
     /// # Errors
     /// `GroupNotFound` if its members use the other protocol, or its last ones did.
-    pub(super) fn describe(&self) -> Result<ClassicDescription, ShardRefusal> {
+    pub(super) fn describe(&self) -> Result<ClassicDescription, ShardError> {
         let (stored, state) = (self.stored.value.as_ref(), self.state());
         let was_other = stored.is_some_and(|value| value.engine != GroupEngine::Classic);
         if self.is_mixed() || (was_other && state == ClassicState::Empty) {
@@ -349,7 +349,7 @@ impl<'a, 't> Classic<'a, 't> {
     }
 
     /// The member that sends a request. Its session begins again.
-    fn sender(&mut self, sender: &ClassicSender) -> Result<&'a MemberValue, ShardRefusal> {
+    fn sender(&mut self, sender: &ClassicSender) -> Result<&'a MemberValue, ShardError> {
         let id = sender.member_id.as_str();
         check_instance(self.stored, self.live, id, sender.instance_id.as_deref())?;
         let member = self.stored.members.get(id);
@@ -370,8 +370,8 @@ impl<'a, 't> Classic<'a, 't> {
         // A new member waits for its first generation.
         let member = member.ok_or_else(rebalance_in_progress)?;
         let session = self.live.sessions.entry(Arc::from(id));
-        let session = session.or_insert_with(|| Session::until(self.turn.at.now));
-        session.renew(Some(member), self.turn);
+        let session = session.or_insert_with(|| Session::until(self.effects.at.now));
+        session.renew(Some(member), self.effects);
         Ok(member)
     }
 }
@@ -389,14 +389,14 @@ fn generation(stored: &StoredGroup) -> GroupEpoch {
         .map_or(GroupEpoch::ZERO, |value| value.epoch)
 }
 
-pub(super) fn rebalance_in_progress() -> ShardRefusal {
+pub(super) fn rebalance_in_progress() -> ShardError {
     refusal(
         ErrorCode::RebalanceInProgress,
         "the members are joining a new generation: join it",
     )
 }
 
-pub(super) fn fenced() -> ShardRefusal {
+pub(super) fn fenced() -> ShardError {
     refusal(
         ErrorCode::FencedInstance,
         "another member has taken over the instance id",
@@ -431,7 +431,7 @@ pub(super) fn check_instance(
     live: &LiveGroup,
     member_id: &str,
     instance_id: Option<&str>,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let Some(instance_id) = instance_id else {
         return Ok(());
     };

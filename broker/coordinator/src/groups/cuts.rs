@@ -12,7 +12,7 @@ use highwater_protocol::group_record::{
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 
 use super::Group;
-use super::turn::{GroupId, Turn};
+use super::effects::{Effects, GroupId};
 
 /// An election that may have lost committed records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,11 @@ fn unclean_epoch(was: Option<&PartitionImage>, is: &PartitionImage) -> Option<Le
 }
 
 /// Lowers the offsets above the cuts, as far as the decision has room. Returns their number.
-pub(super) fn lower(groups: &BTreeMap<GroupId, Group>, cuts: &Cuts, turn: &mut Turn<'_>) -> usize {
+pub(super) fn lower(
+    groups: &BTreeMap<GroupId, Group>,
+    cuts: &Cuts,
+    effects: &mut Effects<'_>,
+) -> usize {
     let lowered = |at: &TopicPartition, commit: &OffsetValue| {
         let (election, cut) = cuts.get(at)?;
         (commit.position()? > *cut && election.follows(commit)).then(|| OffsetValue {
@@ -121,11 +125,11 @@ pub(super) fn lower(groups: &BTreeMap<GroupId, Group>, cuts: &Cuts, turn: &mut T
                 })
             });
         for record in committed.chain(pending) {
-            if turn.is_full(0) {
-                return turn.records.len();
+            if effects.is_full(0) {
+                return effects.records.len();
             }
-            turn.write(record);
+            effects.write(record);
         }
     }
-    turn.records.len()
+    effects.records.len()
 }

@@ -14,15 +14,15 @@ use highwater_protocol::group_record::{GroupRecord, OffsetValue, TopicPartition}
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::DeletedGroup;
 
+use super::effects::{Effects, GroupId, refusal};
 use super::limits::GROUPS_MAX;
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
-use super::turn::{GroupId, Turn, refusal};
 use super::{Group, GroupReply, Groups};
 use crate::long_ids;
 use crate::shard::grace::Grace;
 use crate::shard::uptime::Uptime;
-use crate::shard::{Expired, ShardRefusal, Ticket};
+use crate::shard::{Expired, ShardError, Ticket};
 
 /// Time between two rounds through all groups, in ms.
 const ROUND_INTERVAL_MS: u64 = 60_000;
@@ -95,10 +95,14 @@ impl Calm {
     }
 
     /// Whether another round would have nothing to delete either.
-    fn lasts(&self, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
-        self.cluster_index == turn.at.cluster_index
-            && self.used.is_none_or(|at| !has_expired(at, horizon, turn))
-            && self.emptied.is_none_or(|at| is_recently_emptied(at, turn))
+    fn lasts(&self, horizon: Option<Timestamp>, effects: &Effects<'_>) -> bool {
+        self.cluster_index == effects.at.cluster_index
+            && self
+                .used
+                .is_none_or(|at| !has_expired(at, horizon, effects))
+            && self
+                .emptied
+                .is_none_or(|at| is_recently_emptied(at, effects))
     }
 }
 
@@ -118,19 +122,19 @@ impl Rounds {
     pub(super) fn go_on(
         &mut self,
         groups: &BTreeMap<GroupId, Group>,
-        turn: &mut Turn<'_>,
+        effects: &mut Effects<'_>,
     ) -> Vec<GroupId> {
-        let may_expire = self.grace.is_over(turn.at.now);
-        let retention_ms = turn.settings.offsets_retention_ms;
-        turn.uptime = self.uptime.tick(turn.at, retention_ms);
+        let may_expire = self.grace.is_over(effects.at.now);
+        let retention_ms = effects.settings.offsets_retention_ms;
+        effects.uptime = self.uptime.tick(effects.at, retention_ms);
         let horizon = |uptime: &Uptime| uptime.horizon(retention_ms).filter(|_| may_expire);
         if !self.is_running {
-            if turn.at.now < self.next {
+            if effects.at.now < self.next {
                 return Vec::new();
             }
-            self.next = turn.after(ROUND_INTERVAL_MS);
+            self.next = effects.after(ROUND_INTERVAL_MS);
             if let Some(calm) = &self.calm
-                && calm.lasts(horizon(&self.uptime), turn)
+                && calm.lasts(horizon(&self.uptime), effects)
             {
                 return calm.with_members.clone();
             }
@@ -140,7 +144,7 @@ impl Rounds {
             self.unused.clear();
             self.unused_partitions.clear();
             self.calm = Some(Calm {
-                cluster_index: turn.at.cluster_index,
+                cluster_index: effects.at.cluster_index,
                 ..Calm::default()
             });
         }
@@ -149,7 +153,7 @@ impl Rounds {
         let mut seen = 0;
         let mut with_members = Vec::new();
         for (group_id, group) in groups.range::<GroupId, _>((from, Bound::Unbounded)) {
-            if seen >= LOOKED_AT_MAX || turn.is_full(0) {
+            if seen >= LOOKED_AT_MAX || effects.is_full(0) {
                 return with_members;
             }
             seen += 1 + group.stored.offsets.len();
@@ -157,27 +161,30 @@ impl Rounds {
             {
                 self.looked_at += 1;
             }
-            let written = turn.records.len();
+            let written = effects.records.len();
             if !group.stored.members.is_empty() {
                 with_members.push(Arc::clone(group_id));
             }
             let stored = &group.stored;
-            let is_unused = is_unused(group, horizon, turn);
+            let is_unused = is_unused(group, horizon, effects);
             let is_needed = |(at, value): (_, &OffsetValue)| {
                 let start = self.log_starts.get(at);
                 start.is_none_or(|start| value.offset >= *start)
             };
             let is_kept = is_unused && stored.offsets.iter().any(is_needed);
-            if is_unused && !is_kept && !self.keeps_generation(group_id, stored, turn) {
-                delete(group_id, stored, turn);
+            if is_unused && !is_kept && !self.keeps_generation(group_id, stored, effects) {
+                delete(group_id, stored, effects);
                 if !stored.offsets.is_empty() {
-                    turn.expired.push(Expired::Offsets(group_id.to_string()));
+                    effects.expired.push(Expired::Offsets(group_id.to_string()));
                 }
             } else {
-                forget_deleted_topics(group_id, stored, turn);
+                forget_deleted_topics(group_id, stored, effects);
             }
             // The log may refuse the records, and then the next round has to write them again.
-            self.calm = self.calm.take().filter(|_| turn.records.len() == written);
+            self.calm = self
+                .calm
+                .take()
+                .filter(|_| effects.records.len() == written);
             if is_kept && let Some(last_use) = stored.last_use() {
                 self.unused.insert((last_use, Arc::clone(group_id)));
                 self.unused_partitions.extend(stored.offsets.keys());
@@ -196,29 +203,32 @@ impl Rounds {
         &mut self,
         groups: &BTreeMap<GroupId, Group>,
         (mut weight, mut bytes): (usize, usize),
-        turn: &mut Turn<'_>,
+        effects: &mut Effects<'_>,
     ) {
         // Only a complete round knows the oldest, and what this decision deletes already may be enough.
-        if self.is_running || !turn.records.is_empty() || !self.grace.is_over(turn.at.now) {
+        if self.is_running || !effects.records.is_empty() || !self.grace.is_over(effects.at.now) {
             return;
         }
-        let horizon = self.uptime.horizon(turn.settings.offsets_retention_ms);
+        let horizon = self.uptime.horizon(effects.settings.offsets_retention_ms);
         let mut outdated = Vec::new();
         for entry @ (_, group_id) in self.unused.iter().take(LOOKED_AT_MAX) {
-            let has_room = weight <= GROUPS_MAX / 8 * 3 && bytes <= turn.settings.bytes_max / 8 * 3;
-            if has_room || turn.is_full(0) {
+            let has_room =
+                weight <= GROUPS_MAX / 8 * 3 && bytes <= effects.settings.bytes_max / 8 * 3;
+            if has_room || effects.is_full(0) {
                 break;
             }
             // The log may refuse the records, so an entry stays until its group is gone.
             let Some(group) = groups
                 .get(group_id)
-                .filter(|it| is_unused(it, horizon, turn))
+                .filter(|it| is_unused(it, horizon, effects))
             else {
                 outdated.push(entry.clone());
                 continue;
             };
-            if delete(group_id, &group.stored, turn) {
-                turn.expired.push(Expired::Displaced(group_id.to_string()));
+            if delete(group_id, &group.stored, effects) {
+                effects
+                    .expired
+                    .push(Expired::Displaced(group_id.to_string()));
             }
             weight = weight.saturating_sub(long_ids::weight(group_id));
             bytes = bytes.saturating_sub(group.stored.bytes());
@@ -229,9 +239,14 @@ impl Rounds {
     }
 
     /// Whether an unused group stays for members that may be restarting.
-    fn keeps_generation(&mut self, group_id: &str, stored: &StoredGroup, turn: &Turn<'_>) -> bool {
+    fn keeps_generation(
+        &mut self,
+        group_id: &str,
+        stored: &StoredGroup,
+        effects: &Effects<'_>,
+    ) -> bool {
         let since = stored.value.as_ref().and_then(|value| value.empty_since);
-        let is_recent = |since| is_recently_emptied(since, turn);
+        let is_recent = |since| is_recently_emptied(since, effects);
         if !stored.offsets.is_empty() || !since.is_some_and(is_recent) {
             return false;
         }
@@ -256,29 +271,33 @@ impl Groups {
     }
 }
 
-fn is_recently_emptied(since: Timestamp, turn: &Turn<'_>) -> bool {
-    turn.at.expiry.age_ms(since) < Some(EMPTY_KEPT_MS)
+fn is_recently_emptied(since: Timestamp, effects: &Effects<'_>) -> bool {
+    effects.at.expiry.age_ms(since) < Some(EMPTY_KEPT_MS)
 }
 
 /// Whether nobody has used the group for the retention time. All its offsets expire together: a partition without new
 /// records has an old commit, and is still in use. Without offsets nothing is in use. A group that was used
 /// after the `horizon` stays.
-fn is_unused(Group { stored, live }: &Group, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
-    let is_old = |last_use| has_expired(last_use, horizon, turn);
+fn is_unused(
+    Group { stored, live }: &Group,
+    horizon: Option<Timestamp>,
+    effects: &Effects<'_>,
+) -> bool {
+    let is_old = |last_use| has_expired(last_use, horizon, effects);
     !live.has_members(stored) && stored.pending.is_empty() && stored.last_use().is_none_or(is_old)
 }
 
-fn has_expired(last_use: Timestamp, horizon: Option<Timestamp>, turn: &Turn<'_>) -> bool {
+fn has_expired(last_use: Timestamp, horizon: Option<Timestamp>, effects: &Effects<'_>) -> bool {
     if horizon < Some(last_use) {
         return false;
     }
-    let retention = i64::try_from(turn.settings.offsets_retention_ms).unwrap_or(i64::MAX);
-    turn.at.expiry.age_ms(last_use) > Some(retention)
+    let retention = i64::try_from(effects.settings.offsets_retention_ms).unwrap_or(i64::MAX);
+    effects.at.expiry.age_ms(last_use) > Some(retention)
 }
 
 /// Deletes the offsets of topics that were deleted. A topic that this broker merely does not know keeps them.
-fn forget_deleted_topics(group_id: &GroupId, stored: &StoredGroup, turn: &mut Turn<'_>) {
-    let cluster: &ClusterImage = turn.at.cluster;
+fn forget_deleted_topics(group_id: &GroupId, stored: &StoredGroup, effects: &mut Effects<'_>) {
+    let cluster: &ClusterImage = effects.at.cluster;
     let mut last = None;
     for at in stored.offsets.keys() {
         let was_deleted = match last {
@@ -286,8 +305,8 @@ fn forget_deleted_topics(group_id: &GroupId, stored: &StoredGroup, turn: &mut Tu
             _ => cluster.was_deleted(at.topic_id),
         };
         last = Some((at.topic_id, was_deleted));
-        if was_deleted && !stored.is_pending(*at) && !turn.is_full(0) {
-            turn.write(GroupRecord::Offset {
+        if was_deleted && !stored.is_pending(*at) && !effects.is_full(0) {
+            effects.write(GroupRecord::Offset {
                 group_id: group_id.to_string(),
                 at: *at,
                 value: None,
@@ -298,13 +317,13 @@ fn forget_deleted_topics(group_id: &GroupId, stored: &StoredGroup, turn: &mut Tu
 
 /// Deletes a group without members, as far as the decision has room. The group itself goes last. Returns whether nothing
 /// is left.
-fn delete(group_id: &GroupId, stored: &StoredGroup, turn: &mut Turn<'_>) -> bool {
+fn delete(group_id: &GroupId, stored: &StoredGroup, effects: &mut Effects<'_>) -> bool {
     let group_id = group_id.to_string();
     for at in stored.offsets.keys() {
-        if turn.is_full(0) {
+        if effects.is_full(0) {
             return false;
         }
-        turn.write(GroupRecord::Offset {
+        effects.write(GroupRecord::Offset {
             group_id: group_id.clone(),
             at: *at,
             value: None,
@@ -312,7 +331,7 @@ fn delete(group_id: &GroupId, stored: &StoredGroup, turn: &mut Turn<'_>) -> bool
     }
     if stored.value.is_some() {
         let value = None;
-        turn.write(GroupRecord::Group { group_id, value });
+        effects.write(GroupRecord::Group { group_id, value });
     }
     true
 }
@@ -331,9 +350,9 @@ impl Deletions {
     }
 
     /// Goes on deleting, and answers the requests whose group is gone.
-    pub(super) fn go_on(&mut self, groups: &BTreeMap<GroupId, Group>, turn: &mut Turn<'_>) {
+    pub(super) fn go_on(&mut self, groups: &BTreeMap<GroupId, Group>, effects: &mut Effects<'_>) {
         self.0.retain(|(ticket, group_id)| {
-            if turn.is_full(0) {
+            if effects.is_full(0) {
                 return true;
             }
             let result = match groups.get(group_id) {
@@ -343,7 +362,7 @@ impl Deletions {
             let (error, message) = match result {
                 Ok(()) => {
                     let stored = &groups[group_id].stored;
-                    if !delete(group_id, stored, turn) {
+                    if !delete(group_id, stored, effects) {
                         return true;
                     }
                     (ErrorCode::None, None)
@@ -356,13 +375,13 @@ impl Deletions {
                 error,
                 message,
             };
-            turn.answer(*ticket, GroupReply::Delete(deleted));
+            effects.answer(*ticket, GroupReply::Delete(deleted));
             false
         });
     }
 }
 
-fn may_delete(Group { stored, live }: &Group) -> Result<(), ShardRefusal> {
+fn may_delete(Group { stored, live }: &Group) -> Result<(), ShardError> {
     if live.has_members(stored) {
         return Err(refusal(
             ErrorCode::GroupNotEmpty,

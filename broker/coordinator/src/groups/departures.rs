@@ -8,8 +8,8 @@ use highwater_cluster::moment::Moment;
 use highwater_protocol::messages::GroupHeartbeatRequest;
 use highwater_protocol::partitioner::murmur2;
 
+use super::effects::MemberId;
 use super::limits::ID_BYTES_MAX;
-use super::turn::MemberId;
 
 /// How long a departure is remembered, in ms: longer than clients wait for a response.
 const REMEMBERED_MS: u64 = 30_000;

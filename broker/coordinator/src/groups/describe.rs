@@ -13,11 +13,11 @@ use highwater_protocol::messages::{
 };
 
 use super::draft::Draft;
+use super::effects::{Effects, GroupId};
 use super::hand_over::by_topic;
 use super::live::LiveGroup;
 use super::rebalances::Rebalances;
 use super::stored::{StoredGroup, owned_by};
-use super::turn::{GroupId, Turn};
 use super::{Group, Groups, assignment, classic};
 
 /// A group with committed offsets, and when it was last in use.
@@ -164,7 +164,7 @@ pub(super) fn list(groups: &BTreeMap<GroupId, Group>, states: &[GroupState]) -> 
 pub(super) fn describe(
     group_id: String,
     group: Option<(&GroupId, &StoredGroup, &mut LiveGroup)>,
-    turn: &Turn<'_>,
+    effects: &Effects<'_>,
 ) -> GroupDescription {
     let Some((id, stored, live)) = group.filter(|(_, stored, _)| !stored.is_empty()) else {
         return GroupDescription {
@@ -180,7 +180,7 @@ pub(super) fn describe(
         };
     };
     let draft = Draft::new(id, stored);
-    let subscriptions = assignment::subscriptions(&draft, live, turn);
+    let subscriptions = assignment::subscriptions(&draft, live, effects);
     let message = subscriptions.left_out.map(|topic| {
         format!("the group has too many partitions: those of {topic} and of later topics are not assigned")
     });
@@ -190,7 +190,8 @@ pub(super) fn describe(
     });
     let members = stored.members.iter().map(|(member_id, member)| {
         let (assigned, target) = if draft.value.protocol_type == "consumer" {
-            let owned = classic::consumer_protocol::assigned(&member.assignment, turn.at.cluster);
+            let owned =
+                classic::consumer_protocol::assigned(&member.assignment, effects.at.cluster);
             let owned = by_topic(owned.into_iter().flatten());
             (owned.clone(), owned)
         } else {

@@ -10,14 +10,14 @@ use highwater_protocol::group_record::{
 use highwater_protocol::ids::{GroupEpoch, Timestamp};
 use highwater_protocol::messages::GroupEngine;
 
+use super::effects::{Effects, GroupId, MemberId};
 use super::limits::{
     ID_BYTES_MAX, check_members, excess_bytes, member_bytes, shorten, target_bytes,
 };
 use super::rebalances::RebalanceReason;
 use super::stored::{StoredGroup, owned_by};
 use super::subscription::TopicSizes;
-use super::turn::{GroupId, MemberId, Turn};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// The next state of a group.
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Checks that the group may have one more member.
-    pub(super) fn check_members(&self) -> Result<(), ShardRefusal> {
+    pub(super) fn check_members(&self) -> Result<(), ShardError> {
         check_members(self.group_id, self.members().count())
     }
 
@@ -208,7 +208,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Writes what has changed.
-    pub(super) fn write(self, turn: &mut Turn<'_>) {
+    pub(super) fn write(self, effects: &mut Effects<'_>) {
         let Self {
             group_id,
             stored,
@@ -219,18 +219,18 @@ impl<'a> Draft<'a> {
             ..
         } = self;
         let rebalance = rebalance.map(|reason| (Arc::clone(group_id), reason));
-        turn.rebalances.extend(rebalance);
+        effects.rebalances.extend(rebalance);
         let group_id = || group_id.to_string();
         if stored.value.as_ref() != Some(&value) && (stored.value.is_some() || !members.is_empty())
         {
-            turn.write(GroupRecord::Group {
+            effects.write(GroupRecord::Group {
                 group_id: group_id(),
                 value: Some(value),
             });
         }
         for (id, member) in members {
             if stored.members.get(&id) != member.as_ref() {
-                turn.write(GroupRecord::Member {
+                effects.write(GroupRecord::Member {
                     group_id: group_id(),
                     member_id: id.to_string(),
                     value: member,
@@ -239,7 +239,7 @@ impl<'a> Draft<'a> {
         }
         for (id, target) in targets {
             if stored.targets.get(&id) != target.as_ref() {
-                turn.write(GroupRecord::Target {
+                effects.write(GroupRecord::Target {
                     group_id: group_id(),
                     member_id: id.to_string(),
                     value: target.map(|partitions| TargetValue { partitions }),

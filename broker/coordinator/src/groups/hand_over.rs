@@ -8,9 +8,9 @@ use highwater_protocol::messages::{GroupHeartbeatResponse, PartitionsOfTopic};
 
 use super::GroupReply;
 use super::draft::Draft;
+use super::effects::{Effects, MemberId};
 use super::live::LiveGroup;
 use super::mutant::{Mutant, mutate};
-use super::turn::{MemberId, Turn};
 
 /// A member that does not wait for changes sends heartbeats at this interval, in ms, or more often if its session is short.
 const HEARTBEAT_INTERVAL_MS_MAX: u32 = 5_000;
@@ -87,22 +87,26 @@ pub(super) fn release(draft: &mut Draft<'_>, id: &MemberId, owned: &[TopicPartit
 }
 
 /// Brings all members that wait for a response closer to their targets, and answers those whose assignment has changed.
-pub(super) fn advance_waiting(draft: &mut Draft<'_>, live: &mut LiveGroup, turn: &mut Turn<'_>) {
+pub(super) fn advance_waiting(
+    draft: &mut Draft<'_>,
+    live: &mut LiveGroup,
+    effects: &mut Effects<'_>,
+) {
     draft.has_freed = false;
     for (id, session) in &mut live.sessions {
         if mutate!(session.held.is_none(), AdvancedUnheard => false) {
             continue;
         }
         mutate!(HeldReportReleases => release(draft, id, &[]));
-        if turn.is_full(draft.bytes) {
-            turn.wake_at(turn.at.now);
+        if effects.is_full(draft.bytes) {
+            effects.wake_at(effects.at.now);
             return;
         }
         if advance(draft, id, None)
             && let Some(held) = session.held.take()
         {
-            turn.answer(held.ticket, respond(draft, id, true));
-            session.watch_revocation(draft.member(id), turn);
+            effects.answer(held.ticket, respond(draft, id, true));
+            session.watch_revocation(draft.member(id), effects);
         }
     }
 }

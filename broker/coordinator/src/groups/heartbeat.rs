@@ -11,15 +11,15 @@ use highwater_protocol::messages::{
 
 use super::classic::{self, ClassicState, is_classic, migration};
 use super::draft::{Draft, new_member};
+use super::effects::{Effects, GroupId, MemberId, refusal};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
 use super::limits::{check_name, check_profiles, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
 use super::rebalances::RebalanceReason;
 use super::stored::StoredGroup;
 use super::subscription::subscribe;
-use super::turn::{GroupId, MemberId, Turn, refusal};
 use super::{GroupReply, assignment};
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{ShardError, Ticket};
 
 /// The client that sent a heartbeat.
 #[derive(Debug)]
@@ -37,20 +37,20 @@ pub(super) const fn left() -> GroupReply {
     })
 }
 
-pub(super) fn unknown_member() -> ShardRefusal {
+pub(super) fn unknown_member() -> ShardError {
     refusal(
         ErrorCode::UnknownMember,
         "the group has no such member: join again",
     )
 }
 
-pub(super) fn instance_in_use(instance: &str) -> ShardRefusal {
+pub(super) fn instance_in_use(instance: &str) -> ShardError {
     let message = format!("the instance id {instance:?} belongs to a member that is alive");
     refusal(ErrorCode::InstanceInUse, message)
 }
 
 /// The response to a heartbeat that was overtaken by a later one of the same member.
-pub(super) fn overtaken() -> ShardRefusal {
+pub(super) fn overtaken() -> ShardError {
     refusal(
         ErrorCode::RequestTimedOut,
         "a later heartbeat of this member has arrived",
@@ -66,8 +66,8 @@ pub(super) fn heartbeat(
     ticket: Ticket,
     request: GroupHeartbeatRequest,
     client: &Client,
-    turn: &mut Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<(), ShardError> {
     check_name("member id", &request.member_id)?;
     // At `UnknownMember`, a replaced static member would join again, and compete with its successor.
     let is_member = stored.members.contains_key(request.member_id.as_str());
@@ -88,7 +88,7 @@ pub(super) fn heartbeat(
         ));
     }
     if is_upgrade && request.intent == GroupIntent::Join {
-        migration::upgrade(&mut draft, stored, live, turn)?;
+        migration::upgrade(&mut draft, stored, live, effects)?;
     }
     if let Some(session) = live.sessions.get_mut(request.member_id.as_str()) {
         // A second copy of a join would free the partitions that the first one has assigned.
@@ -100,30 +100,31 @@ pub(super) fn heartbeat(
         session.heartbeat = session.heartbeat.max(request.number);
     }
     let is_staying = is_member && request.intent == GroupIntent::Stay;
-    if turn.settings.enforces_rights && (is_staying || request.intent == GroupIntent::Join) {
-        note_user(stored, live, &request.member_id, turn);
+    if effects.settings.enforces_permissions && (is_staying || request.intent == GroupIntent::Join)
+    {
+        note_user(stored, live, &request.member_id, effects);
     }
     match request.intent {
         GroupIntent::Join => {
             let upgraded = is_upgrade.then_some(stored);
-            join(draft, upgraded, live, ticket, request, client, turn)
+            join(draft, upgraded, live, ticket, request, client, effects)
         }
-        GroupIntent::Stay => stay(draft, live, ticket, request, turn),
+        GroupIntent::Stay => stay(draft, live, ticket, request, effects),
         GroupIntent::Leave => {
-            leave(draft, live, ticket, &request.member_id, turn);
+            leave(draft, live, ticket, &request.member_id, effects);
             Ok(())
         }
-        GroupIntent::LeaveForNow => leave_for_now(draft, live, ticket, &request.member_id, turn),
+        GroupIntent::LeaveForNow => leave_for_now(draft, live, ticket, &request.member_id, effects),
     }
 }
 
 /// Remembers the sender. The next visit compares its rights with the assignment, or forgets it if it has not become a member.
-fn note_user(stored: &StoredGroup, live: &mut LiveGroup, id: &str, turn: &mut Turn<'_>) {
-    let user = turn.user.take();
+fn note_user(stored: &StoredGroup, live: &mut LiveGroup, id: &str, effects: &mut Effects<'_>) {
+    let user = effects.user.take();
     if live.users.get(id) != Some(&user) {
         live.users.insert(Arc::from(id), user);
         live.topics_may_differ |= stored.members.get(id).is_none_or(|it| it.pattern.is_some());
-        turn.wake_at(turn.at.now);
+        effects.wake_at(effects.at.now);
     }
 }
 
@@ -135,8 +136,8 @@ fn join(
     ticket: Ticket,
     request: GroupHeartbeatRequest,
     client: &Client,
-    turn: &mut Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<(), ShardError> {
     let (session_ms, rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
     check_timeouts(session_ms, rebalance_ms)?;
     for (what, name) in [
@@ -179,9 +180,9 @@ fn join(
     };
     let others = draft.members().filter(|(other, _)| **other != id);
     subscribe(&mut member, subscription, others.map(|(_, member)| member))?;
-    check_room(&draft, &id, before, &member, turn)?;
+    check_room(&draft, &id, before, &member, effects)?;
     if let Some(stored) = upgraded {
-        migration::interrupt(stored, live, turn);
+        migration::interrupt(stored, live, effects);
     }
 
     // Whatever it had is free. If it still wants the same, it gets the same partitions again, without a new assignment.
@@ -193,7 +194,7 @@ fn join(
     draft.put_target(&id, target);
     if let Some((holder, _)) = &predecessor {
         draft.put_member(holder, None);
-        live.end_session(holder, turn, GroupReply::Refused(classic::fenced()));
+        live.end_session(holder, effects, GroupReply::Refused(classic::fenced()));
     }
     let is_first = !draft.has_members();
     draft.value.engine = GroupEngine::Consumer;
@@ -206,8 +207,8 @@ fn join(
     member.epoch = draft.value.target_epoch;
     draft.put_member(&id, Some(member));
     if is_first && !is_same {
-        assignment::check_room(&draft, live, turn)?;
-        assignment::assign(&mut draft, live, turn);
+        assignment::check_room(&draft, live, effects)?;
+        assignment::assign(&mut draft, live, effects);
     }
     let is_known = is_same || is_first;
     if is_known {
@@ -215,17 +216,25 @@ fn join(
     }
 
     let session = live.sessions.entry(Arc::clone(&id));
-    let session = session.or_insert_with(|| Session::until(turn.at.now));
+    let session = session.or_insert_with(|| Session::until(effects.at.now));
     session.heartbeat = session.heartbeat.max(request.number);
     session.overdue_at = None;
     if let Some(older) = session.held.take() {
-        turn.answer(older.ticket, GroupReply::Refused(overtaken()));
+        effects.answer(older.ticket, GroupReply::Refused(overtaken()));
     }
-    session.renew(draft.member(&id), turn);
-    if is_known || !session.hold(ticket, true, request.wait_ms_max, draft.member(&id), turn) {
-        turn.answer(ticket, respond(&draft, &id, true));
+    session.renew(draft.member(&id), effects);
+    if is_known
+        || !session.hold(
+            ticket,
+            true,
+            request.wait_ms_max,
+            draft.member(&id),
+            effects,
+        )
+    {
+        effects.answer(ticket, respond(&draft, &id, true));
     }
-    finish(draft, live, turn);
+    finish(draft, live, effects);
     Ok(())
 }
 
@@ -235,8 +244,8 @@ pub(super) fn check_room(
     id: &str,
     before: Option<&MemberValue>,
     member: &MemberValue,
-    turn: &Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &Effects<'_>,
+) -> Result<(), ShardError> {
     if before.is_none() {
         draft.check_members()?;
     }
@@ -245,7 +254,7 @@ pub(super) fn check_room(
     if added > 0 {
         check_profiles(draft.profiles_bytes() + added)?;
     }
-    turn.check_room(added)
+    effects.check_room(added)
 }
 
 fn stay(
@@ -253,8 +262,8 @@ fn stay(
     live: &mut LiveGroup,
     ticket: Ticket,
     request: GroupHeartbeatRequest,
-    turn: &mut Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<(), ShardError> {
     let id: MemberId = Arc::from(request.member_id);
     let member = draft.member(&id).ok_or_else(unknown_member)?;
     let owned = request.owned.as_deref().map(flat);
@@ -277,7 +286,7 @@ fn stay(
         let mut next = member.clone();
         let others = draft.members().filter(|(other, _)| **other != id);
         subscribe(&mut next, subscription, others.map(|(_, member)| member))?;
-        check_room(&draft, &id, Some(member), &next, turn)?;
+        check_room(&draft, &id, Some(member), &next, effects)?;
         if !want_the_same(member, &next) {
             draft.put_member(&id, Some(next));
             draft.raise_epoch(RebalanceReason::Subscription);
@@ -285,24 +294,32 @@ fn stay(
     }
 
     let session = live.sessions.entry(Arc::clone(&id));
-    let session = session.or_insert_with(|| Session::until(turn.at.now));
-    session.renew(draft.member(&id), turn);
+    let session = session.or_insert_with(|| Session::until(effects.at.now));
+    session.renew(draft.member(&id), effects);
     if let Some(older) = session.held.take() {
-        turn.answer(older.ticket, GroupReply::Refused(overtaken()));
+        effects.answer(older.ticket, GroupReply::Refused(overtaken()));
     }
     if let Some(owned) = &owned {
         release(&mut draft, &id, owned);
-        session.watch_revocation(draft.member(&id), turn);
+        session.watch_revocation(draft.member(&id), effects);
     }
     // A member that has missed an answer hears of its present epoch before it gets another one.
     let has_changed = is_present && advance(&mut draft, &id, owned.as_deref());
-    session.watch_revocation(draft.member(&id), turn);
+    session.watch_revocation(draft.member(&id), effects);
     let is_different = owned.is_some_and(|owned| !owns_exactly(&draft, &id, &owned));
     let tell = has_changed || !is_present || is_different;
-    if tell || !session.hold(ticket, false, request.wait_ms_max, draft.member(&id), turn) {
-        turn.answer(ticket, respond(&draft, &id, tell));
+    if tell
+        || !session.hold(
+            ticket,
+            false,
+            request.wait_ms_max,
+            draft.member(&id),
+            effects,
+        )
+    {
+        effects.answer(ticket, respond(&draft, &id, tell));
     }
-    finish(draft, live, turn);
+    finish(draft, live, effects);
     Ok(())
 }
 
@@ -312,15 +329,15 @@ fn leave(
     live: &mut LiveGroup,
     ticket: Ticket,
     member_id: &str,
-    turn: &mut Turn<'_>,
+    effects: &mut Effects<'_>,
 ) {
     if draft.member(member_id).is_some() {
         let id: MemberId = Arc::from(member_id);
-        live.end_session(&id, turn, left());
-        draft.remove_members(&[id], RebalanceReason::Leave, turn.at.wall);
+        live.end_session(&id, effects, left());
+        draft.remove_members(&[id], RebalanceReason::Leave, effects.at.wall);
     }
-    turn.answer(ticket, left());
-    finish(draft, live, turn);
+    effects.answer(ticket, left());
+    finish(draft, live, effects);
 }
 
 fn leave_for_now(
@@ -328,10 +345,10 @@ fn leave_for_now(
     live: &mut LiveGroup,
     ticket: Ticket,
     member_id: &str,
-    turn: &mut Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<(), ShardError> {
     let Some(member) = draft.member(member_id) else {
-        turn.answer(ticket, left());
+        effects.answer(ticket, left());
         return Ok(());
     };
     if member.instance_id.is_none() {
@@ -346,25 +363,25 @@ fn leave_for_now(
     // It has stopped, so it owns nothing that it had to give up.
     next.revoking.clear();
     draft.put_member(&id, Some(next));
-    live.end_session(&id, turn, left());
+    live.end_session(&id, effects, left());
     if let Some(session) = live.sessions.get_mut(&id) {
-        session.renew(draft.member(&id), turn);
+        session.renew(draft.member(&id), effects);
         session.overdue_at = None;
     }
-    turn.answer(ticket, left());
-    finish(draft, live, turn);
+    effects.answer(ticket, left());
+    finish(draft, live, effects);
     Ok(())
 }
 
 /// Partitions that are free now go to the members that wait for them, and everything is written.
-pub(super) fn finish(mut draft: Draft<'_>, live: &mut LiveGroup, turn: &mut Turn<'_>) {
+pub(super) fn finish(mut draft: Draft<'_>, live: &mut LiveGroup, effects: &mut Effects<'_>) {
     if draft.has_freed {
-        advance_waiting(&mut draft, live, turn);
+        advance_waiting(&mut draft, live, effects);
     }
-    if let Some(due) = assignment::due(&draft, live, turn) {
-        turn.wake_at(due);
+    if let Some(due) = assignment::due(&draft, live, effects) {
+        effects.wake_at(due);
     }
-    draft.write(turn);
+    draft.write(effects);
 }
 
 /// Whether two members want the same.

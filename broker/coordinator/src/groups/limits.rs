@@ -4,9 +4,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, MemberValue, OffsetValue, PendingOffsetValue};
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REQUEST_ELEMENTS_MAX};
 
-use super::turn::refusal;
+use super::effects::refusal;
 use crate::long_ids;
-use crate::shard::{DECISION_BYTES_MAX, ShardRefusal};
+use crate::shard::{DECISION_BYTES_MAX, ShardError};
 
 /// Longest id of a member or an instance, and longest name of a rack, in bytes. A group with a longer id has lower limits.
 pub const ID_BYTES_MAX: usize = 255;
@@ -156,7 +156,7 @@ pub(super) fn profile_bytes(member_id: &str, member: &MemberValue) -> usize {
 }
 
 /// Checks the id of a group.
-pub(super) fn check_group_id(group_id: &str) -> Result<(), ShardRefusal> {
+pub(super) fn check_group_id(group_id: &str) -> Result<(), ShardError> {
     long_ids::check("group id", group_id)
         .map_err(|message| refusal(ErrorCode::InvalidGroupId, message))
 }
@@ -167,7 +167,7 @@ pub(super) const fn excess_bytes(group_id: &str) -> usize {
 }
 
 /// Checks that a group with so many members has room for another one.
-pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardRefusal> {
+pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardError> {
     let max = MEMBERS_MAX.min(EXCESS_BYTES_MAX / excess_bytes(group_id).max(1));
     let message = match max {
         _ if members < max => return Ok(()),
@@ -178,7 +178,7 @@ pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardR
 }
 
 /// Checks the size of all members' descriptions of themselves.
-pub(super) fn check_profiles(bytes: usize) -> Result<(), ShardRefusal> {
+pub(super) fn check_profiles(bytes: usize) -> Result<(), ShardError> {
     if bytes <= PROFILES_BYTES_MAX {
         return Ok(());
     }
@@ -191,7 +191,7 @@ pub(super) fn check_profiles(bytes: usize) -> Result<(), ShardRefusal> {
 }
 
 /// Checks that the keys of so many offsets fit into a batch, before memory is allocated for them.
-pub(super) fn check_keys(group_id: &str, offsets: usize) -> Result<(), ShardRefusal> {
+pub(super) fn check_keys(group_id: &str, offsets: usize) -> Result<(), ShardError> {
     if offsets.saturating_mul(group_id.len()) <= DECISION_BYTES_MAX {
         return Ok(());
     }
@@ -203,7 +203,7 @@ pub(super) fn check_keys(group_id: &str, offsets: usize) -> Result<(), ShardRefu
 }
 
 /// Checks the length of another id or name.
-pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ShardRefusal> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ShardError> {
     match name.len() {
         1..=ID_BYTES_MAX => Ok(()),
         length => Err(refusal(
@@ -214,7 +214,7 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ShardRefusal> {
 }
 
 /// Checks the timeouts of a member.
-pub(super) fn check_timeouts(session_ms: u32, rebalance_ms: u32) -> Result<(), ShardRefusal> {
+pub(super) fn check_timeouts(session_ms: u32, rebalance_ms: u32) -> Result<(), ShardError> {
     let range = TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX;
     if !range.contains(&session_ms) {
         let message = format!(

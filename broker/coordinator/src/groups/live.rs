@@ -8,10 +8,10 @@ use highwater_protocol::group_record::MemberValue;
 
 use super::GroupReply;
 use super::classic::Rebalance;
+use super::effects::{Effects, MemberId};
 use super::sight::MemberUser;
 use super::stored::StoredGroup;
 use super::subscription::{Matches, TopicSizes};
-use super::turn::{MemberId, Turn};
 use crate::shard::Ticket;
 
 /// The state of a group that is not in the log.
@@ -77,10 +77,10 @@ impl Session {
     }
 
     /// The member was heard.
-    pub(super) fn renew(&mut self, member: Option<&MemberValue>, turn: &mut Turn<'_>) {
+    pub(super) fn renew(&mut self, member: Option<&MemberValue>, effects: &mut Effects<'_>) {
         let timeout = member.map_or(0, |member| member.session_timeout_ms);
-        self.until = turn.after(timeout.into());
-        turn.wake_at(self.until);
+        self.until = effects.after(timeout.into());
+        effects.wake_at(self.until);
     }
 
     /// Holds a request until there is something to say, for a third of the session at most. Returns whether the member
@@ -91,33 +91,37 @@ impl Session {
         is_join: bool,
         wait_ms_max: u32,
         member: Option<&MemberValue>,
-        turn: &mut Turn<'_>,
+        effects: &mut Effects<'_>,
     ) -> bool {
         let session = member.map_or(0, |member| member.session_timeout_ms);
         let wait = wait_ms_max.min(session / 3);
         if wait == 0 {
             return false;
         }
-        let until = turn.after(wait.into());
+        let until = effects.after(wait.into());
         self.held = Some(Held {
             ticket,
             until,
             is_join,
         });
-        turn.held.push(ticket);
-        turn.wake_at(until);
+        effects.held.push(ticket);
+        effects.wake_at(until);
         true
     }
 
     /// Starts or ends the time in which a member has to give up revoked partitions.
-    pub(super) fn watch_revocation(&mut self, member: Option<&MemberValue>, turn: &mut Turn<'_>) {
+    pub(super) fn watch_revocation(
+        &mut self,
+        member: Option<&MemberValue>,
+        effects: &mut Effects<'_>,
+    ) {
         let revokes = member.filter(|member| !member.revoking.is_empty());
         self.overdue_at = revokes.map(|member| {
             let timeout = u64::from(member.rebalance_timeout_ms);
-            self.overdue_at.unwrap_or_else(|| turn.after(timeout))
+            self.overdue_at.unwrap_or_else(|| effects.after(timeout))
         });
         if let Some(overdue) = self.overdue_at {
-            turn.wake_at(overdue);
+            effects.wake_at(overdue);
         }
     }
 }
@@ -145,11 +149,16 @@ impl LiveGroup {
     }
 
     /// Ends the session of a member. The member is told why when it is heard the next time, or now if it waits.
-    pub(super) fn end_session(&mut self, id: &MemberId, turn: &mut Turn<'_>, reply: GroupReply) {
+    pub(super) fn end_session(
+        &mut self,
+        id: &MemberId,
+        effects: &mut Effects<'_>,
+        reply: GroupReply,
+    ) {
         if let Some(session) = self.sessions.get_mut(id)
             && let Some(held) = session.held.take()
         {
-            turn.answer(held.ticket, reply);
+            effects.answer(held.ticket, reply);
         }
     }
 }

@@ -16,6 +16,7 @@ use highwater_protocol::messages::{
 
 use super::classic::{self, Classic, ClassicState};
 use super::draft::Draft;
+use super::effects::{Effects, GroupId, refusal};
 use super::hand_over::{by_topic, partitions_of};
 use super::limits::{
     COMMIT_PARTITIONS_MAX, LARGEST_STEP_BYTES, METADATA_BYTES_MAX, check_keys, offset_bytes,
@@ -25,9 +26,8 @@ use super::live::LiveGroup;
 use super::mutant::{Mutant, mutate};
 use super::origin::{Origin, without_pending};
 use super::stored::{StoredGroup, find};
-use super::turn::{GroupId, Turn, refusal};
 use super::{assignment, heartbeat};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// Why an offset is not stored.
 type Problem = (ErrorCode, String);
@@ -80,8 +80,8 @@ pub(super) fn commit(
     removed: &BTreeSet<TopicPartition>,
     is_allowed: bool,
     dialect: Dialect,
-    turn: &mut Turn<'_>,
-) -> Result<OffsetCommitResponse, ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<OffsetCommitResponse, ShardError> {
     let removed = to_delete(&request, removed);
     if request.transaction.is_some() && !removed.is_empty() {
         return Err(refusal(
@@ -130,7 +130,7 @@ pub(super) fn commit(
                 topic_id,
                 partition: partition.partition,
             };
-            let checked = check_partition(at, turn.at.cluster)
+            let checked = check_partition(at, effects.at.cluster)
                 .and_then(|()| committer.check(at))
                 .and_then(|()| check_metadata(&partition));
             let (error, message) = match checked {
@@ -142,7 +142,7 @@ pub(super) fn commit(
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
                 metadata: partition.metadata.filter(|text| !text.is_empty()),
-                committed_at: turn.at.wall,
+                committed_at: effects.at.wall,
                 committer: origin.committer,
                 number: origin.number(at),
             };
@@ -220,12 +220,12 @@ pub(super) fn commit(
         .iter()
         .map(|record| record_bytes(record).saturating_sub(replaced(record).unwrap_or(0)));
     match (&request.transaction, &request.member) {
-        (Some(_), _) => turn.check_room_for_pending(growth.sum())?,
-        (None, Some(_)) => turn.check_room(growth.sum())?,
-        (None, None) => turn.check_room_for_strangers(growth.sum())?,
+        (Some(_), _) => effects.check_room_for_pending(growth.sum())?,
+        (None, Some(_)) => effects.check_room(growth.sum())?,
+        (None, None) => effects.check_room_for_strangers(growth.sum())?,
     }
     for record in records.into_iter().chain(replaced_pending) {
-        turn.write(record);
+        effects.write(record);
     }
     Ok(OffsetCommitResponse { topics })
 }
@@ -289,7 +289,7 @@ fn committer<'a>(
     group: Option<(&'a StoredGroup, &mut LiveGroup)>,
     request: &OffsetCommitRequest,
     dialect: Dialect,
-) -> Result<Committer<'a>, ShardRefusal> {
+) -> Result<Committer<'a>, ShardError> {
     let Some(sender) = &request.member else {
         let has_members = group.is_some_and(|(stored, live)| live.has_members(stored));
         return match has_members {
@@ -333,7 +333,7 @@ fn classic_committer(
     member: &MemberValue,
     generation: GroupEpoch,
     in_transaction: bool,
-) -> Result<Committer<'_>, ShardRefusal> {
+) -> Result<Committer<'_>, ShardError> {
     if generation != member.epoch {
         let message = format!(
             "the member is in generation {}, not in {generation}",
@@ -445,18 +445,18 @@ pub(super) fn delete(
     group: Option<(&GroupId, &StoredGroup, &mut LiveGroup)>,
     request: &OffsetDeleteRequest,
     dialect: Dialect,
-    turn: &mut Turn<'_>,
-) -> Result<OffsetDeleteResponse, ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<OffsetDeleteResponse, ShardError> {
     let (group_id, stored, live) = group.ok_or_else(group_not_found)?;
     let is_classic = stored.engine() == Some(GroupEngine::Classic);
     let is_joining = classic::state(stored, live) == ClassicState::Preparing;
     // `None`: any topic may be in use.
     let subscribed: Option<BTreeSet<TopicId>> = match dialect {
         Dialect::Kafka if is_classic || is_joining => {
-            Classic::new((group_id, stored, live), turn).subscribed()?
+            Classic::new((group_id, stored, live), effects).subscribed()?
         }
         Dialect::Own if is_classic => {
-            let subscribed = Classic::new((group_id, stored, live), turn).subscribed()?;
+            let subscribed = Classic::new((group_id, stored, live), effects).subscribed()?;
             let is_in_use = |id| subscribed.as_ref().is_none_or(|ids| ids.contains(&id));
             if request.topics.iter().any(|topic| is_in_use(topic.topic_id)) {
                 return Err(refusal(
@@ -468,7 +468,7 @@ pub(super) fn delete(
         }
         Dialect::Own | Dialect::Kafka => {
             let draft = Draft::new(group_id, stored);
-            let subscriptions = assignment::subscriptions(&draft, live, turn);
+            let subscriptions = assignment::subscriptions(&draft, live, effects);
             Some(subscriptions.topics.iter().map(|topic| topic.id).collect())
         }
     };
@@ -500,18 +500,18 @@ pub(super) fn delete(
     let pending = without_pending(stored, &deleted, &request.group_id);
     check_keys(&request.group_id, committed().count() + pending.len())?;
     for at in committed() {
-        turn.write(GroupRecord::Offset {
+        effects.write(GroupRecord::Offset {
             group_id: request.group_id.clone(),
             at: *at,
             value: None,
         });
     }
     for record in pending {
-        turn.write(record);
+        effects.write(record);
     }
     Ok(OffsetDeleteResponse { topics })
 }
 
-pub(super) fn group_not_found() -> ShardRefusal {
+pub(super) fn group_not_found() -> ShardError {
     refusal(ErrorCode::GroupNotFound, "there is no such group")
 }

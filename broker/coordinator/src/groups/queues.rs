@@ -3,10 +3,10 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{AlterQueueRequest, DeletedGroup, QueueAction};
 
-use super::turn::Turn;
+use super::effects::Effects;
 use super::{GroupReply, Groups};
 use crate::queues::{QueueReply, QueueRequest, Queues};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 impl Groups {
     /// The queues of the shard.
@@ -18,26 +18,26 @@ impl Groups {
     pub(super) fn ask_queues(
         &mut self,
         request: QueueRequest,
-        turn: &mut Turn<'_>,
-    ) -> Result<QueueReply, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<QueueReply, ShardError> {
         let is_group = request
             .queue()
             .is_some_and(|name| self.groups.contains_key(name));
-        let (records, reply) = self.queues.decide(request, is_group, turn.at)?;
-        turn.queue_records = records;
+        let (records, reply) = self.queues.decide(request, is_group, effects.at)?;
+        effects.queue_records = records;
         Ok(reply)
     }
 
     pub(super) fn delete_queue(
         &mut self,
         group_id: String,
-        turn: &mut Turn<'_>,
-    ) -> Result<GroupReply, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<GroupReply, ShardError> {
         let request = AlterQueueRequest {
             needs_no_members: true,
             ..AlterQueueRequest::new(&group_id, QueueAction::Delete)
         };
-        self.ask_queues(QueueRequest::Alter(request), turn)?;
+        self.ask_queues(QueueRequest::Alter(request), effects)?;
         Ok(GroupReply::Delete(DeletedGroup {
             group_id,
             error: ErrorCode::None,

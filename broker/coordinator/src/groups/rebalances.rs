@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use highwater_cluster::moment::Moment;
 
-use super::turn::GroupId;
+use super::effects::GroupId;
 
 /// Maximum number of durations that are kept until somebody takes them.
 const DURATIONS_MAX: usize = 10_000;

@@ -22,7 +22,7 @@ use super::sight::MemberUser;
 use super::subscription::SubscriptionChanges;
 use super::transactions::TransactionEnd;
 use crate::queues::{QueueReply, QueueRequest};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// A request to a shard. A client's request that names several groups becomes one request for each of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,7 +172,7 @@ pub enum GroupReply {
     /// The group.
     DescribeClassic(ClassicDescription),
     /// The request was refused as a whole.
-    Refused(ShardRefusal),
+    Refused(ShardError),
     /// The ids of the members.
     ClassicMembers(BTreeSet<String>),
     /// The response about queues.

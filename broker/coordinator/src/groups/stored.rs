@@ -10,9 +10,9 @@ use highwater_protocol::group_record::{
 use highwater_protocol::ids::{ProducerId, Timestamp};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
+use super::effects::MemberId;
 use super::limits::{profile_bytes, stored_bytes};
 use super::mutant::{Mutant, mutate};
-use super::turn::MemberId;
 
 /// The durable state of a group. It changes only in [`StoredGroup::apply`].
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -11,11 +11,11 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::GroupSubscription;
 
 use super::assignor::Selected;
+use super::effects::refusal;
 use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, PATTERNS_MAX, TOPIC_COUNTS_AS, shorten};
 use super::pattern::Pattern;
 use super::sight::Sight;
-use super::turn::refusal;
-use crate::shard::{At, ShardRefusal};
+use crate::shard::{At, ShardError};
 
 /// Names of the assignors.
 pub(super) const UNIFORM: &str = "uniform";
@@ -329,7 +329,7 @@ pub(super) fn subscribe<'m>(
     member: &mut MemberValue,
     subscription: GroupSubscription,
     others: impl Iterator<Item = &'m MemberValue>,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let GroupSubscription {
         mut topics,
         pattern,

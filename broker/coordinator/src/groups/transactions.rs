@@ -12,11 +12,11 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
+use super::effects::{Effects, GroupId, refusal};
 use super::limits::{pending_bytes, record_bytes};
 use super::origin::is_replaced;
 use super::stored::StoredGroup;
-use super::turn::{GroupId, Turn, refusal};
-use crate::shard::{DECISION_BYTES_MAX, ShardRefusal};
+use crate::shard::{DECISION_BYTES_MAX, ShardError};
 
 /// The end of a transaction, as its marker has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Producers {
         verified_from: Option<Moment>,
         new: impl Iterator<Item = &'a GroupRecord>,
         stored: impl Fn(&GroupId) -> Option<&'a StoredGroup>,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let CommitInTransaction {
             producer_id,
             producer_epoch,
@@ -158,12 +158,12 @@ impl Producers {
         &mut self,
         end: TransactionEnd,
         stored: impl Fn(&GroupId) -> Option<&'a StoredGroup>,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<(), ShardError> {
         let mut ended = Ended {
             below: end.producer_epoch,
             coordinator_epoch: end.coordinator_epoch,
-            seen: turn.at.now,
+            seen: effects.at.now,
         };
         if let Some(last) = self.ended.get(&end.producer_id) {
             if last.coordinator_epoch > end.coordinator_epoch {
@@ -189,13 +189,13 @@ impl Producers {
                 }
                 let is_replaced = is_replaced(&pending.committed, stored.offsets.get(at));
                 if end.result == TransactionResult::Commit && !is_replaced {
-                    turn.write(GroupRecord::Offset {
+                    effects.write(GroupRecord::Offset {
                         group_id: group_id.to_string(),
                         at: *at,
                         value: Some(pending.committed.clone()),
                     });
                 }
-                turn.write(GroupRecord::PendingOffset {
+                effects.write(GroupRecord::PendingOffset {
                     group_id: group_id.to_string(),
                     producer_id: end.producer_id,
                     at: *at,
@@ -207,7 +207,7 @@ impl Producers {
         // A coordinator that was replaced lacks the offsets that its successor has stored. Only a commit proves that there are
         // none, so the marker writes a tombstone for a key that never has a value.
         if !has_written {
-            turn.write(GroupRecord::PendingOffset {
+            effects.write(GroupRecord::PendingOffset {
                 group_id: String::new(),
                 producer_id: end.producer_id,
                 at: NO_PARTITION,

@@ -21,7 +21,7 @@ use highwater_protocol::queue_settings::QueueSettingError;
 
 use super::refusal;
 use crate::groups::limits::{ID_BYTES_MAX, MEMBERS_MAX};
-use crate::shard::{At, DECISION_BYTES_MAX, ShardRefusal};
+use crate::shard::{At, DECISION_BYTES_MAX, ShardError};
 
 mod alter;
 mod describe;
@@ -51,8 +51,8 @@ const PARTITION_BYTES: usize = 1024;
 const PAGE_BYTES: usize = 100;
 const RECORD_BYTES: usize = 20;
 
-/// Time between two rounds of upkeep, in ms, and the most tombstones in one: for pages of records, and for the rest.
-const UPKEEP_MS: u64 = 1000;
+/// Time between two rounds of periodic work, in ms, and the most tombstones in one: for pages of records, and for the rest.
+const PERIODIC_WORK_MS: u64 = 1000;
 const TOMBSTONES_MAX: usize = 10_000;
 
 /// A request about queues.
@@ -142,12 +142,12 @@ pub struct Queues {
     member_bytes: usize,
     /// Number of partitions that leaders have loaded, which share the free part of the budget.
     loaded: usize,
-    upkeep_at: Moment,
-    /// The index of the metadata and the hash of its topics, if the last upkeep has found no member, leader or tombstone. Then
+    periodic_work_at: Moment,
+    /// The index of the metadata and the hash of its topics, if the last periodic work has found no member, leader or tombstone. Then
     /// nothing becomes due by time alone. Whatever changes the queues must clear this.
     settled_at: Option<(u64, u64)>,
-    /// The number of upkeeps that have looked at the queues.
-    upkeeps: u64,
+    /// The number of periodic runs that have looked at the queues.
+    periodic_runs: u64,
 }
 
 #[derive(Debug, Default)]
@@ -167,14 +167,14 @@ struct Queue {
 }
 
 /// A decision in the making.
-struct Turn<'a> {
+struct Effects<'a> {
     at: &'a At<'a>,
     /// A consumer group has the queue's name.
     is_group: bool,
     records: Vec<QueueRecord>,
 }
 
-impl Turn<'_> {
+impl Effects<'_> {
     fn write(&mut self, record: QueueRecord) {
         self.records.push(record);
     }
@@ -207,7 +207,7 @@ impl Queues {
     #[doc(hidden)]
     #[must_use]
     pub fn settled(&self) -> Option<u64> {
-        self.settled_at.map(|_| self.upkeeps)
+        self.settled_at.map(|_| self.periodic_runs)
     }
 
     /// Whether two shards have stored the same.
@@ -236,7 +236,7 @@ impl Queues {
         request: QueueRequest,
         is_group: bool,
         at: &At<'_>,
-    ) -> Result<(Vec<QueueRecord>, QueueReply), ShardRefusal> {
+    ) -> Result<(Vec<QueueRecord>, QueueReply), ShardError> {
         if let Some(name) = request.queue() {
             check_name(name)?;
         }
@@ -244,25 +244,25 @@ impl Queues {
         if request != QueueRequest::Holds {
             self.settled_at = None;
         }
-        let mut turn = Turn {
+        let mut effects = Effects {
             at,
             is_group,
             records: Vec::new(),
         };
         let reply = match request {
-            QueueRequest::Alter(request) => QueueReply::Alter(self.alter(request, &mut turn)?),
+            QueueRequest::Alter(request) => QueueReply::Alter(self.alter(request, &mut effects)?),
             QueueRequest::Describe(request) => QueueReply::Describe(self.describe(&request, at)?),
             QueueRequest::List(request) => QueueReply::List(self.list(request.with_reserved)),
             QueueRequest::Heartbeat(request, name, host) => {
-                QueueReply::Heartbeat(self.heartbeat(request, (name, host), &mut turn)?)
+                QueueReply::Heartbeat(self.heartbeat(request, (name, host), &mut effects)?)
             }
             QueueRequest::Holds => QueueReply::Holds(self.holds(at)),
-            QueueRequest::Load(request) => QueueReply::Load(self.load(request, &mut turn)?),
+            QueueRequest::Load(request) => QueueReply::Load(self.load(request, &mut effects)?),
             QueueRequest::Store(name, write) => {
-                QueueReply::Store(self.store(&name, write, &mut turn)?)
+                QueueReply::Store(self.store(&name, write, &mut effects)?)
             }
         };
-        Ok((turn.records, reply))
+        Ok((effects.records, reply))
     }
 
     /// Leaves room for half as much again as is there, within `ceiling`. A coordinator with a larger budget may have stored it.
@@ -340,15 +340,15 @@ impl Queues {
     /// Forgets silent members and leaders. Returns tombstones for silent members that are stored, for the state in deleted
     /// topics, and for the pages and remnants that resets and deletions have left.
     pub fn tick(&mut self, at: &At<'_>) -> Vec<QueueRecord> {
-        if at.now < self.upkeep_at {
+        if at.now < self.periodic_work_at {
             return Vec::new();
         }
-        self.upkeep_at = at.now.plus_millis(UPKEEP_MS);
+        self.periodic_work_at = at.now.plus_millis(PERIODIC_WORK_MS);
         let cluster = (at.cluster_index, at.cluster.sizes_hash());
         if self.settled_at == Some(cluster) {
             return Vec::new();
         }
-        self.upkeeps += 1;
+        self.periodic_runs += 1;
         self.queues.retain(|_, queue| !queue.is_empty());
         (self.member_bytes, self.loaded) = (0, 0);
         let mut records = Vec::<QueueRecord>::new();
@@ -413,7 +413,7 @@ impl Queues {
     }
 
     /// Checks that queues, their topics and their partitions may grow by so many bytes.
-    fn check_room(&self, growth: usize) -> Result<(), ShardRefusal> {
+    fn check_room(&self, growth: usize) -> Result<(), ShardError> {
         if growth == 0 || self.bytes + growth <= self.bytes_max {
             return Ok(());
         }
@@ -461,7 +461,7 @@ fn queue_weight(value: &QueueValue) -> usize {
     QUEUE_BYTES + value.topics.len() * TOPIC_BYTES + size_of_val(&value.redriven[..])
 }
 
-fn check_name(name: &str) -> Result<(), ShardRefusal> {
+fn check_name(name: &str) -> Result<(), ShardError> {
     if !(1..=ID_BYTES_MAX).contains(&name.len()) {
         let message = format!(
             "the name of a queue must have 1 to {ID_BYTES_MAX} bytes, not {}",
@@ -472,18 +472,18 @@ fn check_name(name: &str) -> Result<(), ShardRefusal> {
     Ok(())
 }
 
-fn not_found() -> ShardRefusal {
+fn not_found() -> ShardError {
     refusal(ErrorCode::GroupNotFound, "there is no such queue")
 }
 
-fn too_many_partitions() -> ShardRefusal {
+fn too_many_partitions() -> ShardError {
     refusal(
         ErrorCode::InvalidRequest,
         format!("a queue can read at most {PARTITIONS_MAX} partitions"),
     )
 }
 
-impl From<QueueSettingError> for ShardRefusal {
+impl From<QueueSettingError> for ShardError {
     fn from(error: QueueSettingError) -> Self {
         refusal(ErrorCode::InvalidConfig, error.to_string())
     }

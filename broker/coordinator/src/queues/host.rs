@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! Lease  ─▶ Poll::look ─ reads the log ─┐
-//! Settle ─▶ LedQueue::settle ───────────┴▶ Served ─▶ LedQueue::due ─▶ Errand: LoadQueue, StoreQueue, AppendDeadLetters
+//! Settle ─▶ LedQueue::settle ───────────┴▶ Served ─▶ LedQueue::due ─▶ Pending RPC: LoadQueue, StoreQueue, AppendDeadLetters
 //! ```
 //!
-//! The caller runs the errands of each queue and reports their results. Locks are taken in the order queue, served partition,
+//! The caller runs the pending RPCs of each queue and reports their results. Locks are taken in the order queue, served partition,
 //! partition. None is held while the log is read.
 //!
 //! - `served` one queue in one partition, from its load until it is fenced or idle
@@ -26,11 +26,11 @@ use highwater_protocol::messages::{
     SettlePartition, StoreQueueRequest, StoreQueueResponse, Verdict,
 };
 use highwater_protocol::queue_settings::QueueSettings;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 
 use crate::queues::{Time, check_settlements};
@@ -56,7 +56,7 @@ const STORED_AT_ONCE: usize = 1000;
 pub const STORE_BYTES_MAX: u32 = 8 << 20;
 
 /// Most loads and appends of dead letters that a queue has in flight.
-const ERRANDS_MAX: usize = 32;
+const PENDING_RPCS_MAX: usize = 32;
 
 /// Pause after the coordinator has failed, in ms.
 const RETRY_MS: u64 = 50;
@@ -72,7 +72,7 @@ pub struct Worker {
 
 /// What a queue needs of other brokers.
 #[derive(Debug)]
-pub enum Errand {
+pub enum PendingRpc {
     /// For the coordinator. The result goes to [`LedQueue::on_loaded`].
     Load(Arc<Served>, LoadQueueRequest),
     /// For the coordinator. The result goes to [`LedQueue::on_stored`].
@@ -92,11 +92,11 @@ pub struct LedQueues {
 }
 
 impl LedQueues {
-    /// The queue with this name, and whether it is new. Then the caller runs its errands until [`Self::retire`] succeeds.
+    /// The queue with this name, and whether it is new. Then the caller runs its pending RPCs until [`Self::retire`] succeeds.
     ///
     /// # Errors
     /// `Busy`
-    pub fn open(&self, name: &str) -> Result<(Arc<LedQueue>, bool), Refusal> {
+    pub fn open(&self, name: &str) -> Result<(Arc<LedQueue>, bool), ApiError> {
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(name) {
             return Ok((Arc::clone(queue), false));
@@ -108,7 +108,7 @@ impl LedQueues {
             workers: Arc::clone(&self.workers),
             polls: AtomicUsize::new(0),
             partitions: Mutex::default(),
-            errands: Mutex::default(),
+            pending_rpcs: Mutex::default(),
         });
         queues.insert(Arc::clone(&queue.name), Arc::clone(&queue));
         Ok((queue, true))
@@ -139,10 +139,10 @@ impl LedQueues {
     }
 }
 
-fn count(served: &Arc<()>) -> Result<Arc<()>, Refusal> {
+fn count(served: &Arc<()>) -> Result<Arc<()>, ApiError> {
     match Arc::strong_count(served) {
         ..=SERVED_MAX => Ok(Arc::clone(served)),
-        _ => Err(Refusal::new(
+        _ => Err(ApiError::new(
             ErrorCode::Busy,
             format!("this broker serves {SERVED_MAX} partitions of queues, which is the limit"),
         )),
@@ -160,26 +160,26 @@ pub struct LedQueue {
     polls: AtomicUsize,
     partitions: Mutex<BTreeMap<Key, Arc<Served>>>,
     /// Taken before `partitions`.
-    errands: Mutex<Errands>,
+    pending_rpcs: Mutex<PendingRpcs>,
 }
 
 #[derive(Debug, Default)]
-struct Errands {
+struct PendingRpcs {
     /// The partitions of the write in flight. What is settled meanwhile shares the next one.
     storing: Vec<Arc<Served>>,
     /// Partitions that wait for a write, and the one whose turn it is.
     unstored: BTreeSet<Key>,
     turn: Option<Key>,
     retry_at: Moment,
-    /// Other errands in flight.
+    /// Other pending RPCs in flight.
     others: usize,
     /// Partitions that may have one, once there is room.
     deferred: BTreeSet<Key>,
     parsed: Option<(QueueDefinition, Arc<QueueSettings>)>,
 }
 
-impl Errands {
-    fn settings(&mut self, definition: &QueueDefinition) -> Result<Arc<QueueSettings>, Refusal> {
+impl PendingRpcs {
+    fn settings(&mut self, definition: &QueueDefinition) -> Result<Arc<QueueSettings>, ApiError> {
         if let Some((known, settings)) = &self.parsed
             && known == definition
         {
@@ -187,7 +187,7 @@ impl Errands {
         }
         let settings = definition
             .parse()
-            .map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         let settings = Arc::new(settings);
         self.parsed = Some((definition.clone(), Arc::clone(&settings)));
         Ok(settings)
@@ -200,7 +200,7 @@ impl LedQueue {
         &self.name
     }
 
-    /// Marked whenever an errand may be due.
+    /// Marked whenever a pending RPC may be due.
     pub fn marks(&self) -> &DirtyKeys {
         &self.marks
     }
@@ -210,7 +210,7 @@ impl LedQueue {
         leaders: Leaders<'_>,
         at: TopicPartition,
         now: Moment,
-    ) -> Result<Arc<Served>, Refusal> {
+    ) -> Result<Arc<Served>, ApiError> {
         let key = (at.topic_id, at.partition);
         let known = self.partitions.lock().get(&key).cloned();
         if let Some(served) = known.filter(|served| served.is_current()) {
@@ -241,7 +241,7 @@ impl LedQueue {
         leaders: Leaders<'_>,
         at: TopicPartition,
         now: Moment,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         self.serve(leaders, at, now).map(drop)
     }
 
@@ -256,9 +256,9 @@ impl LedQueue {
         asked: &QueuePeek,
         loading: &mut Option<Arc<Served>>,
         now: Moment,
-    ) -> Result<Option<PeekedPartition>, Refusal> {
-        if let Some(refusal) = loading.as_ref().and_then(|served| served.failure()) {
-            return Err(refusal);
+    ) -> Result<Option<PeekedPartition>, ApiError> {
+        if let Some(error) = loading.as_ref().and_then(|served| served.failure()) {
+            return Err(error);
         }
         let served = loading.insert(self.serve(leaders, asked.at, now)?);
         Ok(served.peek(asked, now))
@@ -274,7 +274,7 @@ impl LedQueue {
         worker: &Worker,
         asked: SettlePartition,
         now: Moment,
-    ) -> Result<Settling, Refusal> {
+    ) -> Result<Settling, ApiError> {
         check_settlements(&asked.settlements)?;
         Ok(self
             .serve(leaders, asked.at, now)?
@@ -300,9 +300,9 @@ impl LedQueue {
         self.all().iter().any(|one| one.has_leases_on(connection))
     }
 
-    /// The errands to begin now. To be called after a mark or a result, and as a tick about ten times a second.
-    pub fn due(&self, is_tick: bool, time: Time) -> Vec<Errand> {
-        let mut errands = self.errands.lock();
+    /// The pending RPCs to begin now. To be called after a mark or a result, and as a tick about ten times a second.
+    pub fn due(&self, is_tick: bool, time: Time) -> Vec<PendingRpc> {
+        let mut pending_rpcs = self.pending_rpcs.lock();
         let get = |key: &Key| self.partitions.lock().get(key).cloned();
         let marked = self.marks.take();
         let mut due = Vec::new();
@@ -312,8 +312,8 @@ impl LedQueue {
             marked.iter().filter_map(get).collect()
         } {
             let key = served.key();
-            if served.upkeep(time.now) {
-                errands.unstored.insert(key);
+            if served.periodic_work(time.now) {
+                pending_rpcs.unstored.insert(key);
             }
             if !served.is_current() {
                 let mut partitions = self.partitions.lock();
@@ -324,42 +324,42 @@ impl LedQueue {
                     partitions.remove(&key);
                 }
             } else {
-                errands.deferred.insert(key);
+                pending_rpcs.deferred.insert(key);
             }
         }
-        while errands.others < ERRANDS_MAX
-            && let Some(key) = errands.deferred.pop_first()
+        while pending_rpcs.others < PENDING_RPCS_MAX
+            && let Some(key) = pending_rpcs.deferred.pop_first()
         {
-            if let Some(errand) = get(&key).and_then(|served| served.errand(time.now)) {
-                errands.others += 1;
-                due.push(errand);
+            if let Some(pending_rpc) = get(&key).and_then(|served| served.pending_rpc(time.now)) {
+                pending_rpcs.others += 1;
+                due.push(pending_rpc);
             }
         }
-        if !errands.storing.is_empty() || time.now < errands.retry_at {
+        if !pending_rpcs.storing.is_empty() || time.now < pending_rpcs.retry_at {
             return due;
         }
         let (mut partitions, mut size) = (Vec::new(), 0);
         while size < STORED_AT_ONCE
-            && let Some(&first) = errands.unstored.first()
+            && let Some(&first) = pending_rpcs.unstored.first()
         {
-            let key = errands
+            let key = pending_rpcs
                 .unstored
-                .range(errands.turn.unwrap_or(first)..)
+                .range(pending_rpcs.turn.unwrap_or(first)..)
                 .next()
                 .map_or(first, |key| *key);
-            errands.unstored.remove(&key);
-            errands.turn = errands.unstored.range(key..).next().copied();
+            pending_rpcs.unstored.remove(&key);
+            pending_rpcs.turn = pending_rpcs.unstored.range(key..).next().copied();
             if let Some(served) = get(&key)
                 && let Some(write) = served.write(time)
             {
                 let pages = write.pages.iter().map(|page| 1 + page.runs.len() / 1024);
                 size += 1 + pages.sum::<usize>() + write.report.holders.len();
                 partitions.push(write);
-                errands.storing.push(served);
+                pending_rpcs.storing.push(served);
             }
         }
         if !partitions.is_empty() {
-            due.push(Errand::Store(StoreQueueRequest {
+            due.push(PendingRpc::Store(StoreQueueRequest {
                 queue: self.name.to_string(),
                 partitions,
                 reserved: Reserved,
@@ -368,31 +368,34 @@ impl LedQueue {
         due
     }
 
-    /// The result of [`Errand::Load`].
+    /// The result of [`PendingRpc::Load`].
     pub fn on_loaded(
         &self,
         fetches: &Fetches<'_>,
         served: &Served,
-        result: Result<LoadQueueResponse, Refusal>,
+        result: Result<LoadQueueResponse, ApiError>,
         time: Time,
     ) {
-        let mut errands = self.errands.lock();
-        errands.others -= 1;
+        let mut pending_rpcs = self.pending_rpcs.lock();
+        pending_rpcs.others -= 1;
         served.on_loaded(
             fetches,
-            result.and_then(|loaded| Ok((errands.settings(&loaded.definition)?, loaded))),
+            result.and_then(|loaded| Ok((pending_rpcs.settings(&loaded.definition)?, loaded))),
             time,
         );
     }
 
-    /// The result of [`Errand::Store`]; `None` if it has failed, or its outcome is unknown.
+    /// The result of [`PendingRpc::Store`]; `None` if it has failed, or its outcome is unknown.
     pub fn on_stored(&self, response: Option<StoreQueueResponse>, now: Moment) {
-        let mut errands = self.errands.lock();
+        let mut pending_rpcs = self.pending_rpcs.lock();
         let (definition, results) = response
             .map(|response| (response.definition, response.partitions))
             .unwrap_or_default();
-        let settings = definition.and_then(|definition| errands.settings(&definition).ok());
-        for (index, served) in std::mem::take(&mut errands.storing).into_iter().enumerate() {
+        let settings = definition.and_then(|definition| pending_rpcs.settings(&definition).ok());
+        for (index, served) in std::mem::take(&mut pending_rpcs.storing)
+            .into_iter()
+            .enumerate()
+        {
             match (
                 results.get(index).map(|result| (result.error, result.room)),
                 &settings,
@@ -401,20 +404,20 @@ impl LedQueue {
                     served.on_stored(Arc::clone(settings), room, now);
                 }
                 (Some((ErrorCode::QueueFenced, _)), _) => served.on_fenced(),
-                _ => errands.retry_at = now.plus_millis(RETRY_MS),
+                _ => pending_rpcs.retry_at = now.plus_millis(RETRY_MS),
             }
             self.marks.mark(served.key());
         }
     }
 
-    /// The result of [`Errand::DeadLetters`]: those that are committed.
+    /// The result of [`PendingRpc::DeadLetters`]: those that are committed.
     pub fn on_dead_letters(
         &self,
         served: &Served,
-        result: Result<DeadLetters, Refusal>,
+        result: Result<DeadLetters, ApiError>,
         now: Moment,
     ) {
-        self.errands.lock().others -= 1;
+        self.pending_rpcs.lock().others -= 1;
         served.on_dead_letters(result, now);
     }
 }

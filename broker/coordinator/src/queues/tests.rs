@@ -104,7 +104,7 @@ impl Coordinator {
     fn ask(&mut self, request: QueueRequest) -> Result<QueueReply, ErrorCode> {
         let (records, reply) = self
             .with(|queues, at| queues.decide(request, false, at))
-            .map_err(|refusal| refusal.code)?;
+            .map_err(|error| error.code)?;
         self.append(records);
         Ok(reply)
     }

@@ -25,16 +25,15 @@ use highwater_cluster::replication::leader::{AckWhen, PartitionLeader};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::panics::{Panicked, contain};
 use highwater_replica::partition::{Acknowledgement, Partition, PartitionAppendError};
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::shard::mutant::{Mutant, mutate};
 use crate::shard::{
-    At, DECISION_BYTES_MAX, Decision, Expired, Machine, Retentions, ShardRecord, ShardRefusal,
-    Ticket,
+    At, DECISION_BYTES_MAX, Decision, Expired, Machine, Retentions, ShardError, ShardRecord, Ticket,
 };
 
 mod load;
@@ -70,7 +69,7 @@ const BATCH_BYTES_MAX: usize = DECISION_BYTES_MAX + (1 << 20);
 pub type MayAppend = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// What the sender of a request gets in the end.
-pub type Outcome<M> = Result<<M as Machine>::Reply, Refusal>;
+pub type Outcome<M> = Result<<M as Machine>::Reply, ApiError>;
 
 /// A request that was accepted.
 pub struct Accepted<M: Machine> {
@@ -240,7 +239,7 @@ impl<M: Machine> Shard<M> {
     ///
     /// # Errors
     /// The shard does not serve, or too many responses wait for the high watermark. Nothing was done.
-    pub fn request(&self, request: M::Request, at: &At<'_>) -> Result<Accepted<M>, Refusal> {
+    pub fn request(&self, request: M::Request, at: &At<'_>) -> Result<Accepted<M>, ApiError> {
         let at = self.at(at);
         let mut state = self.state.lock();
         let serving = match &mut *state {
@@ -362,11 +361,11 @@ impl<M: Machine> Shard<M> {
             let timestamp = decision.timestamp.unwrap_or(at.wall);
             match self.append(&decision.records, serving.end, timestamp, at.wall) {
                 Ok(end) => serving.end = end,
-                Err(Failure::Refused(refusal)) => {
+                Err(Failure::Refused(error)) => {
                     let tickets = decision.replies.iter().map(|(ticket, _)| *ticket);
                     let tickets: Vec<_> = tickets.collect();
                     for to in tickets.iter().filter_map(|t| serving.waiting.remove(t)) {
-                        let _ = to.send(Err(refusal.clone()));
+                        let _ = to.send(Err(error.clone()));
                     }
                     return serving.run(|machine| machine.refused(&tickets, at));
                 }
@@ -449,7 +448,7 @@ impl<M: Machine> Shard<M> {
             } else {
                 Acknowledgement::NotLeader
             };
-            let refusal = match acknowledged {
+            let error = match acknowledged {
                 // The controller replaces the leader of an offline log at once, whatever its lease says.
                 _ if self.partition.is_offline() => Some(not_coordinator()),
                 Acknowledgement::Waiting => return Ok(()),
@@ -460,7 +459,7 @@ impl<M: Machine> Shard<M> {
             if let Some(first) = serving.parked.pop_front() {
                 serving.parked_bytes -= first.bytes;
                 // The sender may be gone.
-                let _ = first.to.send(refusal.map_or(Ok(first.reply), Err));
+                let _ = first.to.send(error.map_or(Ok(first.reply), Err));
             }
         }
         Ok(())
@@ -490,7 +489,7 @@ struct Ended;
 /// Why a decision was not appended.
 enum Failure {
     /// The shard goes on.
-    Refused(Refusal),
+    Refused(ApiError),
     Ended,
 }
 
@@ -561,14 +560,14 @@ impl<M: Machine> Serving<M> {
         self.run(|machine| machine.tick(at))
     }
 
-    fn pause(&mut self, refusal: &Refusal) -> Result<(), Ended> {
-        self.refuse_parked(refusal);
-        self.restart_timeouts(refusal)
+    fn pause(&mut self, error: &ApiError) -> Result<(), Ended> {
+        self.refuse_parked(error);
+        self.restart_timeouts(error)
     }
 
     /// Refuses the requests that the machine holds. Its timeouts begin again at the next decision.
-    fn restart_timeouts(&mut self, refusal: &Refusal) -> Result<(), Ended> {
-        let tickets = self.refuse_waiting(refusal);
+    fn restart_timeouts(&mut self, error: &ApiError) -> Result<(), Ended> {
+        let tickets = self.refuse_waiting(error);
         self.ticked = None;
         self.forget(tickets)
     }
@@ -582,19 +581,19 @@ impl<M: Machine> Serving<M> {
     }
 
     /// Refuses the requests whose responses wait for a commit.
-    fn refuse_parked(&mut self, refusal: &Refusal) {
+    fn refuse_parked(&mut self, error: &ApiError) {
         self.parked_bytes = 0;
         for parked in self.parked.drain(..) {
-            let _ = parked.to.send(Err(refusal.clone()));
+            let _ = parked.to.send(Err(error.clone()));
         }
     }
 
     /// Refuses the requests without a response, and returns their tickets.
-    fn refuse_waiting(&mut self, refusal: &Refusal) -> Vec<Ticket> {
+    fn refuse_waiting(&mut self, error: &ApiError) -> Vec<Ticket> {
         let waiting = std::mem::take(&mut self.waiting);
         let tickets = waiting.keys().copied().collect();
         for to in waiting.into_values() {
-            let _ = to.send(Err(refusal.clone()));
+            let _ = to.send(Err(error.clone()));
         }
         tickets
     }
@@ -634,8 +633,8 @@ impl<M: Machine> fmt::Debug for Shard<M> {
     }
 }
 
-impl From<ShardRefusal> for Refusal {
-    fn from(ShardRefusal { code, message }: ShardRefusal) -> Self {
+impl From<ShardError> for ApiError {
+    fn from(ShardError { code, message }: ShardError) -> Self {
         Self { code, message }
     }
 }

@@ -14,7 +14,7 @@ use highwater_protocol::transaction_record::{Transaction, TransactionState, Tran
 
 use super::request::{Identity, ProducerRequest};
 use super::rules::{identity, refusal};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// The code of the refusal after which a connection must be closed. A producer that still uses it opens a new one.
 pub const OUTDATED_CONNECTION: ErrorCode = ErrorCode::PreconditionFailed;
@@ -34,7 +34,7 @@ impl LastConnection {
         transaction: &Transaction,
         connection: u64,
         request: &ProducerRequest,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let (asked, is_end) = match request {
             ProducerRequest::Add { identity, .. } => (*identity, false),
             ProducerRequest::End { identity, .. } => (*identity, true),

@@ -257,8 +257,8 @@ impl World {
             Message::FromProducer(call, Sent::Batch { partition, batch }) => {
                 self.produce(call, partition, batch, None);
             }
-            Message::Verified(call, _, Reply::Refused(refusal)) => {
-                self.respond(call, Received::Refused(refusal.code));
+            Message::Verified(call, _, Reply::Refused(error)) => {
+                self.respond(call, Received::Refused(error.code));
             }
             Message::Verified(call, guarded, _) => {
                 self.produce(call, guarded.partition, guarded.batch, Some(guarded.guard));

@@ -8,7 +8,7 @@ use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// A producer id in one of its epochs. At most one identity of a transactional id can write at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -138,7 +138,7 @@ pub enum Reply {
     /// Transactional ids.
     Listed(Vec<Listed>),
     /// The request was refused, and nothing has changed.
-    Refused(ShardRefusal),
+    Refused(ShardError),
 }
 
 /// A transaction whose result is decided, and the partitions that lack its marker.

@@ -14,7 +14,7 @@ use highwater_protocol::transaction_record::{
 use super::mutant::{Mutant, mutate};
 use super::request::{Identity, ProducerRequest, Reply, TopicPartition, takes_markers};
 use super::version_one;
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// The most partitions of a transaction: the record of a transactional id has all of them.
 pub const PARTITIONS_MAX: usize = 100_000;
@@ -31,12 +31,12 @@ pub(super) struct Circumstances<'a> {
 }
 
 /// The result of a request: a response, or `None` if the request is held until the transaction has ended.
-pub(super) type Outcome = Result<Option<Reply>, ShardRefusal>;
+pub(super) type Outcome = Result<Option<Reply>, ShardError>;
 
 /// A refusal with its reason.
-pub(super) fn refusal<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ShardRefusal> {
+pub(super) fn refusal<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ShardError> {
     let message = message.into();
-    Err(ShardRefusal { code, message })
+    Err(ShardError { code, message })
 }
 
 /// The identity in force; while a transaction is being ended, that of its markers.
@@ -80,7 +80,7 @@ pub fn is_foreign(transaction: &Transaction, producer_id: ProducerId) -> bool {
 }
 
 impl Circumstances<'_> {
-    fn take_fresh_id(&mut self) -> Result<ProducerId, ShardRefusal> {
+    fn take_fresh_id(&mut self) -> Result<ProducerId, ShardError> {
         match self.fresh_id.take() {
             Some(id) => Ok(id),
             None => refusal(
@@ -91,7 +91,7 @@ impl Circumstances<'_> {
     }
 
     /// The identity after another one, if no transaction is open.
-    fn successor(&mut self, of: Identity) -> Result<Identity, ShardRefusal> {
+    fn successor(&mut self, of: Identity) -> Result<Identity, ShardError> {
         if mutate!(of.epoch < self.epoch_max, EpochsNotExhausted => true) {
             let epoch = ProducerEpoch::new(of.epoch.get() + 1);
             return Ok(Identity { epoch, ..of });
@@ -176,7 +176,7 @@ fn replace_identity(transaction: &mut Transaction, next: Identity, last: Option<
 }
 
 /// Why an identity that is not in force is refused.
-fn not_in_force(transaction: &Transaction, asked: Identity) -> ShardRefusal {
+fn not_in_force(transaction: &Transaction, asked: Identity) -> ShardError {
     let ended = (last_identity(transaction) == Some(asked))
         .then(|| transaction.state.result())
         .flatten();
@@ -195,7 +195,7 @@ fn not_in_force(transaction: &Transaction, asked: Identity) -> ShardRefusal {
             "another producer was started with this transactional id",
         ),
     };
-    ShardRefusal {
+    ShardError {
         code,
         message: message.to_owned(),
     }
@@ -252,7 +252,7 @@ fn initialize(
 
 /// Whether a request of a producer belongs to the transaction that is open or about to begin. `Ok(false)`: the previous
 /// one has not ended yet, and the request must wait.
-fn is_in_force(transaction: &Transaction, asked: Identity) -> Result<bool, ShardRefusal> {
+fn is_in_force(transaction: &Transaction, asked: Identity) -> Result<bool, ShardError> {
     if mutate!(transaction.state.is_prepared(), NothingHeld => false) {
         if asked == next_identity(transaction) {
             return Ok(false);
@@ -418,7 +418,7 @@ fn prepare(
     transaction: &mut Transaction,
     result: TransactionResult,
     at: &mut Circumstances<'_>,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let ended = identity(transaction);
     if mutate!(ended.epoch >= at.epoch_max, EpochsNotExhausted => false) {
         transaction.next_producer_id = Some(at.take_fresh_id()?);

@@ -31,7 +31,7 @@ const DAY: u64 = 24 * 3600 * 1000;
 
 fn code(reply: Option<Reply>) -> ErrorCode {
     match reply {
-        Some(Reply::Refused(refusal)) => refusal.code,
+        Some(Reply::Refused(error)) => error.code,
         other => panic!("{other:?}"),
     }
 }

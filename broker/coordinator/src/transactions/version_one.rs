@@ -30,7 +30,7 @@ use super::rules::{
     self, Circumstances, Outcome, decided, identity, is_foreign, last_identity, next_identity,
     refusal,
 };
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 const FENCED: &str = "the transaction was aborted after its timeout, or another producer was started with this transactional id";
 
@@ -49,7 +49,7 @@ fn is_repeated_end(transaction: &Transaction, asked: Identity, result: Transacti
 pub(super) fn check_sender(
     transaction: &Transaction,
     request: &ProducerRequest,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let asked = match request {
         ProducerRequest::End {
             identity, result, ..

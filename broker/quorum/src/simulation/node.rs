@@ -12,7 +12,7 @@ use highwater_protocol::api::Api;
 use highwater_protocol::ids::{ClusterId, NodeId, Offset, QuorumGeneration};
 use highwater_protocol::messages::{RaftLogId, RaftProbeRequest};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_storage::{Background, Engine, EngineOptions};
 use highwater_transport::{Connection, RequestError};
 use tempfile::TempDir;
@@ -178,7 +178,7 @@ impl Node {
                 let (from, api) = (packet.from, packet.api);
                 process.runtime.spawn(async move {
                     let answer = serve(&quorum, Some(connection), api, body).await;
-                    let answer = answer.map_err(|Refusal { code, message }| {
+                    let answer = answer.map_err(|ApiError { code, message }| {
                         RequestError::Refused { code, message }
                     });
                     machine.send(from, api, Content::Response(answer, caller));
@@ -224,7 +224,7 @@ async fn serve(
     connection: Option<u64>,
     api: Api,
     body: Bytes,
-) -> Result<Bytes, Refusal> {
+) -> Result<Bytes, ApiError> {
     Ok(match api {
         Api::RaftAppend => encode(
             api,

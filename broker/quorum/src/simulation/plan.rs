@@ -344,7 +344,7 @@ impl Plan {
                 let (at, by) = world.acknowledged;
                 at == world.now
                     && at > settled
-                    && world.tenure() >= STEADY
+                    && world.check_quorum() >= STEADY
                     && (!is_judged || core.contains(&by))
             },
         )

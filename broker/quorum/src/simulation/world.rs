@@ -34,7 +34,7 @@ pub(super) struct World {
     /// When the last change was acknowledged, and by which node.
     pub(super) acknowledged: (Duration, u32),
     /// The leader with its term, and since when.
-    tenure: (Option<(u32, u64)>, Duration),
+    check_quorum: (Option<(u32, u64)>, Duration),
     topics: u32,
     seen: BTreeMap<u32, Seen>,
 }
@@ -61,7 +61,7 @@ impl World {
             is_beyond_promise: false,
             acknowledged: (Duration::ZERO, 0),
             lost_up_to: None,
-            tenure: (None, Duration::ZERO),
+            check_quorum: (None, Duration::ZERO),
             topics: 0,
             seen: BTreeMap::new(),
         }
@@ -143,15 +143,15 @@ impl World {
         let leader = self
             .leader()
             .and_then(|(id, process)| Some((id, process.quorum.deciding_term()?)));
-        if leader.is_none() || self.tenure.0 != leader {
-            self.tenure = (leader, self.now);
+        if leader.is_none() || self.check_quorum.0 != leader {
+            self.check_quorum = (leader, self.now);
         }
         self.ids().into_iter().try_for_each(|id| self.check(id))
     }
 
     /// For how long the same node has been deciding without a break.
-    pub(super) fn tenure(&self) -> Duration {
-        self.now - self.tenure.1
+    pub(super) fn check_quorum(&self) -> Duration {
+        self.now - self.check_quorum.1
     }
 
     /// The wrong disk has lost entries. A node that rejoins is no such case, because its floor has no time limit.
@@ -184,7 +184,7 @@ impl World {
             let (quorum, machine) = (Arc::clone(&process.quorum), Arc::clone(&node.machine));
             self.topics += 1;
             let (number, committed) = (self.topics, self.checker.committed());
-            let (proposes, patience) = (self.random.u8(..4) > 0, TIMEOUT * self.random.u32(..2));
+            let (proposes, time_limit) = (self.random.u8(..4) > 0, TIMEOUT * self.random.u32(..2));
             process.runtime.spawn(async move {
                 let report = if proposes {
                     let proposed = quorum.propose(term, &[topic(number)]).await;
@@ -193,7 +193,7 @@ impl World {
                         index,
                     })
                 } else {
-                    let confirmed = quorum.confirm_leadership(patience).await;
+                    let confirmed = quorum.confirm_leadership(time_limit).await;
                     let applied = quorum.applied().index;
                     confirmed.map(|()| Report::Confirmed { committed, applied })
                 };

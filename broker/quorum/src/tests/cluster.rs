@@ -22,7 +22,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_storage::{Engine, EngineOptions};
 use highwater_transport::{ConnectError, Connection, Dialer, RequestError};
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Time limit of every wait in these tests.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// Long enough for a busy machine, short enough for a test.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -85,7 +85,7 @@ impl Connections for Ends {
                 cluster_id: Some(self.cluster),
                 connect_timeout: timeout,
                 frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
-                silence_max: PATIENCE,
+                silence_max: TIME_LIMIT,
                 spins: false,
                 on_silence: None,
                 tls: None,
@@ -321,7 +321,7 @@ impl Cluster {
     }
 
     /// Interrupts only the connections that these nodes open.
-    pub(super) fn silence(&self, ids: &[u32]) {
+    pub(super) fn step_down(&self, ids: &[u32]) {
         let all = |id: &u32| {
             let id = node(*id);
             self.dirs.keys().map(move |other| (id, *other))
@@ -350,7 +350,7 @@ impl Cluster {
     }
 
     pub(super) async fn leader_other_than(&self, not: u32) -> (u32, u64) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         loop {
             let is_in_time = Instant::now() < deadline;
             assert!(is_in_time, "there is no leader: {:#?}", self.states());
@@ -369,7 +369,7 @@ impl Cluster {
     /// Proposes to the current leader until the change is applied. Returns the leader and the index of the entry, or a
     /// later index if the outcome of an attempt was unknown.
     pub(super) async fn propose(&self, number: u32) -> (u32, u64) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         let mut is_in_doubt = false;
         loop {
             let (leader, term) = self.leader().await;
@@ -422,7 +422,7 @@ impl Cluster {
         &self,
         change: impl Fn(Arc<Quorum>) -> F,
     ) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         loop {
             let (leader, _) = self.leader().await;
             let Err(error) = change(Arc::clone(self.quorum(leader))).await else {
@@ -445,7 +445,7 @@ impl Cluster {
         for id in ids {
             let mut applied = self.quorum(id).watch_applied();
             let arrived = applied.wait_for(|applied| has_topic(applied, number));
-            let arrived = tokio::time::timeout(PATIENCE, arrived).await;
+            let arrived = tokio::time::timeout(TIME_LIMIT, arrived).await;
             assert!(
                 arrived.is_ok(),
                 "topic {number} never reaches node {id}: {:#?}",
@@ -461,7 +461,7 @@ async fn serve(
     input: Decoder,
     withholds: bool,
 ) -> Vec<Bytes> {
-    async fn answer<R: Request, F: Future<Output = Result<R::Response, Refusal>>>(
+    async fn answer<R: Request, F: Future<Output = Result<R::Response, ApiError>>>(
         header: RequestHeader,
         input: Decoder,
         handle: impl FnOnce(R) -> F,
@@ -469,7 +469,7 @@ async fn serve(
         let request = decode_body(input, header.version).expect("a request");
         match handle(request).await {
             Ok(response) => encode_response(&response, header.version, header.correlation),
-            Err(Refusal { code, message }) => {
+            Err(ApiError { code, message }) => {
                 encode_error_response(code, &message, header.correlation)
             }
         }
@@ -498,7 +498,7 @@ async fn serve(
 }
 
 pub(super) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     while !condition() {
         assert!(Instant::now() < deadline, "waited too long until {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;

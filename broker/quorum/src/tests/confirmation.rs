@@ -1,6 +1,6 @@
 use tokio::time::timeout;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, followers};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, TIME_LIMIT, followers};
 
 /// The leader, right after Raft's own heartbeats have confirmed it.
 async fn confirmed_leader(cluster: &Cluster) -> u32 {
@@ -13,7 +13,9 @@ async fn confirmed_leader(cluster: &Cluster) -> u32 {
             }
         }
     };
-    timeout(PATIENCE, confirmed).await.expect("a confirmation")
+    timeout(TIME_LIMIT, confirmed)
+        .await
+        .expect("a confirmation")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,12 +27,12 @@ async fn confirming_leadership_needs_new_responses_from_a_majority_of_voters() {
     for voter in followers(leader) {
         cluster.stop(voter).await;
     }
-    let confirmed = cluster.quorum(leader).confirm_leadership(PATIENCE).await;
+    let confirmed = cluster.quorum(leader).confirm_leadership(TIME_LIMIT).await;
     assert!(confirmed.is_err());
     let round = cluster.quorum(leader).confirm_by_next_round();
-    let outcome = timeout(PATIENCE, round).await;
+    let outcome = timeout(TIME_LIMIT, round).await;
     assert_eq!(outcome, Ok(None), "the leader gives up");
-    let confirmed = cluster.quorum(4).confirm_leadership(PATIENCE).await;
+    let confirmed = cluster.quorum(4).confirm_leadership(TIME_LIMIT).await;
     assert!(confirmed.is_err(), "a learner does not lead");
     // Two of three are enough.
     cluster.start(followers(leader)[0]).await;

@@ -73,7 +73,7 @@ impl StoreBuilder<TypeConfig, Lenient, StateMachine, TempDir> for Builder {
         std::fs::create_dir(&raft).expect("a directory");
         let node = (NodeId::ZERO, QuorumGeneration::ZERO);
         let log = LogStore::open(&engine, &raft, node).expect("a log");
-        let machine = StateMachine::open(&raft, None, log.patience(), MetadataVersions::KNOWN)
+        let machine = StateMachine::open(&raft, None, log.io_retry(), MetadataVersions::KNOWN)
             .expect("a state machine");
         Ok((dir, Lenient(log), machine))
     }

@@ -8,7 +8,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::{Instant, timeout};
 
 use super::cluster::{
-    Cluster, ELECTION_TIMEOUT, PATIENCE, STEADY_TIMEOUT, candidacy, followers, has_topic, node,
+    Cluster, ELECTION_TIMEOUT, STEADY_TIMEOUT, TIME_LIMIT, candidacy, followers, has_topic, node,
     topic, until,
 };
 use super::members::copy_dir;
@@ -75,7 +75,7 @@ async fn a_node_distinguishes_a_stopped_majority_of_voters_from_a_network_partit
     cluster.stop(2).await;
     assert!(!ended(ELECTION_TIMEOUT).await, "two of three are left");
     cluster.stop(3).await;
-    assert!(ended(PATIENCE).await);
+    assert!(ended(TIME_LIMIT).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,7 +122,7 @@ async fn a_voter_with_a_shorter_log_does_not_disrupt_the_election_of_an_up_to_da
 /// leader for another election timeout or two.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_delays_its_own_candidacy_so_that_another_candidate_can_win() {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     while !candidates_are_given_time().await {
         assert!(Instant::now() < deadline, "the machine is too busy");
     }
@@ -136,7 +136,7 @@ async fn candidates_are_given_time() -> bool {
     let (leader, term) = cluster.leader().await;
     let [voter, candidate] = followers(leader);
     // Without answers to its probes, no voter stands.
-    cluster.silence(&[voter, candidate]);
+    cluster.step_down(&[voter, candidate]);
     cluster.stop(leader).await;
     let leaders = || [voter, candidate].map(|id| cluster.quorum(id).leader());
     until("the voters miss their leader", || leaders() == [None, None]).await;
@@ -147,7 +147,7 @@ async fn candidates_are_given_time() -> bool {
         let since = last_vote;
         last_vote = Instant::now();
         let answer = cluster.quorum(voter).on_vote(request).await.unwrap();
-        cluster.silence(&[candidate]);
+        cluster.step_down(&[candidate]);
         tokio::time::sleep(ELECTION_TIMEOUT / 25).await;
         let vote = cluster.quorum(voter).metrics(|metrics| metrics.vote);
         if !answer.granted || vote.leader_id.node_id != u64::from(candidate) {
@@ -170,7 +170,7 @@ async fn an_isolated_leader_steps_down_and_its_uncommitted_entry_is_discarded() 
     assert!(matches!(error, ProposeError::Unknown(_)), "{error}");
     let mut leadership = cluster.quorum(leader).watch_leadership();
     let lost = leadership.wait_for(Option::is_none);
-    let lost = timeout(PATIENCE, lost).await;
+    let lost = timeout(TIME_LIMIT, lost).await;
     lost.expect("it gives up").expect("it runs");
     let confirmed = cluster.quorum(leader).confirm_leadership(Duration::ZERO);
     assert!(confirmed.await.is_err());
@@ -232,8 +232,8 @@ async fn messages_for_another_node_are_refused() {
         target: node(target),
         from: node(3),
     };
-    let refusal = cluster.quorum(1).on_probe(&probe(2)).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::NodeRefused);
+    let error = cluster.quorum(1).on_probe(&probe(2)).unwrap_err();
+    assert_eq!(error.code, ErrorCode::NodeRefused);
     let answer = cluster.quorum(1).on_probe(&probe(1)).unwrap();
     assert_eq!(answer.leader, Some(node(1)));
 }

@@ -1,7 +1,7 @@
 //! Voters that can call each other only in part, and verdicts about their fitness.
 //!
-//! A busy machine may cause an election at any time, so these tests demand only what must come about in the end. `tenure`
-//! and `reluctance` test the times.
+//! A busy machine may cause an election at any time, so these tests demand only what must come about in the end. `check_quorum`
+//! and `election_backoff` test the times.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use highwater_cluster::liveness::health::{Condition, Fitness, HealthView, Outlook};
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, PATIENCE, followers, node, topic, until};
+use super::cluster::{Cluster, TIME_LIMIT, followers, node, topic, until};
 
 const TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -48,7 +48,7 @@ fn impose(cluster: &Cluster, voters: u32, cuts: &[(u32, u32)]) {
 async fn decided_by(cluster: &Cluster, ids: &[u32], case: &str) -> (u32, u32) {
     // An attempt with an unknown outcome may still create its topic, so each has its own.
     static TOPICS: AtomicU32 = AtomicU32::new(0);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     loop {
         for id in ids {
             let quorum = cluster.quorum(*id);
@@ -186,7 +186,7 @@ async fn an_unhealthy_raft_leader_resumes_leading_if_no_other_voter_takes_over()
     let cluster = Cluster::with_timeout(3, TIMEOUT).await;
     let leader = settle(&cluster, 3).await;
     let quorum = cluster.quorum(leader);
-    cluster.silence(&followers(leader));
+    cluster.step_down(&followers(leader));
     quorum.set_fitness(Fitness::Unfit);
     until("the leader stands aside, and the others miss it", || {
         let knows_none = |id| cluster.quorum(id).leader().is_none();

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, node, topic, until};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, TIME_LIMIT, node, topic, until};
 
 /// The properties of a link.
 #[derive(Debug, Clone, Copy)]
@@ -85,10 +85,10 @@ async fn propose_large(cluster: &Cluster, number: u32, kib: u32) -> u64 {
 }
 
 async fn confirmed_leader(cluster: &Cluster) -> u32 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     loop {
         let (leader, _) = cluster.leader().await;
-        match cluster.quorum(leader).confirm_leadership(PATIENCE).await {
+        match cluster.quorum(leader).confirm_leadership(TIME_LIMIT).await {
             Ok(()) => return leader,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
@@ -110,7 +110,7 @@ async fn voters_on_slow_links_commit_entries_and_elect_and_confirm_a_leader() {
     let next = confirmed_leader(&cluster).await;
     // Responses of the last voter may still be on their way.
     cluster.stop(6 - leader - next).await;
-    let confirmed = cluster.quorum(next).confirm_leadership(PATIENCE).await;
+    let confirmed = cluster.quorum(next).confirm_leadership(TIME_LIMIT).await;
     assert!(confirmed.is_err(), "they were sent before the question");
 }
 
@@ -158,7 +158,7 @@ async fn a_follower_still_gets_heartbeats_while_its_append_response_is_overdue()
     cluster.join(2).await;
     cluster.replicate([2], 0).await;
     cluster.withhold_acknowledgements(2);
-    // The time limit of this entry is longer than the patience of the test.
+    // The time limit of this entry is longer than the time limit of the test.
     let index = propose_large(&cluster, 1, 1100).await;
     let follower = cluster.quorum(2);
     let is_stored = || follower.log.last_id().is_some_and(|id| id.index == index);

@@ -8,7 +8,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use super::cluster::{Cluster, has_topic, topic, until};
-use crate::patience::Patience;
+use crate::io_retry::IoRetry;
 use crate::snapshot_file::{self, SnapshotError};
 use crate::snapshot_store::SnapshotStore;
 use crate::snapshot_transfer::{PartError, SnapshotSink, SnapshotSource};
@@ -94,7 +94,7 @@ async fn source(path: &std::path::Path) -> SnapshotSource {
 async fn parts_of_a_snapshot_may_come_twice_but_not_after_a_gap_or_from_another_file() {
     let ((dir, path), (_other_dir, other)) = (written(&image(20)), written(&image(20)));
     let (one, other) = (source(&path).await, source(&other).await);
-    let store = SnapshotStore::new(dir.path().to_owned(), Patience::default(), KNOWN);
+    let store = SnapshotStore::new(dir.path().to_owned(), IoRetry::default(), KNOWN);
     let sink = SnapshotSink::new(Arc::new(store), KNOWN);
     let take = async |source: &SnapshotSource, offset, bytes| {
         sink.take(source.part(offset, bytes).await.unwrap()).await

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_cluster::metadata::locality::Locality;
 use highwater_cluster::moment::Moment;
-use highwater_cluster::replication::leader::{FetchAnswer, FetchRefusal, FollowerFetch};
+use highwater_cluster::replication::leader::{FetchAnswer, FollowerFetch, FollowerFetchError};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
@@ -22,11 +22,11 @@ use smallvec::SmallVec;
 use super::Fetches;
 use super::route::{Route, back_to_leader, divergence};
 use super::tier::Offer;
+use crate::api_error::ApiError;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
-use crate::partition::{FollowerRefusal, Partition};
+use crate::partition::{FollowerReadError, Partition};
 use crate::partitions::not_leader;
-use crate::refusal::Refusal;
 use crate::storage_error::read_refusal;
 
 /// Most reads of one partition that only skip batches without records.
@@ -194,9 +194,9 @@ impl Found {
                     self.read_for_follower(fetches, key, &fetch, place)
                 }
             };
-            results.push(read.unwrap_or_else(|refusal| {
+            results.push(read.unwrap_or_else(|error| {
                 self.is_final = true;
-                refused(fetches, key, refusal)
+                refused(fetches, key, error)
             }));
         }
         self.topics.push(FetchTopicResult {
@@ -212,7 +212,7 @@ impl Found {
         (asked, isolation): (&FetchPartition, Isolation),
         left: usize,
         place: (usize, usize),
-    ) -> Result<FetchPartitionResult, Refusal> {
+    ) -> Result<FetchPartitionResult, ApiError> {
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
         let log_start = partition.log_start();
@@ -444,7 +444,7 @@ impl Found {
 }
 
 /// The refusal for a read that has failed. What a follower cannot read, the leader may still have.
-fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) -> Refusal {
+fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) -> ApiError {
     let refusal = read_refusal(partition, error);
     match is_at_follower {
         true => back_to_leader(&refusal.message),
@@ -535,22 +535,22 @@ impl Found {
         key: Key,
         fetch: &ByFollower<'_>,
         place: (usize, usize),
-    ) -> Result<FetchPartitionResult, Refusal> {
+    ) -> Result<FetchPartitionResult, ApiError> {
         let asked = fetch.asked;
         let partition = fetches.leaders.find(key, None)?;
         let Some(leader_epoch) = asked.leader_epoch else {
             let message = "a follower says in which leader epoch it follows";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         };
         let reported = fetch.progress(leader_epoch);
         let (is_new, now) = (fetch.seen.is_some(), fetch.seen.unwrap_or_default());
         let found = match partition.answer_follower(&reported, asked.log_start, is_new, now) {
             Ok(found) => found,
-            Err(FollowerRefusal::Tiered) => {
+            Err(FollowerReadError::Tiered) => {
                 return Ok(self.tell_to_resume(partition, fetch.left.map(|_| place)));
             }
-            Err(FollowerRefusal::NotLeader) => return Err(not_leader(&partition)),
-            Err(FollowerRefusal::Fetch(refused)) => return Err(refusal(refused)),
+            Err(FollowerReadError::NotLeader) => return Err(not_leader(&partition)),
+            Err(FollowerReadError::Fetch(refused)) => return Err(refusal(refused)),
         };
         self.is_awaited |= found.is_awaited && found.log_end > asked.offset;
         let log_start = partition.log_start();
@@ -614,34 +614,34 @@ impl Found {
     }
 }
 
-fn refusal(refused: FetchRefusal) -> Refusal {
+fn refusal(refused: FollowerFetchError) -> ApiError {
     let (code, message) = match refused {
-        FetchRefusal::FencedLeaderEpoch => (
+        FollowerFetchError::FencedLeaderEpoch => (
             ErrorCode::FencedLeaderEpoch,
             "the follower's leader epoch is over",
         ),
-        FetchRefusal::UnknownLeaderEpoch => (
+        FollowerFetchError::UnknownLeaderEpoch => (
             ErrorCode::UnknownLeaderEpoch,
             "this leader does not know the follower's epoch yet, or not that it is a replica",
         ),
-        FetchRefusal::StaleBrokerEpoch => (
+        FollowerFetchError::StaleBrokerEpoch => (
             ErrorCode::StaleBrokerEpoch,
             "the follower was registered anew since",
         ),
-        FetchRefusal::OutOfRange => (
+        FollowerFetchError::OutOfRange => (
             ErrorCode::OffsetOutOfRange,
             "the leader's log does not reach there",
         ),
-        FetchRefusal::EpochAhead => (
+        FollowerFetchError::EpochAhead => (
             ErrorCode::EpochAhead,
             "the follower has records of an epoch that its leader does not have",
         ),
     };
-    Refusal::new(code, message)
+    ApiError::new(code, message)
 }
 
 /// The error tells the reader where the log starts and ends.
-fn refused(fetches: &Fetches<'_>, key: Key, refusal: Refusal) -> FetchPartitionResult {
+fn refused(fetches: &Fetches<'_>, key: Key, error: ApiError) -> FetchPartitionResult {
     let mut result = match fetches.leaders.find(key, None) {
         Ok(here) => {
             let high_watermark = here.high_watermark();
@@ -650,8 +650,8 @@ fn refused(fetches: &Fetches<'_>, key: Key, refusal: Refusal) -> FetchPartitionR
         }
         Err(_) => without_records(key.1, Offset::ZERO, Offset::ZERO, Offset::ZERO),
     };
-    result.error = refusal.code;
-    result.message = Some(refusal.message);
+    result.error = error.code;
+    result.message = Some(error.message);
     result
 }
 

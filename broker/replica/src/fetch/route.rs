@@ -12,9 +12,9 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{EpochEnd, FetchPartition};
 
 use super::Fetches;
+use crate::api_error::ApiError;
 use crate::key::Key;
 use crate::partition::Partition;
-use crate::refusal::Refusal;
 
 /// Who serves a consumer of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Fetches<'_> {
         key: Key,
         asked: &FetchPartition,
         locality: &Locality,
-    ) -> Result<(Arc<Partition>, Route), Refusal> {
+    ) -> Result<(Arc<Partition>, Route), ApiError> {
         if *locality == Locality::SameRack {
             let image = self.leaders.image.load();
             let topic = image.topic_by_id(key.0);
@@ -96,13 +96,13 @@ impl Fetches<'_> {
 pub fn divergence(
     partition: &Partition,
     asked: &FetchPartition,
-) -> Result<Option<EpochEnd>, Refusal> {
+) -> Result<Option<EpochEnd>, ApiError> {
     let Some(epoch) = asked.last_epoch else {
         return Ok(None);
     };
     let Some(found) = partition.log().end_offset_for(epoch) else {
         let message = format!("the log has not reached leader epoch {epoch}");
-        return Err(Refusal::new(ErrorCode::OffsetOutOfRange, message));
+        return Err(ApiError::new(ErrorCode::OffsetOutOfRange, message));
     };
     let differs = found.epoch < epoch || found.end_offset < asked.offset;
     // An offset before the log start is out of range, whatever its epoch.
@@ -114,9 +114,9 @@ pub fn divergence(
 }
 
 /// The refusal of a follower.
-pub(super) fn back_to_leader(reason: &str) -> Refusal {
+pub(super) fn back_to_leader(reason: &str) -> ApiError {
     let message = format!(
         "this broker does not lead the partition, and cannot serve it as a follower: {reason}"
     );
-    Refusal::new(ErrorCode::NotLeader, message)
+    ApiError::new(ErrorCode::NotLeader, message)
 }

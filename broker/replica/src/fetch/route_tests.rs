@@ -21,7 +21,7 @@ use highwater_storage::Durability;
 use super::{Answer, Fetch};
 use crate::dirty_keys::DirtyKeys;
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
-use crate::following::{Following, Lane, Standing};
+use crate::following::{FetcherKind, Following, Standing};
 use crate::test_replica::{
     LAG_MS, Replica, broker_epoch, end_transaction, key, new_topic, registration, transactional,
 };
@@ -52,7 +52,7 @@ impl Scene {
         let mut scene = Self {
             leader,
             follower,
-            fetcher: Fetcher::new(following.sources().remove(0), Lane::InSync),
+            fetcher: Fetcher::new(following.sources().remove(0), FetcherKind::InSync),
             image: ArcSwap::default(),
             isolation: Isolation::ReadUncommitted,
             rounds: 0,

@@ -22,12 +22,12 @@ use parking_lot::Mutex;
 
 use super::look::{Ends, ends_if_idle};
 use super::{Fetch, Fetches, Found, Outlook};
+use crate::api_error::ApiError;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
 use crate::partition::{Partition, Skipped};
 use crate::progress::Watch;
-use crate::refusal::Refusal;
 
 /// All partitions of a session are examined at least this often, and several times within the time in which a
 /// follower must fetch to stay in sync.
@@ -116,13 +116,13 @@ impl FetchSessions {
         replica: &FetchReplica,
         asked: &FetchSession,
         now: Moment,
-    ) -> Result<Box<Session>, Refusal> {
+    ) -> Result<Box<Session>, ApiError> {
         let found = match asked.round {
             0 => self.begin(replica, asked.id, now),
             _ => self.resume(replica, asked),
         };
         let message = "this is not the next fetch of the follower's session; it begins another";
-        found.ok_or_else(|| Refusal::new(ErrorCode::PreconditionFailed, message))
+        found.ok_or_else(|| ApiError::new(ErrorCode::PreconditionFailed, message))
     }
 
     /// Begins a session, and replaces any other of the follower. A session begins once: the answer to a copy of its first
@@ -222,11 +222,11 @@ impl Session {
         fetches: &Fetches<'_>,
         mut request: FetchRequest,
         now: Moment,
-    ) -> Result<Fetch, Refusal> {
+    ) -> Result<Fetch, ApiError> {
         let requested = self.take_over(fetches, std::mem::take(&mut request.topics));
         if self.entries.len() > PARTITIONS_MAX {
             let message = "no follower has that many partitions";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         self.is_idle &= requested.is_empty();
         self.examined = Examined::default();

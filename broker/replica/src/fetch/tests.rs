@@ -16,13 +16,13 @@ use highwater_storage::Durability;
 
 use super::Outlook;
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
-use crate::following::{Following, Lane, Source, Standing};
+use crate::following::{FetcherKind, Following, Source, Standing};
 use crate::test_replica::{
     LAG_MS, Replica, batch, broker_epoch, end_transaction, key, transactional,
 };
 
 mod amendments;
-mod lanes;
+mod fetcher_kinds;
 mod rest;
 
 const NOW: Moment = Moment::from_millis(1);
@@ -33,7 +33,7 @@ struct Pair {
     follower: Replica,
     following: Following,
     source: Arc<Source>,
-    /// By [`Lane`].
+    /// By [`FetcherKind`].
     fetchers: [Fetcher; 2],
     rounds: u64,
 }
@@ -53,25 +53,30 @@ impl Pair {
             leader,
             follower,
             following,
-            fetchers: Lane::ALL.map(|lane| Fetcher::new(Arc::clone(&source), lane)),
+            fetchers: FetcherKind::ALL
+                .map(|fetcher_kind| Fetcher::new(Arc::clone(&source), fetcher_kind)),
             source,
             rounds: 0,
         }
     }
 
-    /// The lane in which the follower's replica is now.
-    fn lane(&self) -> Lane {
+    /// The kind of fetcher in which the follower's replica is now.
+    fn fetcher_kind(&self) -> FetcherKind {
         let mut followed = self.source.partitions().into_iter();
-        followed.find(|(one, _)| *one == key()).unwrap().1.lane()
+        followed
+            .find(|(one, _)| *one == key())
+            .unwrap()
+            .1
+            .fetcher_kind()
     }
 
-    /// The fetcher of that lane.
+    /// The fetcher of that kind of fetcher.
     fn fetcher(&mut self) -> &mut Fetcher {
-        self.fetcher_of(self.lane())
+        self.fetcher_of(self.fetcher_kind())
     }
 
-    fn fetcher_of(&mut self, lane: Lane) -> &mut Fetcher {
-        &mut self.fetchers[lane as usize]
+    fn fetcher_of(&mut self, fetcher_kind: FetcherKind) -> &mut Fetcher {
+        &mut self.fetchers[fetcher_kind as usize]
     }
 
     fn situation(&self) -> Situation {
@@ -103,13 +108,13 @@ impl Pair {
     }
 
     fn plan(&mut self) -> (FetchRequest, Sent) {
-        self.plan_in(self.lane())
+        self.plan_in(self.fetcher_kind())
     }
 
-    fn plan_in(&mut self, lane: Lane) -> (FetchRequest, Sent) {
+    fn plan_in(&mut self, fetcher_kind: FetcherKind) -> (FetchRequest, Sent) {
         self.rounds += 1;
         let situation = self.situation();
-        match self.fetcher_of(lane).next(&situation) {
+        match self.fetcher_of(fetcher_kind).next(&situation) {
             Next::Fetch(request, sent) => (*request, sent),
             Next::Pause(millis) => panic!("nothing to fetch for {millis} ms"),
         }
@@ -122,7 +127,7 @@ impl Pair {
     fn answer_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
         let fetches = self.leader.fetches();
         let fetch = fetches.answer_from(request, Locality::Unknown, now);
-        let mut fetch = fetch.map_err(|refusal| refusal.code)?;
+        let mut fetch = fetch.map_err(|error| error.code)?;
         fetch.bring_in();
         Ok(FetchResponse {
             throttle_ms: 0,
@@ -140,16 +145,24 @@ impl Pair {
     }
 
     fn exchange(&mut self, request: FetchRequest, sent: Sent) -> (usize, usize) {
-        self.exchange_in(self.lane(), request, sent)
+        self.exchange_in(self.fetcher_kind(), request, sent)
     }
 
-    fn exchange_in(&mut self, lane: Lane, request: FetchRequest, sent: Sent) -> (usize, usize) {
+    fn exchange_in(
+        &mut self,
+        fetcher_kind: FetcherKind,
+        request: FetchRequest,
+        sent: Sent,
+    ) -> (usize, usize) {
         let requested = request.topics.len();
         let received = self.answer(request).unwrap();
-        let received = self.fetcher_of(lane).on_answer(sent, received).unwrap();
+        let received = self
+            .fetcher_of(fetcher_kind)
+            .on_answer(sent, received)
+            .unwrap();
         let now = Timestamp::from_millis(2);
         let applied: Vec<_> = received.iter().map(|one| one.apply(now)).collect();
-        self.fetcher_of(lane).on_applied(&applied, NOW, 0);
+        self.fetcher_of(fetcher_kind).on_applied(&applied, NOW, 0);
         (requested, applied.len())
     }
 

@@ -12,7 +12,7 @@ use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::backlog::Backlog;
 use highwater_protocol::ids::Offset;
 
-use super::request::{Asked, Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX};
+use super::request::{Draft, PARTITION_BYTES_MAX, PARTITIONS_MAX, PartitionRequest};
 use super::{Applied, Situation};
 use crate::following::Standing;
 use crate::key::Key;
@@ -94,7 +94,7 @@ impl Pacing {
     /// A look at the replicas that wait for a throttle, if one is due. They come with their durable ends.
     pub(super) fn look(
         &mut self,
-        mut throttled: Vec<(Asked, Offset)>,
+        mut throttled: Vec<(PartitionRequest, Offset)>,
         now: &Situation,
     ) -> Option<Draft> {
         if now.now.millis_since(self.looked) < LOOK_MS {

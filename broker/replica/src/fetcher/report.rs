@@ -7,7 +7,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 
 use super::Situation;
-use super::request::{Asked, Draft};
+use super::request::{Draft, PartitionRequest};
 use crate::following::{Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
@@ -25,7 +25,7 @@ impl Source {
                 && let Some((ask, durable_end)) = partition.ask()
                 && ask.leader == self.leader()
             {
-                let asked = Asked {
+                let asked = PartitionRequest {
                     partition,
                     ask,
                     standing: Standing::InSync,

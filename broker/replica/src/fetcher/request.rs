@@ -24,7 +24,7 @@ pub(super) const PARTITION_BYTES_MAX: u32 = 4 << 20;
 
 /// The request for one partition.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     pub(super) partition: Arc<Partition>,
     pub(super) ask: Ask,
     pub(super) standing: Standing,
@@ -34,7 +34,7 @@ pub(super) struct Asked {
 #[derive(Debug)]
 pub(super) struct Draft {
     request: FetchRequest,
-    asked: Vec<Asked>,
+    asked: Vec<PartitionRequest>,
     /// The requested partitions that consumers read from this broker.
     with_readers: Vec<Key>,
     /// The partitions that leave the session.
@@ -78,7 +78,7 @@ impl Draft {
     }
 
     /// Adds a partition. Consecutive partitions of one topic share an entry.
-    pub(super) fn push(&mut self, asked: Asked, durable_end: Offset, bytes_max: u32) {
+    pub(super) fn push(&mut self, asked: PartitionRequest, durable_end: Offset, bytes_max: u32) {
         let (topic_id, partition) = asked.partition.key();
         let position = asked.ask.position;
         let entry = FetchPartition {
@@ -113,12 +113,12 @@ impl Draft {
     }
 
     /// Takes the requested partitions, by key.
-    pub(super) fn take_asked(&mut self) -> BTreeMap<Key, Asked> {
+    pub(super) fn take_asked(&mut self) -> BTreeMap<Key, PartitionRequest> {
         let asked = std::mem::take(&mut self.asked).into_iter();
         asked.map(|asked| (asked.partition.key(), asked)).collect()
     }
 
-    pub(super) fn into_parts(self) -> (FetchRequest, Vec<Asked>) {
+    pub(super) fn into_parts(self) -> (FetchRequest, Vec<PartitionRequest>) {
         let mut request = self.request;
         request.with_readers = by_topic::partitions(self.with_readers);
         request.forgotten = by_topic::partitions(self.forgotten);
@@ -127,7 +127,10 @@ impl Draft {
 }
 
 /// Matches the results of an answer to the requested partitions. `None`: the answer does not fit the request.
-pub(super) fn paired(asked: Vec<Asked>, response: FetchResponse) -> Option<Vec<Received>> {
+pub(super) fn paired(
+    asked: Vec<PartitionRequest>,
+    response: FetchResponse,
+) -> Option<Vec<Received>> {
     let results = response.topics.into_iter().flat_map(|topic| {
         let topic_id = topic.topic_id;
         let results = topic.partitions.into_iter();

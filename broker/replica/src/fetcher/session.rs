@@ -2,8 +2,8 @@
 //! has those that changed.
 //!
 //! After each request, the session has exactly the partitions that a full fetch would have. So it outlasts whatever happens to
-//! single partitions: one that leaves the lane or pauses is forgotten, and one that comes is named. Otherwise each move and each
-//! refusal would cost a fetch of all partitions.
+//! single partitions: one that leaves the kind of fetcher or pauses is forgotten, and one that comes is named. Otherwise each move
+//! and each refusal would cost a fetch of all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchResponse, FetchSession};
 
 use super::Received;
-use super::request::{Asked, Draft, PARTITIONS_MAX};
+use super::request::{Draft, PARTITIONS_MAX, PartitionRequest};
 use crate::following::{Followed, Source, Standing};
 use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
@@ -27,7 +27,7 @@ const AMENDED_WAIT_MS: u32 = 10;
 pub(super) struct Session {
     id: u64,
     round: u32,
-    asked: BTreeMap<Key, Asked>,
+    asked: BTreeMap<Key, PartitionRequest>,
     /// The partitions that the next request names if it can: those that have changed since their last request, those that are
     /// left out of the session for now, and those that the leader has yet to add to the ISR.
     due: BTreeSet<Key>,
@@ -36,7 +36,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Begins a session with the partitions in `draft`, which is a fetch of all that are `followed` in the lane. No other
+    /// Begins a session with the partitions in `draft`, which is a fetch of all that are `followed` in the kind of fetcher. No other
     /// session may have the same `id`.
     pub(super) fn begin(draft: &mut Draft, followed: &[(Key, Followed)], id: u64) -> Self {
         let mut session = Self {
@@ -76,8 +76,8 @@ impl Session {
         std::mem::take(&mut self.due)
     }
 
-    /// Continues the session. `followed` are those of the `due` partitions that are in the lane, and `draft` has those of them
-    /// that can be requested. `None`: the session is over.
+    /// Continues the session. `followed` are those of the `due` partitions that are in the kind of fetcher, and `draft` has those
+    /// of them that can be requested. `None`: the session is over.
     pub(super) fn go_on(
         mut self,
         draft: &mut Draft,
@@ -98,7 +98,7 @@ impl Session {
     fn take_over(
         &mut self,
         draft: &mut Draft,
-        named: BTreeMap<Key, Asked>,
+        named: BTreeMap<Key, PartitionRequest>,
         followed: &[(Key, Followed)],
     ) {
         // The leader proposes a replica for the ISR when a request names it.

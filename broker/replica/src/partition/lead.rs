@@ -6,8 +6,8 @@ use std::sync::Arc;
 use highwater_cluster::liveness::health::FollowerConditions;
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::{
-    AckState, AckWhen, AlterOutcome, FetchAnswer, FetchRefusal, FollowerFetch, FollowerProgress,
-    NotEnoughReplicas, PartitionLeader, PartitionView, TakeOver,
+    AckState, AckWhen, AlterOutcome, FetchAnswer, FollowerFetch, FollowerFetchError,
+    FollowerProgress, NotEnoughReplicas, PartitionLeader, PartitionView, TakeOver,
 };
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, IsrProposal};
@@ -103,11 +103,11 @@ pub struct ForFollower {
 
 /// Why a follower's fetch is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FollowerRefusal {
+pub enum FollowerReadError {
     /// Another broker leads the partition, or none.
     NotLeader,
     /// The fetch contradicts the leader's state.
-    Fetch(FetchRefusal),
+    Fetch(FollowerFetchError),
     /// The follower must resume after records that the tier has.
     Tiered,
 }
@@ -429,7 +429,7 @@ impl Partition {
         fetch: &FollowerFetch,
         is_new: bool,
         now: Moment,
-    ) -> Result<ForFollower, FollowerRefusal> {
+    ) -> Result<ForFollower, FollowerReadError> {
         self.answer_follower(fetch, None, is_new, now)
     }
 
@@ -441,14 +441,14 @@ impl Partition {
         follower_start: Option<Offset>,
         is_new: bool,
         now: Moment,
-    ) -> Result<ForFollower, FollowerRefusal> {
+    ) -> Result<ForFollower, FollowerReadError> {
         let mut state = self.state.lock();
         let Role::Leader(leader) = &mut state.role else {
-            return Err(FollowerRefusal::NotLeader);
+            return Err(FollowerReadError::NotLeader);
         };
         let epoch_end = |epoch| self.epoch_end(epoch);
         let log_start = self.start_for(leader, fetch, follower_start == Some(fetch.offset));
-        let log_start = log_start.ok_or(FollowerRefusal::Tiered)?;
+        let log_start = log_start.ok_or(FollowerReadError::Tiered)?;
         // If the tier has earlier records, `start_for` has compared the epochs.
         let starts_earlier = follower_start.is_some_and(|start| start < log_start);
         if starts_earlier
@@ -456,7 +456,7 @@ impl Partition {
             && log_start == self.log_start()
             && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchAnswer::Records)
         {
-            return Err(FollowerRefusal::Fetch(FetchRefusal::OutOfRange));
+            return Err(FollowerReadError::Fetch(FollowerFetchError::OutOfRange));
         }
         // Under this lock, and before the fetch moves the high watermark: when the log is asked about a high watermark past a
         // marker, it forgets the transaction, which would then count as ended for an earlier high watermark as well.
@@ -466,7 +466,7 @@ impl Partition {
         } else {
             leader.check_fetch(fetch, log_start, epoch_end)
         };
-        let answer = answer.map_err(FollowerRefusal::Fetch)?;
+        let answer = answer.map_err(FollowerReadError::Fetch)?;
         if let Some(start) = follower_start
             && is_new
             && answer == FetchAnswer::Records

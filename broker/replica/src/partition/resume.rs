@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use highwater_cluster::replication::follower::{Ask, Quarantine};
 use highwater_cluster::replication::leader::{
-    FetchAnswer, FetchRefusal, FollowerFetch, PartitionLeader, TieredLog,
+    FetchAnswer, FollowerFetch, FollowerFetchError, PartitionLeader, TieredLog,
 };
 use highwater_config::Tiered;
 use highwater_protocol::error_code::ErrorCode;
@@ -55,7 +55,7 @@ impl Partition {
             return Some(start);
         }
         let resumes = match leader.check_fetch(fetch, start, |epoch| self.epoch_end(epoch)) {
-            Err(FetchRefusal::OutOfRange) => fetch.offset < start,
+            Err(FollowerFetchError::OutOfRange) => fetch.offset < start,
             Ok(FetchAnswer::Records) => leader.must_resume(fetch, is_empty, &log),
             Ok(FetchAnswer::Diverging(_)) | Err(_) => false,
         };

@@ -28,7 +28,7 @@ mod values;
 
 use self::build::Dialect;
 use self::graph::{Reading, Side};
-use self::judge::Judge;
+use self::judge::Prover;
 use super::documents::Documents;
 use crate::{Findings, Invalid};
 
@@ -69,7 +69,7 @@ fn compare(reader: &Reading, writer: &Reading, found: &mut Findings) -> bool {
     if reader == writer {
         return true;
     }
-    let mut judge = Judge::default();
+    let mut judge = Prover::default();
     let verdict = judge.covers_member(reader.root(Side::Reader), &[writer.root(Side::Writer)]);
     found.steps += judge.steps();
     if let Err(problem) = &verdict {

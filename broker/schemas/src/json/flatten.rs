@@ -50,7 +50,7 @@ type Scope<'a> = BTreeMap<&'a str, Subschema<'a>>;
 
 /// A subschema is translated once for each scope that it is reached in.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct ScopedSubschema<'a> {
     schema: Subschema<'a>,
     /// An index into `Flattener::scopes`.
     scope: usize,
@@ -59,7 +59,7 @@ struct Place<'a> {
 struct Flattener<'a, 'd> {
     documents: &'d Documents<'a>,
     /// What the entries of `$defs` are made from.
-    entries: Vec<Place<'a>>,
+    entries: Vec<ScopedSubschema<'a>>,
     /// By the address and the scope.
     entry_numbers: HashMap<(*const Value, usize), usize>,
     /// The number of links that have been made.
@@ -185,7 +185,11 @@ impl<'a> Flattener<'a, '_> {
     }
 
     /// Adds the dynamic anchors of the resource around `schema` to a scope.
-    fn enter(&mut self, scope: usize, schema: Subschema<'a>) -> Result<Place<'a>, Invalid> {
+    fn enter(
+        &mut self,
+        scope: usize,
+        schema: Subschema<'a>,
+    ) -> Result<ScopedSubschema<'a>, Invalid> {
         let documents = self.documents;
         let anchors = documents.dynamic_anchors(schema);
         self.charge(anchors.keys().map(|name| ENTRY_BYTES + name.len()).sum())?;
@@ -193,7 +197,7 @@ impl<'a> Flattener<'a, '_> {
             .keys()
             .all(|name| self.scopes[scope].contains_key(name))
         {
-            return Ok(Place { schema, scope });
+            return Ok(ScopedSubschema { schema, scope });
         }
         let mut wider = anchors.clone();
         wider.extend(self.scopes[scope].clone());
@@ -206,11 +210,11 @@ impl<'a> Flattener<'a, '_> {
         if scope == self.scopes.len() {
             self.scopes.push(wider);
         }
-        Ok(Place { schema, scope })
+        Ok(ScopedSubschema { schema, scope })
     }
 
     /// A `$ref` to the entry for `place`, which is translated later.
-    fn link_to(&mut self, place: Place<'a>) -> Result<Value, Invalid> {
+    fn link_to(&mut self, place: ScopedSubschema<'a>) -> Result<Value, Invalid> {
         self.charge(SUBSCHEMA_BYTES)?;
         let key = (place.schema.address(), place.scope);
         let number = *self.entry_numbers.entry(key).or_insert(self.entries.len());
@@ -223,7 +227,12 @@ impl<'a> Flattener<'a, '_> {
         Ok(json!({"$ref": format!("#/$defs/{number}")}))
     }
 
-    fn follow(&mut self, from: Place<'a>, keyword: &str, link: &str) -> Result<Value, Invalid> {
+    fn follow(
+        &mut self,
+        from: ScopedSubschema<'a>,
+        keyword: &str,
+        link: &str,
+    ) -> Result<Value, Invalid> {
         self.charge(link.len())?;
         let target = self.documents.resolve(from.schema, link)?;
         if !is_schema(target.value) {
@@ -245,7 +254,7 @@ impl<'a> Flattener<'a, '_> {
         self.link_to(place)
     }
 
-    fn child(&mut self, parent: Place<'a>, value: &'a Value) -> Result<Value, Invalid> {
+    fn child(&mut self, parent: ScopedSubschema<'a>, value: &'a Value) -> Result<Value, Invalid> {
         let place = self.enter(parent.scope, self.documents.child(parent.schema, value))?;
         if super::drafts::subschemas(value).is_empty() {
             self.translate(place)
@@ -254,14 +263,18 @@ impl<'a> Flattener<'a, '_> {
         }
     }
 
-    fn children(&mut self, parent: Place<'a>, values: &'a [Value]) -> Result<Vec<Value>, Invalid> {
+    fn children(
+        &mut self,
+        parent: ScopedSubschema<'a>,
+        values: &'a [Value],
+    ) -> Result<Vec<Value>, Invalid> {
         values
             .iter()
             .map(|value| self.child(parent, value))
             .collect()
     }
 
-    fn translate(&mut self, place: Place<'a>) -> Result<Value, Invalid> {
+    fn translate(&mut self, place: ScopedSubschema<'a>) -> Result<Value, Invalid> {
         self.charge(SUBSCHEMA_BYTES)?;
         let Some(keywords) = place.schema.value.as_object() else {
             return Ok(Value::Bool(place.schema.value.as_bool().unwrap_or(true)));
@@ -280,7 +293,7 @@ impl<'a> Flattener<'a, '_> {
 
     fn keyword(
         &mut self,
-        place: Place<'a>,
+        place: ScopedSubschema<'a>,
         keyword: &str,
         value: &'a Value,
         out: &mut Value,
@@ -369,7 +382,7 @@ impl<'a> Flattener<'a, '_> {
         )
     }
 
-    fn patterns(&mut self, place: Place<'a>, out: &mut Value) -> Result<(), Invalid> {
+    fn patterns(&mut self, place: ScopedSubschema<'a>, out: &mut Value) -> Result<(), Invalid> {
         if let Some(Value::String(text)) = place.schema.keyword("pattern")
             && self.compile(place, text)?.is_some()
         {
@@ -399,7 +412,7 @@ impl<'a> Flattener<'a, '_> {
     }
 
     /// None if the pattern is unusable, but stored.
-    fn compile(&mut self, place: Place<'a>, text: &str) -> Result<Option<Cost>, Invalid> {
+    fn compile(&mut self, place: ScopedSubschema<'a>, text: &str) -> Result<Option<Cost>, Invalid> {
         if !self.flat.patterns.contains_key(text) {
             self.charge(patterns::parsing_bytes(text))?;
             let cost = Cost::of_pattern(text);

@@ -92,12 +92,12 @@ pub async fn copy(
 async fn hidden_subjects(source: &impl Api) -> Option<LeftBehind> {
     let name = Acl::ANY_ENDING;
     let target = format!("/subjects/{}/versions", escape(name));
-    let refusal = source.get::<Value>(&target).await.err()?;
+    let error = source.get::<Value>(&target).await.err()?;
     let why = format!(
         "the login may not read every subject; --skip-subject '{name}' leaves the hidden ones out"
     );
-    let cause = Failure::new(refusal.error_code, why);
-    (refusal.status() == 403).then(|| LeftBehind::new(name, Item::Subject, cause))
+    let cause = Failure::new(error.error_code, why);
+    (error.status() == 403).then(|| LeftBehind::new(name, Item::Subject, cause))
 }
 
 struct Copier<'a, A> {

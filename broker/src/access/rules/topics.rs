@@ -8,10 +8,10 @@ use highwater_protocol::messages::AclOperation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read,
 };
 use highwater_protocol::messages::ResourceKind::Topic;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use crate::access::parts::sift;
-use crate::access::{Guard, Guarded, Rights};
+use crate::access::{Guard, Guarded, Permissions};
 
 /// Makes the result of a topic in which every partition has the refusal, and these other fields.
 macro_rules! each_partition {
@@ -30,26 +30,26 @@ macro_rules! each_partition {
 
 /// The service checks the topics of a producer and of a consumer (`service/topics.rs`).
 impl Guarded for m::ProduceRequest {
-    fn guard(&mut self, _: &Rights<'_>) -> Guard<m::ProduceResponse> {
+    fn guard(&mut self, _: &Permissions<'_>) -> Guard<m::ProduceResponse> {
         Ok(None)
     }
 }
 
 impl Guarded for m::FetchRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::FetchResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::FetchResponse> {
         match &self.replica {
-            Some(replica) => rights.check_node(Some(replica.node_id)).map(|()| None),
+            Some(replica) => permissions.check_node(Some(replica.node_id)).map(|()| None),
             None => Ok(None),
         }
     }
 }
 
 impl Guarded for m::ListOffsetsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ListOffsetsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::ListOffsetsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check_topic(Describe, topic.topic_id),
+            |topic| permissions.check_topic(Describe, topic.topic_id),
             each_partition!(
                 ListOffsetsTopicResult,
                 ListOffsetsPartitionResult {
@@ -65,11 +65,11 @@ impl Guarded for m::ListOffsetsRequest {
 }
 
 impl Guarded for m::EndOfEpochRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::EndOfEpochResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::EndOfEpochResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check_topic(Describe, topic.topic_id),
+            |topic| permissions.check_topic(Describe, topic.topic_id),
             each_partition!(
                 EndOfEpochTopicResult,
                 EndOfEpochPartitionResult { end: None }
@@ -80,11 +80,11 @@ impl Guarded for m::EndOfEpochRequest {
 }
 
 impl Guarded for m::DeleteRecordsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DeleteRecordsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::DeleteRecordsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check_topic(Delete, topic.topic_id),
+            |topic| permissions.check_topic(Delete, topic.topic_id),
             each_partition!(
                 DeleteRecordsTopicResult,
                 DeleteRecordsPartitionResult { log_start: None }
@@ -95,24 +95,24 @@ impl Guarded for m::DeleteRecordsRequest {
 }
 
 impl Guarded for m::OpenTransactionsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::OpenTransactionsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::OpenTransactionsResponse> {
         // The admin endpoint looks for hanging transactions.
-        if rights.is_broker() {
+        if permissions.is_broker() {
             return Ok(None);
         }
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check_topic(Read, topic.topic_id),
-            |topic, refusal| {
+            |topic| permissions.check_topic(Read, topic.topic_id),
+            |topic, error| {
                 let partitions =
                     topic
                         .partitions
                         .iter()
                         .map(|partition| m::OpenTransactionsPartition {
                             partition: *partition,
-                            error: refusal.code,
-                            message: Some(refusal.message.clone()),
+                            error: error.code,
+                            message: Some(error.message.clone()),
                             transactions: Vec::new(),
                         });
                 m::OpenTransactionsTopic {
@@ -132,25 +132,25 @@ fn once(names: &mut Vec<String>) {
 }
 
 impl Guarded for m::MetadataRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::MetadataResponse> {
-        rights.check_logged_in()?;
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::MetadataResponse> {
+        permissions.check_logged_in()?;
         let Some(names) = &mut self.topics else {
-            return Ok(Some(Box::new(|rights, response| {
+            return Ok(Some(Box::new(|permissions, response| {
                 let topics = &mut response.topics;
-                topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));
+                topics.retain(|topic| permissions.may(Describe, (Topic, &topic.name)));
             })));
         };
         once(names);
         let refused = sift(
-            rights,
+            permissions,
             names,
             // Their leaders tell a client whether a list is complete, and name nothing but brokers.
             |name| match m::CoordinatorKind::of_topic(name) {
                 Some(_) => Ok(()),
-                None => rights.check(Describe, (Topic, name)),
+                None => permissions.check(Describe, (Topic, name)),
             },
-            |name, refusal| m::TopicMetadata {
-                error: refusal.code,
+            |name, error| m::TopicMetadata {
+                error: error.code,
                 name: name.clone(),
                 topic_id: None,
                 partitions: Vec::new(),
@@ -161,16 +161,16 @@ impl Guarded for m::MetadataRequest {
 }
 
 impl Guarded for m::DescribeConfigsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeConfigsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::DescribeConfigsResponse> {
         once(&mut self.topics);
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |name| rights.check(DescribeConfigs, (Topic, name)),
-            |name, refusal| m::TopicConfigs {
+            |name| permissions.check(DescribeConfigs, (Topic, name)),
+            |name, error| m::TopicConfigs {
                 name: name.clone(),
-                error: refusal.code,
-                message: Some(refusal.message),
+                error: error.code,
+                message: Some(error.message),
                 configs: Vec::new(),
             },
         );
@@ -179,15 +179,15 @@ impl Guarded for m::DescribeConfigsRequest {
 }
 
 impl Guarded for m::CreateTopicsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::CreateTopicsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::CreateTopicsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check_creation(&topic.name),
-            |topic, refusal| m::NewTopicResult {
+            |topic| permissions.check_creation(&topic.name),
+            |topic, error| m::NewTopicResult {
                 name: topic.name.clone(),
-                error: refusal.code,
-                message: Some(refusal.message),
+                error: error.code,
+                message: Some(error.message),
                 topic_id: None,
                 partitions: 0,
                 replicas: 0,
@@ -197,21 +197,21 @@ impl Guarded for m::CreateTopicsRequest {
     }
 }
 
-fn unchanged(name: &str, refusal: Refusal) -> m::TopicResult {
+fn unchanged(name: &str, error: ApiError) -> m::TopicResult {
     m::TopicResult {
         name: name.to_owned(),
-        error: refusal.code,
-        message: Some(refusal.message),
+        error: error.code,
+        message: Some(error.message),
     }
 }
 
 impl Guarded for m::DeleteTopicsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DeleteTopicsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::DeleteTopicsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |name| rights.check(Delete, (Topic, name)),
-            |name, refusal| unchanged(name, refusal),
+            |name| permissions.check(Delete, (Topic, name)),
+            |name, error| unchanged(name, error),
         );
         refused.remove_from(&mut self.ids);
         refused.into(|response| &mut response.topics)
@@ -219,24 +219,24 @@ impl Guarded for m::DeleteTopicsRequest {
 }
 
 impl Guarded for m::CreatePartitionsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::CreatePartitionsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::CreatePartitionsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check(Alter, (Topic, &topic.name)),
-            |topic, refusal| unchanged(&topic.name, refusal),
+            |topic| permissions.check(Alter, (Topic, &topic.name)),
+            |topic, error| unchanged(&topic.name, error),
         );
         refused.into(|response| &mut response.topics)
     }
 }
 
 impl Guarded for m::AlterConfigsRequest {
-    fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::AlterConfigsResponse> {
+    fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<m::AlterConfigsResponse> {
         let refused = sift(
-            rights,
+            permissions,
             &mut self.topics,
-            |topic| rights.check(AlterConfigs, (Topic, &topic.name)),
-            |topic, refusal| unchanged(&topic.name, refusal),
+            |topic| permissions.check(AlterConfigs, (Topic, &topic.name)),
+            |topic, error| unchanged(&topic.name, error),
         );
         refused.into(|response| &mut response.topics)
     }

@@ -9,7 +9,7 @@ use super::native::joining;
 use super::*;
 use crate::telemetry::metrics::Scrape;
 
-fn of_team(name: &str) -> Caller {
+fn of_healthy_set(name: &str) -> Caller {
     Caller {
         groups: vec!["team".into()],
         ..user(name)
@@ -67,7 +67,7 @@ async fn list_and_describe_responses_omit_resources_the_caller_may_not_describe(
         lists(administrator()).await.iter().all(has_others)
     })
     .await;
-    let seen = lists(of_team("alice")).await;
+    let seen = lists(of_healthy_set("alice")).await;
     for list in &seen {
         assert!(!has_others(list) && list.contains("own-"), "{list}");
     }
@@ -84,7 +84,7 @@ async fn list_and_describe_responses_omit_resources_the_caller_may_not_describe(
     };
     let all = format!("{:?}", ask(shared, administrator(), &load).await);
     assert!(has_others(&all), "{all}");
-    let watcher = of_team("watcher");
+    let watcher = of_healthy_set("watcher");
     let seen = format!("{:?}", ask(shared, watcher, &load).await);
     assert!(!has_others(&seen) && seen.contains(own.topic), "{seen}");
     world.broker.shutdown().await.unwrap();
@@ -196,7 +196,7 @@ async fn authorization_errors_in_a_pending_response_count_toward_the_connections
 }
 
 #[tokio::test]
-async fn a_forwarded_request_has_the_rights_of_its_client() {
+async fn a_forwarded_request_has_the_permissions_of_its_client() {
     let world = World::with_rules(vec![Acl::allow("Group:operators", Alter, Cluster, "*")]).await;
     let other = NodeId::new(77);
     let from_broker = async |frame| {
@@ -251,7 +251,7 @@ async fn the_controller_audits_a_forwarded_request_under_its_original_caller() {
     ask(relay, administrator(), &m::CreateAclsRequest { acls })
         .await
         .unwrap();
-    let alice = of_team("alice");
+    let alice = of_healthy_set("alice");
     let created = ask(relay, alice, &new_topics(&["orders"])).await;
     assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
     let acls = vec![Acl::allow("nobody", Read, Topic, "orders")];
@@ -345,7 +345,7 @@ async fn acl_changes_return_busy_while_a_required_audit_log_is_unwritable() {
             Err((code, _)) => break assert_eq!(code, ErrorCode::Busy),
         }
         assert!(
-            made.len() < 200 && started.elapsed() < PATIENCE,
+            made.len() < 200 && started.elapsed() < TIME_LIMIT,
             "changes go on"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -399,9 +399,9 @@ async fn ordinary_users_can_change_only_their_own_password() {
             proof: (caller == "alice").then(|| Masked::new([1; 32])),
             ..user(caller.trim_end_matches(" by certificate"))
         };
-        let refusal = ask(world.shared(), logged_in, &request).await.err();
+        let error = ask(world.shared(), logged_in, &request).await.err();
         assert_eq!(
-            refusal.map(|(code, _)| code),
+            error.map(|(code, _)| code),
             (!is_allowed).then_some(ErrorCode::NotAuthorized),
             "{caller} {request:?}"
         );

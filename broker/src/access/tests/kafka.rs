@@ -216,7 +216,7 @@ impl Protocol for Kafka {
                 return vec![plain, with_unused_id, needs(&both, &request)];
             }
             ApiKey::Fetch => case::<FetchRequest>(&[(Read, Topic)], |request| {
-                // Naming a replica gives no rights.
+                // Naming a replica gives no permissions.
                 request.replica_id = 1;
                 let topic = only(&mut request.topics);
                 topic.topic = name;

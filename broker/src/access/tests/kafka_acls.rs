@@ -186,7 +186,7 @@ async fn classic_join_group_on_a_consumer_group_requires_describe_on_its_topics(
 }
 
 #[tokio::test]
-async fn describe_groups_hides_a_consumer_group_and_its_topics_without_the_rights() {
+async fn describe_groups_hides_a_consumer_group_and_its_topics_without_the_permissions() {
     let world = with_member(SecurityMode::On).await;
     let request = k::describe_groups::DescribeGroupsRequest {
         groups: vec![PRESENT.group.to_owned()],

@@ -1,4 +1,4 @@
-//! The rights of nodes, and clusters whose brokers have different modes.
+//! The permissions of nodes, and clusters whose brokers have different modes.
 
 use highwater_protocol::api::Api;
 use highwater_protocol::ids::DirectoryId;
@@ -134,7 +134,7 @@ async fn turning_security_on_requires_a_full_cluster_restart() {
         let closed = |config: &mut BrokerConfig| close(config, SecurityMode::On, &pki);
         cluster.broker_mut(index).configure(closed);
     }
-    let restarted = tokio::time::timeout(PATIENCE, cluster.restart_all());
+    let restarted = tokio::time::timeout(TIME_LIMIT, cluster.restart_all());
     restarted.await.unwrap().unwrap();
     cluster.shutdown().await.unwrap();
 }

@@ -38,7 +38,7 @@ fn stamped(
 
 /// The result of a request on a connection, once the broker is ready for it.
 async fn written(world: &World, peer: &mut Peer, request: &m::ProduceRequest) -> ErrorCode {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     loop {
         let answer = dispatch(world.shared(), peer, frame(request), Instant::now());
         let response = decoded::<m::ProduceRequest>(awaited(answer).await).unwrap();

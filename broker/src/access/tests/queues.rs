@@ -1,4 +1,4 @@
-//! Rights that depend on what a queue reads.
+//! Permissions that depend on what a queue reads.
 
 use highwater_kafka::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use highwater_kafka::messages::list_config_resources::ListConfigResourcesRequest;
@@ -75,16 +75,16 @@ async fn a_reader_of_the_dead_letters_changes_settings_only_if_it_may_read_the_j
         .insist(&queue_setting("jobs", "dead.letters", "loot"))
         .await;
     let request = queue_setting("jobs", "attempts", "1");
-    let refusal = async || {
+    let error = async || {
         let answer = ask(world.shared(), user("ann"), &request).await;
         answer.err().map(|(code, _)| code)
     };
     world.allow(ANN, AlterConfigs, Group, "jobs").await;
-    assert_eq!(refusal().await, None);
+    assert_eq!(api_error().await, None);
     world.allow(ANN, Read, Topic, "loot").await;
-    assert_eq!(refusal().await, Some(ErrorCode::NotAuthorized));
+    assert_eq!(api_error().await, Some(ErrorCode::NotAuthorized));
     world.allow(ANN, Read, Topic, PRESENT.topic).await;
-    assert_eq!(refusal().await, None);
+    assert_eq!(api_error().await, None);
     world.broker.shutdown().await.unwrap();
 }
 
@@ -116,7 +116,7 @@ async fn queues_and_their_topics_are_shown_only_to_callers_that_may_describe_the
 }
 
 #[tokio::test]
-async fn a_denial_hides_a_name_from_the_lists_of_a_user_with_rights_on_the_cluster() {
+async fn a_denial_hides_a_name_from_the_lists_of_a_user_with_permissions_on_the_cluster() {
     let world = with_queue().await;
     world.allow(ANN, Describe, Cluster, "*").await;
     world.allow(ANN, DescribeConfigs, Cluster, "*").await;
@@ -166,12 +166,12 @@ async fn handled_letters_are_shown_only_to_callers_that_may_describe_their_topic
 }
 
 async fn is_allowed<R: Request>(world: &World, request: &R) -> bool {
-    let refusal = ask(world.shared(), user("ann"), request).await.err();
+    let error = ask(world.shared(), user("ann"), request).await.err();
     assert!(
-        matches!(refusal, None | Some((ErrorCode::NotAuthorized, _))),
-        "{refusal:?}"
+        matches!(error, None | Some((ErrorCode::NotAuthorized, _))),
+        "{error:?}"
     );
-    refusal.is_none()
+    error.is_none()
 }
 
 #[tokio::test]

@@ -10,10 +10,10 @@ use highwater_protocol::messages::{self as m, CoordinatorKind, OffsetSpec, Topic
 use highwater_protocol::views::{
     Bounds, GroupDescription, GroupPosition, GroupSummary, GroupView, Reset, ResetOffset,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 
-use super::{check, only, refusal};
+use super::{api_error, check, only};
 use crate::admin::{GroupReset, GroupsView, ResetTo, ResetView};
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::cluster_client::ClusterClient;
@@ -23,7 +23,7 @@ pub(crate) const KIND: CoordinatorKind = CoordinatorKind::Group;
 
 type Committed = BTreeMap<Key, m::CommittedOffset>;
 
-pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, Refusal> {
+pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, ApiError> {
     // A group that moves between two responses is in both.
     let mut groups = BTreeMap::new();
     let (mut loading, mut room) = (0, LAGS_MAX);
@@ -82,7 +82,7 @@ async fn committed_of_many(
     groups.collect()
 }
 
-pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<GroupView, Refusal> {
+pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<GroupView, ApiError> {
     let request = m::DescribeGroupsRequest {
         groups: vec![name.to_owned()],
     };
@@ -137,7 +137,7 @@ fn offset_fetch(names: &[&str]) -> m::OffsetFetchRequest {
     }
 }
 
-async fn committed(client: &ClusterClient, name: &str) -> Result<Committed, Refusal> {
+async fn committed(client: &ClusterClient, name: &str) -> Result<Committed, ApiError> {
     let request = offset_fetch(&[name]);
     let read = |answer: m::OffsetFetchResponse| {
         let group = only(answer.groups)?;
@@ -159,7 +159,7 @@ pub(super) async fn reset(
     client: &ClusterClient,
     name: &str,
     reset: &GroupReset,
-) -> Result<ResetView, Refusal> {
+) -> Result<ResetView, ApiError> {
     let selected = select(&client.image(), reset)?;
     let committed = committed(client, name).await?.into_iter();
     let before = committed.map(|(key, at)| (key, at.offset)).collect();
@@ -176,7 +176,7 @@ pub(crate) async fn plan(
     reset: &GroupReset,
     selected: &[(TopicPartition, Key)],
     before: &BTreeMap<Key, Offset>,
-) -> Result<Vec<ResetOffset>, Refusal> {
+) -> Result<Vec<ResetOffset>, ApiError> {
     let time = match reset.to {
         ResetTo::Time(time) => OffsetSpec::At(Timestamp::from_millis(time)),
         ResetTo::Start | ResetTo::End | ResetTo::Offset(_) => OffsetSpec::Latest,
@@ -190,7 +190,7 @@ pub(crate) async fn plan(
     for ((at, key), found) in selected.iter().zip(found.chunks(3)) {
         let [Some(start), Some(end), Some(time)] = found else {
             let message = format!("the leader of {at} does not respond");
-            return Err(refusal(ErrorCode::PartitionOffline, message));
+            return Err(api_error(ErrorCode::PartitionOffline, message));
         };
         let start = start.offset.unwrap_or_default();
         let end = end.offset.unwrap_or_default().max(start);
@@ -202,7 +202,8 @@ pub(crate) async fn plan(
         };
         let before = before.get(key).copied();
         let plan = Reset::plan(at.clone(), Bounds { start, end }, before, to);
-        let plan = plan.map_err(|error| refusal(ErrorCode::OffsetOutOfRange, error.to_string()))?;
+        let plan =
+            plan.map_err(|error| api_error(ErrorCode::OffsetOutOfRange, error.to_string()))?;
         offsets.push(ResetOffset::new(&plan, !reset.dry_run));
     }
     Ok(offsets)
@@ -212,13 +213,13 @@ pub(crate) async fn plan(
 pub(crate) fn select(
     image: &ClusterImage,
     reset: &GroupReset,
-) -> Result<Vec<(TopicPartition, Key)>, Refusal> {
+) -> Result<Vec<(TopicPartition, Key)>, ApiError> {
     let mut selected = Vec::new();
     // Names and numbers may be repeated, up to the size of a request.
     let names: BTreeSet<&str> = reset.topics.iter().map(String::as_str).collect();
     let some: BTreeSet<u32> = reset.partitions.iter().copied().collect();
     for name in names {
-        let unknown = |what: String| refusal(ErrorCode::UnknownTopicOrPartition, what);
+        let unknown = |what: String| api_error(ErrorCode::UnknownTopicOrPartition, what);
         let topic = image.topic(name).filter(|_| !is_internal(name));
         let topic = topic.ok_or_else(|| unknown(format!("topic {name} does not exist")))?;
         let there = topic.partitions.len();
@@ -244,7 +245,7 @@ async fn commit(
     name: &str,
     selected: &[(TopicPartition, Key)],
     offsets: &[ResetOffset],
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let committed: Vec<_> = selected.iter().map(|(_, key)| *key).zip(offsets).collect();
     let topics = committed.chunk_by(|(a, _), (b, _)| a.0 == b.0);
     let topics = topics.map(|of_topic| m::OffsetCommitTopic {
@@ -271,13 +272,13 @@ async fn commit(
         refused.map_or(Ok(()), |result| {
             let message = result.message;
             let message = message.unwrap_or_else(|| "refused by the coordinator".to_owned());
-            Err(refusal(result.error, message))
+            Err(api_error(result.error, message))
         })
     };
     client.ask_coordinator(KIND, name, &request, all).await
 }
 
-pub(super) async fn delete(client: &ClusterClient, name: &str) -> Result<(), Refusal> {
+pub(super) async fn delete(client: &ClusterClient, name: &str) -> Result<(), ApiError> {
     let request = m::DeleteGroupsRequest {
         groups: vec![name.to_owned()],
     };

@@ -12,17 +12,17 @@ use highwater_protocol::views::{
     HangingTransaction, OpenInPartitions, TransactionDescription, TransactionPages,
     TransactionSummary, TransactionView,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 
-use super::{check, only, refusal};
+use super::{api_error, check, only};
 use crate::admin::{HangingAbort, HangingView, TransactionsView};
 use crate::service::cluster_client::ClusterClient;
 
 const KIND: CoordinatorKind = CoordinatorKind::Transaction;
 
 /// All open transactions that are older than this.
-async fn list_open(client: &ClusterClient, older_ms: u64) -> Result<TransactionPages, Refusal> {
+async fn list_open(client: &ClusterClient, older_ms: u64) -> Result<TransactionPages, ApiError> {
     let mut pages = TransactionPages::default();
     for broker in client.brokers() {
         let mut request = m::ListTransactionsRequest {
@@ -44,7 +44,7 @@ pub(super) async fn list(
     client: &ClusterClient,
     older_ms: u64,
     now: Timestamp,
-) -> Result<TransactionsView, Refusal> {
+) -> Result<TransactionsView, ApiError> {
     let pages = list_open(client, older_ms).await?;
     let listed = pages.transactions.into_values();
     let listed = listed.map(|one| TransactionSummary::new(one, now));
@@ -54,7 +54,7 @@ pub(super) async fn list(
     })
 }
 
-async fn find(client: &ClusterClient, id: &str) -> Result<m::TransactionDescription, Refusal> {
+async fn find(client: &ClusterClient, id: &str) -> Result<m::TransactionDescription, ApiError> {
     let request = m::DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned()],
     };
@@ -69,7 +69,7 @@ pub(super) async fn describe(
     client: &ClusterClient,
     id: &str,
     now: Timestamp,
-) -> Result<TransactionView, Refusal> {
+) -> Result<TransactionView, ApiError> {
     let found = find(client, id).await?;
     let image = client.image();
     let names = |id| Some(image.topic_by_id(id)?.name.clone());
@@ -77,7 +77,7 @@ pub(super) async fn describe(
     Ok(TransactionView::new(found, now))
 }
 
-pub(super) async fn abort(client: &ClusterClient, id: &str) -> Result<(), Refusal> {
+pub(super) async fn abort(client: &ClusterClient, id: &str) -> Result<(), ApiError> {
     let request = m::AbortTransactionRequest {
         transactional_id: id.to_owned(),
         identity: find(client, id).await?.identity,
@@ -110,7 +110,7 @@ async fn look_at_partitions(client: &ClusterClient, image: &ClusterImage) -> Ope
 async fn find_hanging(
     client: &ClusterClient,
     image: &ClusterImage,
-) -> Result<(Vec<(Key, m::OpenTransaction)>, OpenInPartitions), Refusal> {
+) -> Result<(Vec<(Key, m::OpenTransaction)>, OpenInPartitions), ApiError> {
     let before = look_at_partitions(client, image).await;
     let (producers, mut known) = (before.producers(), HashMap::new());
     if producers.is_empty() {
@@ -119,7 +119,7 @@ async fn find_hanging(
     let listed = list_open(client, 0).await?;
     if listed.loading > 0 {
         let message = "some coordinators are offline or reading their log: try again";
-        return Err(refusal(ErrorCode::CoordinatorLoading, message));
+        return Err(api_error(ErrorCode::CoordinatorLoading, message));
     }
     for (id, one) in listed.transactions {
         if producers.contains(&one.producer_id) {
@@ -132,7 +132,7 @@ async fn find_hanging(
     Ok((hanging.collect(), after))
 }
 
-pub(super) async fn hanging(client: &ClusterClient) -> Result<HangingView, Refusal> {
+pub(super) async fn hanging(client: &ClusterClient) -> Result<HangingView, ApiError> {
     let image = client.image();
     let (open, round) = find_hanging(client, &image).await?;
     let topic = |key: &Key| Some(image.topic_by_id(key.0)?.name.to_string());
@@ -158,11 +158,11 @@ pub(super) async fn hanging(client: &ClusterClient) -> Result<HangingView, Refus
 pub(super) async fn abort_hanging(
     client: &ClusterClient,
     abort: &HangingAbort,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let image = client.image();
     let topic = image.topic(&abort.topic).ok_or_else(|| {
         let message = format!("topic {} does not exist", abort.topic);
-        refusal(ErrorCode::UnknownTopicOrPartition, message)
+        api_error(ErrorCode::UnknownTopicOrPartition, message)
     })?;
     let partition = PartitionId::new(abort.partition);
     let (open, _) = find_hanging(client, &image).await?;
@@ -175,7 +175,7 @@ pub(super) async fn abort_hanging(
             "no transaction of producer {} hangs in {}/{partition}",
             abort.producer_id, abort.topic
         );
-        return Err(refusal(ErrorCode::TransactionNotFound, message));
+        return Err(api_error(ErrorCode::TransactionNotFound, message));
     };
     let request = m::AbortHangingTransactionRequest {
         topic_id: topic.id,

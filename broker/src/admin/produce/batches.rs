@@ -13,12 +13,12 @@ use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::partitioner::partition_for_key;
 use highwater_protocol::record::records_ref;
 use highwater_protocol::record_batch;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_schemas::rest::Failure;
 
 use super::codes;
 use super::delivery::{Failed, Outcome};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 
 /// Memory for the place of a record, and for its entry in the response.
@@ -35,7 +35,7 @@ pub(super) struct NewRecord<'a> {
 }
 
 /// Where a record goes, and what has become of it.
-pub(super) struct Place {
+pub(super) struct RecordSlot {
     pub(super) partition: PartitionId,
     pub(super) outcome: Outcome,
 }
@@ -44,7 +44,7 @@ pub(super) struct Place {
 pub(super) struct Batches {
     pub(super) partitions: BTreeMap<PartitionId, Load>,
     /// In the order of the request.
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<RecordSlot>,
 }
 
 impl Batches {
@@ -117,11 +117,11 @@ pub(super) struct Batcher {
     batch_bytes_max: usize,
     body_bytes: usize,
     partitions: BTreeMap<PartitionId, Filling>,
-    places: Vec<Place>,
+    places: Vec<RecordSlot>,
     /// The outcome of a record until its leader has written or refused it.
     unwritten: Failed,
     /// The first refusal with each code. Later ones share its message.
-    refusals: Vec<Arc<Refusal>>,
+    refusals: Vec<Arc<ApiError>>,
 }
 
 impl Batcher {
@@ -148,7 +148,7 @@ impl Batcher {
             partitions: BTreeMap::new(),
             places: Vec::new(),
             unwritten: Failed {
-                refusal: Arc::new(refusal(ErrorCode::Busy, late)),
+                refusal: Arc::new(api_error(ErrorCode::Busy, late)),
                 is_at_fault: false,
             },
             refusals: Vec::new(),
@@ -194,14 +194,14 @@ impl Batcher {
         builder.push(timestamp, key, value, headers);
         filling.positions.push(self.places.len());
         let outcome = Err(self.unwritten.clone());
-        self.places.push(Place { partition, outcome });
+        self.places.push(RecordSlot { partition, outcome });
         Ok(())
     }
 
     /// Passes over a record that an earlier request has stored.
     pub(super) fn skip_stored(&mut self, partition: PartitionId, offset: Offset) {
         let outcome = Ok(offset);
-        self.places.push(Place { partition, outcome });
+        self.places.push(RecordSlot { partition, outcome });
     }
 
     /// Leaves out the record for which [`Self::push`] has just failed.
@@ -212,7 +212,7 @@ impl Batcher {
         if known.is_none() {
             self.refusals.push(Arc::new(new));
         }
-        self.places.push(Place {
+        self.places.push(RecordSlot {
             partition: self.for_keyless,
             outcome: Err(Failed {
                 refusal: Arc::clone(&self.refusals[at]),

@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_schemas::rest::Failure;
 
-use crate::service::refusal;
+use crate::service::api_error;
 
 pub(super) const BAD_REQUEST: u32 = 400;
 const NOT_LOGGED_IN: u32 = 40101;
@@ -35,12 +35,12 @@ pub(super) fn clipped(message: &str) -> &str {
 }
 
 /// The error of a request whose records the cluster has refused.
-pub(super) fn failure(refusal: &Refusal) -> Failure {
-    Failure::new(of_request(refusal.code), clipped(&refusal.message))
+pub(super) fn failure(error: &ApiError) -> Failure {
+    Failure::new(of_request(error.code), clipped(&error.message))
 }
 
 /// What the metrics and the log say of records that the gateway refuses itself.
-pub(super) fn as_refusal(failure: &Failure) -> Refusal {
+pub(super) fn as_refusal(failure: &Failure) -> ApiError {
     let code = match failure.error_code {
         NOT_AUTHORIZED => ErrorCode::NotAuthorized,
         TOPIC_NOT_FOUND | PARTITION_NOT_FOUND => ErrorCode::UnknownTopicOrPartition,
@@ -50,10 +50,10 @@ pub(super) fn as_refusal(failure: &Failure) -> Refusal {
         _ => {
             // Its own message can quote a record.
             let message = "a request over HTTP is invalid; its response names the cause";
-            return refusal(ErrorCode::InvalidBatch, message);
+            return api_error(ErrorCode::InvalidBatch, message);
         }
     };
-    refusal(code, failure.message.as_str())
+    api_error(code, failure.message.as_str())
 }
 
 fn of_request(code: ErrorCode) -> u32 {

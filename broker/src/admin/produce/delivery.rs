@@ -14,19 +14,19 @@ use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceTopic,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_transport::RequestError;
 use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::batches::{Batches, Load, Place};
+use super::batches::{Batches, Load, RecordSlot};
 use crate::api::produce::decode_error;
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
+use crate::service::api_error;
 use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
-use crate::service::refusal;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
 use crate::shared::topic_ref::TopicRef;
@@ -42,7 +42,7 @@ pub(super) type Outcome = Result<Offset, Failed>;
 
 #[derive(Clone)]
 pub(super) struct Failed {
-    pub(super) refusal: Arc<Refusal>,
+    pub(super) refusal: Arc<ApiError>,
     /// Whether this very record is refused, and not all those for its partition.
     pub(super) is_at_fault: bool,
 }
@@ -69,14 +69,14 @@ pub(super) struct Delivery<'a> {
     pub(super) origin: &'a Origin,
     pub(super) topic_id: TopicId,
     /// The time for repetitions, and again for the acknowledgement.
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
 }
 
 impl Delivery<'_> {
     /// Returns the places with their outcomes.
-    pub(super) async fn run(&self, batches: Batches) -> Vec<Place> {
+    pub(super) async fn run(&self, batches: Batches) -> Vec<RecordSlot> {
         let (mut pending, mut places) = (batches.partitions, batches.places);
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.time_limit;
         let mut pause = PAUSE_MIN;
         loop {
             let mut sending = Vec::new();
@@ -143,15 +143,16 @@ impl Delivery<'_> {
                 self.produce_here(partitions).await
             }
             Some(leader) => self.forward(leader, partitions).await,
-            None if self.is_topic_deleted() => {
-                Err(refusal(ErrorCode::UnknownTopicId, "the topic was deleted"))
-            }
-            None => Err(refusal(
+            None if self.is_topic_deleted() => Err(api_error(
+                ErrorCode::UnknownTopicId,
+                "the topic was deleted",
+            )),
+            None => Err(api_error(
                 ErrorCode::NotLeader,
                 "the partition has no leader; `highwater doctor` says why",
             )),
         };
-        let missing = refusal(
+        let missing = api_error(
             ErrorCode::Internal,
             "the leader's response lacks the partition",
         );
@@ -167,7 +168,7 @@ impl Delivery<'_> {
         answers
     }
 
-    async fn produce_here(&self, partitions: Vec<PartitionBatches>) -> Result<Answers, Refusal> {
+    async fn produce_here(&self, partitions: Vec<PartitionBatches>) -> Result<Answers, ApiError> {
         self.shared.readiness.check_serves_clients()?;
         let producer = Producer {
             origin: self.origin.clone(),
@@ -176,7 +177,7 @@ impl Delivery<'_> {
         let topic = TopicRef::Id(self.topic_id);
         let params = ProduceParams::new(
             Acks::All,
-            self.patience,
+            self.time_limit,
             vec![TopicPartitions { topic, partitions }],
         );
         let began = Instant::now();
@@ -197,7 +198,7 @@ impl Delivery<'_> {
         &self,
         leader: NodeId,
         partitions: Vec<PartitionBatches>,
-    ) -> Result<Answers, Refusal> {
+    ) -> Result<Answers, ApiError> {
         let partitions = partitions.into_iter().map(|one| ProducePartition {
             partition: one.partition,
             leader_epoch: one.leader_epoch,
@@ -205,16 +206,16 @@ impl Delivery<'_> {
         });
         let request = ProduceRequest {
             acks: Acks::All,
-            timeout_ms: u32::try_from(self.patience.as_millis()).unwrap_or(u32::MAX),
+            timeout_ms: u32::try_from(self.time_limit.as_millis()).unwrap_or(u32::MAX),
             topics: vec![ProduceTopic {
                 topic_id: self.topic_id,
                 partitions: partitions.collect(),
             }],
             transactional_id: None,
         };
-        let timeout = self.patience + TRANSIT;
+        let timeout = self.time_limit + TRANSIT;
         let response = forward(self.links, leader, Some(self.origin), &request, timeout).await;
-        let response = response.map_err(|error| refusal_of(leader, error))?;
+        let response = response.map_err(|error| api_error_of(leader, error))?;
         let results = response
             .topics
             .into_iter()
@@ -226,7 +227,7 @@ impl Delivery<'_> {
 }
 
 /// Notes what an answer means for the records of a partition. Returns whether those that are left are sent again.
-fn settle(load: &mut Load, answer: Answer, places: &mut [Place]) -> bool {
+fn settle(load: &mut Load, answer: Answer, places: &mut [RecordSlot]) -> bool {
     let error = match answer {
         Ok(base) => {
             for (position, offset) in load.positions.iter().zip(base.get()..) {
@@ -239,7 +240,7 @@ fn settle(load: &mut Load, answer: Answer, places: &mut [Place]) -> bool {
     let mut at_fault = error.invalid_records().to_vec();
     at_fault.sort_unstable();
     let failed = Failed {
-        refusal: Arc::new(error.to_refusal()),
+        refusal: Arc::new(error.to_api_error()),
         is_at_fault: !at_fault.is_empty(),
     };
     if failed.is_at_fault {
@@ -275,17 +276,17 @@ fn answer_of(result: ProducePartitionResult) -> Answer {
     }
 }
 
-fn refusal_of(leader: NodeId, error: RequestError) -> Refusal {
+fn api_error_of(leader: NodeId, error: RequestError) -> ApiError {
     match error {
-        RequestError::Refused { code, message } => Refusal { code, message },
+        RequestError::Refused { code, message } => ApiError { code, message },
         error @ RequestError::TooLarge { .. } => {
-            refusal(ErrorCode::FrameTooLarge, error.to_string())
+            api_error(ErrorCode::FrameTooLarge, error.to_string())
         }
-        error if error.may_have_committed() => refusal(
+        error if error.may_have_committed() => api_error(
             ErrorCode::RequestTimedOut,
             format!("broker {leader} has not answered, and may have written the records: {error}"),
         ),
-        error => refusal(
+        error => api_error(
             ErrorCode::NotLeader,
             format!("broker {leader}, which leads the partition, cannot be reached: {error}"),
         ),
@@ -305,9 +306,9 @@ mod tests {
                 reason: "reset".into(),
                 sent,
             };
-            ProduceError::Other(refusal_of(NodeId::new(2), error))
+            ProduceError::Other(api_error_of(NodeId::new(2), error))
         };
-        let other = |code| ProduceError::Other(refusal(code, ""));
+        let other = |code| ProduceError::Other(api_error(code, ""));
         for (refused, expected) in [
             (lost(false), true),
             (other(ErrorCode::NotLeader), true),

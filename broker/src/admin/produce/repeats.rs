@@ -11,7 +11,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use parking_lot::Mutex;
 
-use super::batches::Place;
+use super::batches::RecordSlot;
 
 /// The most lines and requests to remember, which take about 6 MiB. Beyond that, the oldest request is forgotten.
 const LINES_MAX: usize = 1 << 18;
@@ -51,7 +51,7 @@ impl Repeats {
     }
 
     /// Notes the outcome of an attempt. A chunk that is stored whole is not sent again, and is forgotten.
-    pub(super) fn note(&self, chunk: Chunk, places: &[Place]) {
+    pub(super) fn note(&self, chunk: Chunk, places: &[RecordSlot]) {
         let stored = places
             .iter()
             .map(|place| Some((place.partition, *place.outcome.as_ref().ok()?)));
@@ -77,16 +77,16 @@ mod tests {
 
     use super::super::delivery::Failed;
     use super::*;
-    use crate::service::refusal;
+    use crate::service::api_error;
 
     #[test]
     fn only_a_bounded_number_of_failed_chunks_and_lines_is_remembered() {
         let failed = Failed {
-            refusal: Arc::new(refusal(ErrorCode::Busy, "a test")),
+            refusal: Arc::new(api_error(ErrorCode::Busy, "a test")),
             is_at_fault: false,
         };
         for (lines, kept) in [(2, REQUESTS_MAX), (LINES_MAX / 2, 2)] {
-            let place = |line| Place {
+            let place = |line| RecordSlot {
                 partition: PartitionId::new(0),
                 outcome: if line == 0 {
                     Err(failed.clone())

@@ -21,7 +21,7 @@ use crate::net::connection::memory_quotas;
 use crate::net::connection::throttle::Throttle;
 use crate::net::pace::{Direction, Pace};
 use crate::resources::admission::{Budget, FREE_BYTES, Reservation};
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Metrics;
 
@@ -79,8 +79,15 @@ impl Session {
         let announced = announced as usize;
         let (budget, share) = self.gateway.memory(shared);
         let mut memory = Reservation::empty(share);
-        let (payers, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
-        wait_for_turn(&shared.metrics, &payers, announced, wait_as_new, wait_max).await?;
+        let (quota_accounts, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
+        wait_for_turn(
+            &shared.metrics,
+            &quota_accounts,
+            announced,
+            wait_as_new,
+            wait_max,
+        )
+        .await?;
         let mut bytes = Vec::with_capacity(announced.min(FIRST_BUFFER_BYTES_MAX));
         let mut pace = Pace::new(Direction::Sending);
         loop {
@@ -94,7 +101,7 @@ impl Session {
             shared.metrics.bytes_in(part.len());
             if announced == 0 {
                 // A chunked body has no length. Later requests wait for it.
-                payers.charge(QuotaLimit::ProduceBytes, part.len());
+                quota_accounts.charge(QuotaLimit::ProduceBytes, part.len());
             }
             let size = bytes.len() + part.len();
             check_size(&shared.config, size as u64)?;
@@ -123,7 +130,7 @@ impl Session {
         shared: &Shared,
         origin: &Origin,
         memory: &mut Reservation,
-    ) -> Result<(Payers, Duration), Failure> {
+    ) -> Result<(QuotaAccounts, Duration), Failure> {
         let mut quotas = self.quotas.lock();
         let (throttle, peer) = &mut *quotas;
         peer.remote = origin.address;
@@ -131,12 +138,12 @@ impl Session {
         if peer.caller != origin.caller {
             peer.caller = Arc::clone(&origin.caller);
         }
-        let wait = throttle.follow(shared, peer).map_err(|refusal| {
+        let wait = throttle.follow(shared, peer).map_err(|error| {
             shared.metrics.access().quota_refused();
-            codes::failure(&refusal)
+            codes::failure(&error)
         })?;
         memory.limit_by(&memory_quotas::shares(shared, peer));
-        Ok((peer.payers.clone(), wait))
+        Ok((peer.quota_accounts.clone(), wait))
     }
 }
 
@@ -160,21 +167,21 @@ fn check_pace(
 /// Charges a request, and holds it back. One that would outwait its client is refused, and costs nothing.
 async fn wait_for_turn(
     metrics: &Metrics,
-    payers: &Payers,
+    quota_accounts: &QuotaAccounts,
     bytes: usize,
     wait_as_new: Duration,
     wait_max: Duration,
 ) -> Result<(), Failure> {
     let wait = wait_as_new
-        .max(payers.charge(QuotaLimit::Requests, 1))
-        .max(payers.charge(QuotaLimit::ProduceBytes, bytes));
+        .max(quota_accounts.charge(QuotaLimit::Requests, 1))
+        .max(quota_accounts.charge(QuotaLimit::ProduceBytes, bytes));
     if wait > wait_max {
-        payers.refund(
+        quota_accounts.refund(
             QuotaLimit::NewConnections,
             usize::from(!wait_as_new.is_zero()),
         );
-        payers.refund(QuotaLimit::Requests, 1);
-        payers.refund(QuotaLimit::ProduceBytes, bytes);
+        quota_accounts.refund(QuotaLimit::Requests, 1);
+        quota_accounts.refund(QuotaLimit::ProduceBytes, bytes);
         metrics.access().quota_refused();
         let message = format!(
             "a quota allows the next request in {} s; `highwater quota list` shows the quotas",

@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::batches::{Batcher, NewRecord, Place};
+use super::batches::{Batcher, NewRecord, RecordSlot};
 use super::data::{Field, Format};
 use super::delivery::Failed;
 use super::list::List;
@@ -113,7 +113,7 @@ struct Entry<'a> {
 }
 
 /// The result of each record.
-pub(super) fn reply(is_fluent_bit: bool, places: &[Place]) -> Reply {
+pub(super) fn reply(is_fluent_bit: bool, places: &[RecordSlot]) -> Reply {
     let listed = if is_fluent_bit {
         places.len().min(FLUENT_BIT_OFFSETS_MAX)
     } else {
@@ -163,7 +163,7 @@ fn failed_entry(failed: &Failed, has_message: bool) -> Entry<'_> {
 }
 
 /// The error with the highest status, so that a client repeats the request if that can help any record.
-fn failure_of_partitions(places: &[Place]) -> Option<Failure> {
+fn failure_of_partitions(places: &[RecordSlot]) -> Option<Failure> {
     let failed = places.iter().filter_map(|one| one.outcome.as_ref().err());
     failed
         .filter(|failed| !failed.is_at_fault)
@@ -172,11 +172,11 @@ fn failure_of_partitions(places: &[Place]) -> Option<Failure> {
 }
 
 /// The error of the first record that has failed.
-fn failure_of_records(places: &[Place]) -> Option<Failure> {
+fn failure_of_records(places: &[RecordSlot]) -> Option<Failure> {
     let first = places.iter().find_map(|one| one.outcome.as_ref().err())?;
-    let refusal = &first.refusal;
-    if refusal.code == ErrorCode::UnknownTopicOrPartition {
-        return Some(Failure::new(codes::PARTITION_NOT_FOUND, &refusal.message));
+    let error = &first.refusal;
+    if error.code == ErrorCode::UnknownTopicOrPartition {
+        return Some(Failure::new(codes::PARTITION_NOT_FOUND, &error.message));
     }
-    Some(codes::failure(refusal))
+    Some(codes::failure(error))
 }

@@ -192,7 +192,7 @@ async fn every_protected_route_requires_a_valid_token_and_exactly_the_expected_a
 }
 
 #[tokio::test]
-async fn callers_without_rights_see_no_readiness_details_topics_or_groups() {
+async fn callers_without_permissions_see_no_readiness_details_topics_or_groups() {
     let world = World::start(SecurityMode::On, |config| {
         config.admin.opens_metrics = Switch::On;
     });
@@ -401,8 +401,8 @@ async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
 async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal() {
     let (_certificates, pki) = authority();
     let (cluster, controller) = closed_pair(&pki).await;
-    let entrance = cluster.broker(1 - controller);
-    let token = local_token(entrance);
+    let tls_listener = cluster.broker(1 - controller);
+    let token = local_token(tls_listener);
     let reset = json!({"topics": ["t"], "to": "start"});
     for (method, path, body) in [
         ("post", "/v1/topics", json!({"name": "t"})),
@@ -413,7 +413,7 @@ async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal()
     ] {
         let deadline = Instant::now() + 6 * DEADLINE;
         loop {
-            let answer = send(entrance, Some(&token), method, path, &body).await;
+            let answer = send(tls_listener, Some(&token), method, path, &body).await;
             if answer.status < 300 {
                 break;
             }
@@ -433,7 +433,7 @@ async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal()
 }
 
 #[tokio::test]
-async fn a_queue_is_created_changed_and_deleted_with_the_rights_of_its_caller() {
+async fn a_queue_is_created_changed_and_deleted_with_the_permissions_of_its_caller() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let local = local_token(&world.broker);
     let ask = async |token: &str, method: &str, path: &str, body: &Value, status: u16| {

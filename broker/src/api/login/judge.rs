@@ -14,7 +14,7 @@ use highwater_protocol::limits::USER_NAME_BYTES_MAX;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{PasswordKeys, ScramHash};
 use highwater_protocol::principal::{Principal, is_user_name};
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_security::random;
 use highwater_security::sasl::{Mechanism, SaslError, read_bearer, read_plain};
 use highwater_security::scram::{ServerChallenged, ServerStart, decoy_keys};
@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 use super::{Progress, Proof, Session};
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 
 /// A refusal waits for this time, and for up to twice as long in addition.
@@ -59,7 +59,7 @@ impl Attempt {
         &self,
         challenged: Option<Box<ServerChallenged>>,
         message: &Masked,
-    ) -> Result<(Progress, Masked), Refusal> {
+    ) -> Result<(Progress, Masked), ApiError> {
         let message = message.expose();
         let judged = match (self.mechanism, challenged) {
             (Mechanism::Scram(hash), None) => self.challenge(hash, message),
@@ -246,9 +246,9 @@ impl Attempt {
     }
 
     /// Counts before it waits: a client that hangs up meanwhile has failed all the same.
-    async fn refuse(&self, denial: Denial) -> Refusal {
+    async fn refuse(&self, denial: Denial) -> ApiError {
         let (shared, counters) = (&self.shared, self.shared.metrics.logins());
-        let refusal = match denial {
+        let error = match denial {
             Denial::Wrong { user, reason } => {
                 let failures = &shared.security.logins.failures;
                 failures.failed(self.ip(), &user, Instant::now());
@@ -262,7 +262,7 @@ impl Attempt {
                 warn!(%id, address = %self.ip(), ?user, mechanism, "login failed: {reason}");
                 self.audit(&user, Outcome::Refused, Some(reason));
                 // A broker that starts may not know the user or its new password yet.
-                shared.readiness.check_serves_clients().err().unwrap_or(Refusal {
+                shared.readiness.check_serves_clients().err().unwrap_or(ApiError {
                     code: ErrorCode::AuthenticationFailed,
                     message: format!(
                         "authentication failed; the log of broker {} has the reason under id {id}",
@@ -272,11 +272,11 @@ impl Attempt {
             }
             Denial::NotNow(message) => {
                 counters.deferred.inc();
-                refusal(ErrorCode::Busy, message)
+                api_error(ErrorCode::Busy, message)
             }
         };
         let [share] = random::bytes();
         tokio::time::sleep(REFUSAL_DELAY + REFUSAL_DELAY * u32::from(share) / 128).await;
-        refusal
+        error
     }
 }

@@ -517,8 +517,8 @@ async fn the_client_renews_its_token_on_the_open_connection() {
     assert_eq!(issued.load(Ordering::Relaxed), 3);
     // Far beyond the end of the first token.
     closed.broker.running().jump_clock(600_000);
-    let (topics, patience) = (MetadataRequest { topics: None }, Duration::from_secs(60));
-    connection.call(&topics, patience).await.unwrap();
+    let (topics, time_limit) = (MetadataRequest { topics: None }, Duration::from_secs(60));
+    connection.call(&topics, time_limit).await.unwrap();
     closed.broker.running().jump_clock(3_600_000);
-    connection.call(&topics, patience).await.unwrap_err();
+    connection.call(&topics, time_limit).await.unwrap_err();
 }

@@ -9,14 +9,14 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     PeekQueueRequest, PeekQueueResponse, PeekedPartition, QueuePeek,
 };
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::{Instant, sleep};
 
-use super::errands;
+use super::pending_rpcs;
 use super::work::no_lease;
 use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::draining::Draining;
 use crate::shared::replicas::Replicas;
@@ -29,9 +29,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 impl Handle for PeekQueueRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let queue = match errands::open(call.shared, &self.queue) {
+        let queue = match pending_rpcs::open(call.shared, &self.queue) {
             Ok(queue) => queue,
-            Err(refusal) => return call.refuse(refusal),
+            Err(error) => return call.refuse(error),
         };
         // The leader compares every unfinished record with this list, while it holds the partition's lock.
         let (mut asked, mut seen) = (self.peek, HashSet::new());
@@ -57,7 +57,7 @@ async fn look(
     replicas: &Replicas,
     queue: &LedQueue,
     asked: &QueuePeek,
-) -> Result<PeekedPartition, Refusal> {
+) -> Result<PeekedPartition, ApiError> {
     let check_lease = || cluster.lease.is_valid().then_some(()).ok_or_else(no_lease);
     let deadline = Instant::now() + LOAD_WAIT;
     let mut loading = None;
@@ -68,7 +68,7 @@ async fn look(
             return check_lease().map(|()| peeked);
         }
         if Instant::now() >= deadline || draining.is_cancelled() {
-            return Err(refusal(
+            return Err(api_error(
                 ErrorCode::Busy,
                 "the leader has not loaded the queue from its coordinator yet",
             ));

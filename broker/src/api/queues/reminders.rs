@@ -12,12 +12,12 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_transport::{ConnectError, RequestError};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::errands;
+use super::pending_rpcs;
 use crate::api::{Answer, Call, Handle};
 use crate::cluster::lease;
 use crate::service::cluster_client::REMINDER_WAIT_MAX;
@@ -120,16 +120,16 @@ impl Handle for m::RemindQueueRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         match apply(call.shared, &self) {
             Ok(()) => call.now(m::RemindQueueResponse { reserved: false }),
-            Err(refusal) => call.refuse(refusal),
+            Err(error) => call.refuse(error),
         }
     }
 }
 
 /// Applies the reminder of a coordinator.
-fn apply(shared: &Arc<Shared>, reminder: &m::RemindQueueRequest) -> Result<(), Refusal> {
+fn apply(shared: &Arc<Shared>, reminder: &m::RemindQueueRequest) -> Result<(), ApiError> {
     shared.coordinators.queues.expire_settings(&reminder.queue);
     if !reminder.load.is_empty() && shared.cluster.lease.is_valid() {
-        let queue = errands::open(shared, &reminder.queue)?;
+        let queue = pending_rpcs::open(shared, &reminder.queue)?;
         for at in &reminder.load {
             // The coordinator asks again as long as the partition needs a load.
             let _ = queue.load(shared.replicas.leaders(), *at, lease::now());

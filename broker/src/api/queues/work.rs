@@ -13,15 +13,15 @@ use highwater_protocol::messages::{
     Verdict,
 };
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::errands::{self, time};
+use super::pending_rpcs::{self, time};
 use crate::api::{Answer, Call, Handle, Peer};
 use crate::cluster::lease;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::Shared;
 
 /// Longest wait for records. A worker that is silent for twice as long is forgotten.
@@ -47,17 +47,17 @@ fn open(
     peer: &Peer,
     name: &str,
     member_id: &str,
-) -> Result<(Arc<LedQueue>, Worker), Refusal> {
+) -> Result<(Arc<LedQueue>, Worker), ApiError> {
     if ![name, member_id]
         .iter()
         .all(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
     {
-        return Err(refusal(
+        return Err(api_error(
             ErrorCode::InvalidRequest,
             format!("the names of a queue and its worker must have 1 to {ID_BYTES_MAX} bytes"),
         ));
     }
-    let queue = errands::open(shared, name)?;
+    let queue = pending_rpcs::open(shared, name)?;
     let worker = Worker {
         member_id: Arc::from(member_id),
         connection: peer.queues.note(shared, &queue),
@@ -65,8 +65,8 @@ fn open(
     Ok((queue, worker))
 }
 
-pub(super) fn no_lease() -> Refusal {
-    refusal(ErrorCode::NotLeader, "this broker's session is over")
+pub(super) fn no_lease() -> ApiError {
+    api_error(ErrorCode::NotLeader, "this broker's session is over")
 }
 
 impl Handle for LeaseRequest {
@@ -90,7 +90,7 @@ fn lease(
 ) -> Answer {
     let (queue, worker) = match open(call.shared, call.peer, &request.queue, &request.member_id) {
         Ok(opened) => opened,
-        Err(refusal) => return call.refuse(refusal),
+        Err(error) => return call.refuse(error),
     };
     let mut poll = Poll::new(queue, worker, &request, lease::now());
     if isolates_suspects {
@@ -100,20 +100,20 @@ fn lease(
             .filter(|(id, _)| *id < call.shared.cluster.node_id);
         poll.isolate_suspects(earlier.count());
     }
-    let (shared, payers) = (Arc::clone(call.shared), call.peer.payers.clone());
+    let (shared, quota_accounts) = (Arc::clone(call.shared), call.peer.quota_accounts.clone());
     let hurried = Arc::clone(&call.peer.waiting_fetches);
     let hung_up = call.peer.hung_up.clone();
     call.held += request.partitions.len() * PARTITION_BYTES;
     call.later(async move {
         // A debt is paid here, not by the connection, where it would hold up verdicts and renewals.
-        let (debt, patience) = (
-            payers.charge(QuotaLimit::FetchBytes, 0),
+        let (debt, time_limit) = (
+            quota_accounts.charge(QuotaLimit::FetchBytes, 0),
             Duration::from_millis(request.wait_ms_max.into()),
         );
         let mut response = if debt.is_zero() {
             wait(&shared, poll, &request, &hurried, &hung_up).await?
         } else {
-            tokio::time::sleep(debt.min(patience.clamp(ERROR_WAIT, LOAD_WAIT))).await;
+            tokio::time::sleep(debt.min(time_limit.clamp(ERROR_WAIT, LOAD_WAIT))).await;
             poll.finish()
         };
         for one in response.partitions.iter_mut().skip(MESSAGES_MAX) {
@@ -125,8 +125,8 @@ fn lease(
             .map(|one| one.records.len())
             .sum();
         shared.metrics.fetched(bytes);
-        payers.charge(QuotaLimit::FetchBytes, bytes);
-        response.throttle_ms = payers.throttle_ms(QuotaLimit::FetchBytes);
+        quota_accounts.charge(QuotaLimit::FetchBytes, bytes);
+        response.throttle_ms = quota_accounts.throttle_ms(QuotaLimit::FetchBytes);
         Ok(response)
     })
 }
@@ -138,7 +138,7 @@ async fn wait(
     request: &LeaseRequest,
     hurried: &Notify,
     hung_up: &CancellationToken,
-) -> Result<LeaseResponse, Refusal> {
+) -> Result<LeaseResponse, ApiError> {
     // A job that is leased to a worker which has gone would lose an attempt without being tried.
     if hung_up.is_cancelled() {
         return Ok(poll.finish());
@@ -161,7 +161,8 @@ async fn wait(
             Some(Step::Block) if Instant::now() > deadline + LOAD_WAIT => break,
             Some(Step::Block) => {
                 let shared = Arc::clone(shared);
-                let looked = errands::read(move || (look(&shared, &mut poll, true), poll)).await;
+                let looked =
+                    pending_rpcs::read(move || (look(&shared, &mut poll, true), poll)).await;
                 (step, poll) = looked?;
                 continue;
             }
@@ -213,13 +214,13 @@ fn repeats_too_much(request: &SettleRequest) -> bool {
 impl Handle for SettleRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Answer {
         if repeats_too_much(&self) {
-            return call.refuse(refusal(
+            return call.refuse(api_error(
                 ErrorCode::InvalidRequest,
                 "the request repeats partitions with too many offsets",
             ));
         }
         if !matches!(self.leaving, None | Some(Verdict::Retry | Verdict::Return)) {
-            return call.refuse(refusal(
+            return call.refuse(api_error(
                 ErrorCode::InvalidRequest,
                 "a worker leaves with Retry or Return",
             ));
@@ -244,7 +245,7 @@ impl Handle for SettleRequest {
         }
         call.later(async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
-            let late = || refusal(ErrorCode::RequestTimedOut, "the queue's coordinator has not confirmed the verdict; it may count all the same");
+            let late = || api_error(ErrorCode::RequestTimedOut, "the queue's coordinator has not confirmed the verdict; it may count all the same");
             let (mut partitions, mut lease_ms) = (Vec::new(), None);
             for (at, settling) in settling {
                 let settled = async { timeout_at(deadline, settling?).await.ok().and_then(Result::ok).ok_or_else(late)? }.await;

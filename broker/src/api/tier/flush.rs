@@ -9,15 +9,15 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::{
     FlushProgress, FlushTierRequest, FlushTierResponse, SaveCatalogRequest, SaveCatalogResponse,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use highwater_tier::owner::Standing;
 use highwater_tier::{TierError, catalog};
 
 use super::store_problem;
 use crate::api::{Answer, Call, Handle};
 use crate::resources::spawn;
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
@@ -34,7 +34,7 @@ impl Handle for FlushTierRequest {
             self.end,
         ) {
             Ok(progress) => call.now(FlushTierResponse::new(progress)),
-            Err(refusal) => call.refuse(refusal),
+            Err(error) => call.refuse(error),
         }
     }
 }
@@ -47,19 +47,19 @@ impl Handle for SaveCatalogRequest {
             let runtime = shared.replicas.tier.runtime()?;
             let saving = async move { metadata(&shared.cluster, &shared.replicas, wait).await };
             let saved = spawn::returning(&runtime, saving).await;
-            saved.map_err(|error| refusal(ErrorCode::Busy, error.to_string()))?
+            saved.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
 
 /// Fails if this broker cannot write to a store until an operator acts.
-fn check_store(replicas: &Replicas) -> Result<(), Refusal> {
+fn check_store(replicas: &Replicas) -> Result<(), ApiError> {
     let problem = match replicas.tier.owner.standing() {
         _ if replicas.tier.host().is_none() => NO_STORE.to_owned(),
         Some(Standing::Foreign(claim)) => claim.exclusion(),
         _ => return Ok(()),
     };
-    Err(refusal(ErrorCode::PreconditionFailed, problem))
+    Err(api_error(ErrorCode::PreconditionFailed, problem))
 }
 
 /// Hastens the upload of a partition, and reports how far it is.
@@ -68,16 +68,16 @@ fn partition(
     replicas: &Replicas,
     key: Key,
     end: Option<Offset>,
-) -> Result<FlushProgress, Refusal> {
+) -> Result<FlushProgress, ApiError> {
     replicas.leader(key, None)?;
     check_store(replicas)?;
     if !cluster.lease.is_valid() {
         // Another leader may have committed more.
         let message = "this broker has lost touch with the controller";
-        return Err(refusal(ErrorCode::NotLeader, message));
+        return Err(api_error(ErrorCode::NotLeader, message));
     }
-    let mut progress = match replicas.tier.keeper(key) {
-        Some(keeper) => keeper.flush(end)?,
+    let mut progress = match replicas.tier.tier_task(key) {
+        Some(tier_task) => tier_task.flush(end)?,
         None => FlushProgress {
             end,
             obstacle: Some("its leader does not know it as tiered".to_owned()),
@@ -94,9 +94,9 @@ async fn metadata(
     cluster: &Cluster,
     replicas: &Replicas,
     wait: Duration,
-) -> Result<SaveCatalogResponse, Refusal> {
+) -> Result<SaveCatalogResponse, ApiError> {
     check_store(replicas)?;
-    let busy = |_| refusal(ErrorCode::Busy, "too many requests wait for the store");
+    let busy = |_| api_error(ErrorCode::Busy, "too many requests wait for the store");
     let _turn = replicas.tier.checks.try_acquire().map_err(busy)?;
     let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(cluster, replicas)).await {
         Ok(Ok(written)) => return Ok(SaveCatalogResponse::new(written)),
@@ -107,7 +107,7 @@ async fn metadata(
         Some(cause) if cause != problem => format!("{problem}; {cause}"),
         _ => problem,
     };
-    Err(refusal(ErrorCode::TierUnavailable, message))
+    Err(api_error(ErrorCode::TierUnavailable, message))
 }
 
 async fn save(cluster: &Cluster, replicas: &Replicas) -> Result<Timestamp, TierError> {

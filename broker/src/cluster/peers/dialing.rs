@@ -292,8 +292,8 @@ impl Dialing {
         certificates.is_some_and(|certificates| certificates.is_permissive)
     }
 
-    fn tries_tls_after(&self, refusal: Option<ErrorCode>) -> bool {
-        self.is_permissive() && refusal == Some(ErrorCode::AuthenticationRequired)
+    fn tries_tls_after(&self, error: Option<ErrorCode>) -> bool {
+        self.is_permissive() && error == Some(ErrorCode::AuthenticationRequired)
     }
 
     /// TLS for the first attempt.

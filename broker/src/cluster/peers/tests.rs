@@ -29,7 +29,7 @@ use crate::cluster::addresses::Addresses;
 const ME: NodeId = NodeId::new(1);
 const OTHER: NodeId = NodeId::new(2);
 /// A test that waits longer has failed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 fn probe(number: u32) -> RaftProbeRequest {
     RaftProbeRequest {
@@ -62,7 +62,7 @@ async fn echoing(cluster: ClusterId) -> TestBroker {
 }
 
 async fn send_probe(peers: &Peers, number: u32) -> Result<RaftProbeResponse, RequestError> {
-    peers.call(OTHER, &probe(number), PATIENCE).await
+    peers.call(OTHER, &probe(number), TIME_LIMIT).await
 }
 
 /// The error of a probe that must fail.
@@ -145,13 +145,13 @@ async fn raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a
     let address = broker.address.to_string();
     let book = Arc::new(move |_| Some(address.clone()));
     let peers = Peers::new(ME, cluster, book, dialing, Handle::current());
-    peers.to(OTHER, PATIENCE).await.unwrap();
+    peers.to(OTHER, TIME_LIMIT).await.unwrap();
 
     metadata.send_replace(applied_with(DirectoryId::random()));
-    let refused = peers.to(OTHER, PATIENCE).await.unwrap_err();
+    let refused = peers.to(OTHER, TIME_LIMIT).await.unwrap_err();
     assert!(refused.to_string().contains(&own.to_string()), "{refused}");
     // A broker with old metadata must still reach the controller, or it could never register a new address.
-    let for_others = peers.connection(OTHER, Api::RegisterBroker, PATIENCE);
+    let for_others = peers.connection(OTHER, Api::RegisterBroker, TIME_LIMIT);
     for_others.await.unwrap();
 }
 
@@ -209,7 +209,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
         is_addition: true,
         topics: Vec::new(),
     };
-    let waits = (0..PLACES).map(|_| peers.call(OTHER, &verification, PATIENCE));
+    let waits = (0..PLACES).map(|_| peers.call(OTHER, &verification, TIME_LIMIT));
     let markers = async {
         let are_taken = async || waiting.load(Ordering::SeqCst) == PLACES;
         eventually("all places are taken", are_taken).await;
@@ -218,7 +218,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
             markers: Vec::new(),
             fence: None,
         };
-        peers.call(OTHER, &request, PATIENCE / 2).await
+        peers.call(OTHER, &request, TIME_LIMIT / 2).await
     };
     tokio::select! {
         _ = futures_util::future::join_all(waits) => panic!("nobody answers them"),
@@ -410,7 +410,7 @@ async fn calls_reconnect_to_the_new_address_when_a_peers_address_changes() {
 #[tokio::test]
 async fn a_connection_on_which_nothing_arrives_any_more_is_replaced() {
     let (broker, peers) = pair(|_, _| Box::pin(async { None })).await;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIME_LIMIT;
     while broker.connections() < 2 {
         assert!(Instant::now() < deadline, "it is never replaced");
         let short = Duration::from_millis(100);
@@ -436,13 +436,13 @@ fn calls_from_different_tokio_runtimes_share_one_peer_connection() {
 async fn call_at_sends_one_request_to_an_address() {
     let broker = echoing(ClusterId::random()).await;
     let (dialing, address) = (Dialing::default(), broker.address.to_string());
-    let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
+    let response = dialing.call_at(&address, &probe(5), TIME_LIMIT).await;
     assert_eq!(response.expect("an answer").term, 5);
     assert_eq!(broker.hellos(), 1);
     broker.stop();
     let is_gone = async || std::net::TcpStream::connect(broker.address).is_err();
     eventually("the listener is gone", is_gone).await;
-    let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
+    let response = dialing.call_at(&address, &probe(5), TIME_LIMIT).await;
     assert_unreachable(&response.expect_err("nobody is there"));
 }
 

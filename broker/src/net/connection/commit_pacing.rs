@@ -65,7 +65,7 @@ impl<'a> CommitPacing<'a> {
         received: u64,
     ) {
         if self.is_paced {
-            gathering.allow_linger();
+            gathering.allow_commit_delay();
         }
         if gathering.has_requests()
             && let Some(deadline) = self.lockstep.on_commit(last_heard, received)

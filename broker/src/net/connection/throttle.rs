@@ -14,14 +14,14 @@ use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::hold_notice;
 use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
 use highwater_protocol::principal::Principal;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use tokio::time::Instant;
 use tracing::info;
 
 use super::protocol::Protocol;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
-use crate::resources::quotas::{Payers, Seat};
+use crate::resources::quotas::{QuotaAccounts, Seat};
 use crate::shared::security::Security;
 use crate::shared::{Resources, Shared};
 use crate::telemetry::metrics::Metrics;
@@ -90,10 +90,10 @@ pub(super) fn account_of(holder: (QuotaEntity, String), peer: &Peer) -> (QuotaEn
 }
 
 /// The last response of a connection that is one too many, if its protocol has an error for that.
-fn refused(protocol: &Protocol, frame: Bytes, refusal: &Refusal) -> Response {
+fn refused(protocol: &Protocol, frame: Bytes, error: &ApiError) -> Response {
     match decode_request_header(&mut Decoder::new(frame)) {
         Ok(header) if protocol.has_error_frames() => {
-            Response::error(refusal.code, &refusal.message, header.correlation)
+            Response::error(error.code, &error.message, header.correlation)
         }
         _ => Response::none(),
     }
@@ -101,10 +101,10 @@ fn refused(protocol: &Protocol, frame: Bytes, refusal: &Refusal) -> Response {
 
 /// Beyond the limits of connections, commands may look and repair. Those that move records would stay, and take the places
 /// of the others.
-fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), Refusal> {
+fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), ApiError> {
     let is_asked = |api: &Api| frame.starts_with(&api.code().to_be_bytes());
     if peer.is_command_line() && WITH_RECORDS.iter().any(is_asked) {
-        return Err(Refusal {
+        return Err(ApiError {
             code: ErrorCode::Busy,
             message: "too many connections: in total, from this address, or for a quota".to_owned(),
         });
@@ -127,7 +127,7 @@ impl Drop for Throttle {
     fn drop(&mut self) {
         if self.frame.is_some() {
             for (limit, amount) in &self.charged {
-                Payers::of(&self.seats).refund(*limit, *amount);
+                QuotaAccounts::of(&self.seats).refund(*limit, *amount);
             }
         }
     }
@@ -148,31 +148,34 @@ impl Throttle {
         }
         let mut wait = match self.follow(shared, peer) {
             Ok(wait) => wait,
-            Err(refusal) => {
+            Err(error) => {
                 shared.metrics.access().quota_refused();
                 if let Some(address) = peer.remote {
-                    shared.telemetry.foreign.note(address, &refusal.message);
+                    shared.telemetry.foreign.note(address, &error.message);
                 }
-                return Err(refused(protocol, frame, &refusal));
+                return Err(refused(protocol, frame, &error));
             }
         };
         if peer.is_beyond_limits
-            && let Err(refusal) = check_beyond_limits(peer, &frame)
+            && let Err(error) = check_beyond_limits(peer, &frame)
         {
             shared.metrics.connection_refused();
-            return Err(refused(protocol, frame, &refusal));
+            return Err(refused(protocol, frame, &error));
         }
         if self.seats.is_empty() {
             return Ok(Some(frame));
         }
         let waits_as_new = !wait.is_zero();
-        wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
+        wait = wait.max(peer.quota_accounts.charge(QuotaLimit::Requests, 1));
         let appends = protocol.is_append(&frame);
         if appends {
-            wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));
+            wait = wait.max(
+                peer.quota_accounts
+                    .charge(QuotaLimit::ProduceBytes, frame.len()),
+            );
         } else if protocol.is_fetch(&frame) {
             // Its bytes are counted with its response.
-            wait = wait.max(peer.payers.charge(QuotaLimit::FetchBytes, 0));
+            wait = wait.max(peer.quota_accounts.charge(QuotaLimit::FetchBytes, 0));
         }
         if wait.is_zero() {
             return Ok(Some(frame));
@@ -190,7 +193,11 @@ impl Throttle {
 
     /// Takes new seats if the quotas or the caller have changed. Returns the time for which a new connection has to wait. One
     /// that is in use stays, whatever the new quotas are.
-    pub(crate) fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
+    pub(crate) fn follow(
+        &mut self,
+        shared: &Shared,
+        peer: &mut Peer,
+    ) -> Result<Duration, ApiError> {
         let image = shared.cluster.metadata.published().load();
         let quotas = image.security().quotas();
         let known = self.known.as_ref();
@@ -207,7 +214,7 @@ impl Throttle {
         });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
-        peer.payers = Payers::of(&self.seats);
+        peer.quota_accounts = QuotaAccounts::of(&self.seats);
         self.had_name = peer.client.is_some();
         // Without logins no administrator is exempt, and a used-up quota of connections could not even be raised.
         let is_operator = peer.is_tool() && matches!(peer.caller.principal, Principal::Anonymous);

@@ -215,7 +215,7 @@ async fn reconnecting_does_not_let_a_user_bypass_the_produce_quota() {
     let produce = frame(&world.produce(None));
     let passes_in = |protocol: &Protocol, mut peer: Peer, frame: Bytes| {
         let passed = Throttle::default().pass(world.shared(), &mut peer, protocol, frame);
-        let debt = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
+        let debt = peer.quota_accounts.throttle_ms(QuotaLimit::ProduceBytes);
         (passed.unwrap().is_some(), debt)
     };
     let passes = |peer, frame| passes_in(&Protocol::Native, peer, frame);

@@ -8,7 +8,7 @@ use highwater_cluster::metadata::image::ClusterImage;
 use highwater_cluster::metadata::throttles::MoveRates;
 use highwater_protocol::ids::{BrokerEpoch, Timestamp};
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation, Spread};
-use highwater_replica::following::{Lane, Source, Standing};
+use highwater_replica::following::{FetcherKind, Source, Standing};
 use highwater_replica::partition::Partition;
 use highwater_storage::engine::parallel;
 use parking_lot::Mutex;
@@ -42,13 +42,13 @@ const SLOW_THREADS: usize = 16;
 /// Pause while this broker is not registered.
 const UNREGISTERED: Duration = Duration::from_millis(50);
 
-/// Fetches the partitions of one lane until the broker stops.
-pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>, lane: Lane) {
+/// Fetches the partitions of one kind of fetcher until the broker stops.
+pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>, fetcher_kind: FetcherKind) {
     let mut task = Task {
-        fetcher: Fetcher::new(Arc::clone(&source), lane).with_appenders(shared.appenders),
+        fetcher: Fetcher::new(Arc::clone(&source), fetcher_kind).with_appenders(shared.appenders),
         shared: &shared,
         source: &source,
-        lane,
+        fetcher_kind,
         writing_back: None,
         image: Arc::default(),
         rates: MoveRates::default(),
@@ -56,18 +56,18 @@ pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>, lane: Lane) {
         falling_behind: 0,
     };
     loop {
-        let mut seen = source.changes(lane);
+        let mut seen = source.changes(fetcher_kind);
         let wait = tokio::select! {
             () = shared.stop.cancelled() => return,
             wait = task.round(seen) => wait,
         };
         if let Some(wait) = wait {
             if wait == GATHER {
-                seen = source.changes(lane);
+                seen = source.changes(fetcher_kind);
             }
             tokio::select! {
                 () = shared.stop.cancelled() => return,
-                () = source.changed(lane, seen) => {}
+                () = source.changed(fetcher_kind, seen) => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
@@ -78,7 +78,7 @@ struct Task<'a> {
     fetcher: Fetcher,
     shared: &'a Arc<Shared>,
     source: &'a Arc<Source>,
-    lane: Lane,
+    fetcher_kind: FetcherKind,
     /// Writes the records of the last answer to the disk, while the next one is fetched.
     writing_back: Option<JoinHandle<()>>,
     /// The metadata of this round, from which `rates` was computed.
@@ -120,13 +120,14 @@ impl Task<'_> {
         let began = Instant::now();
         let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
-        let call = (self.shared.calls[self.lane as usize])(self.source.leader(), request, within);
+        let call =
+            (self.shared.calls[self.fetcher_kind as usize])(self.source.leader(), request, within);
         let outdated = async {
-            self.source.changed(self.lane, seen).await;
+            self.source.changed(self.fetcher_kind, seen).await;
             let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
             let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
             // A late answer to a short poll shows a busy leader, which a fetch of all partitions would make busier.
-            if self.lane == Lane::InSync && long_poll <= kept {
+            if self.fetcher_kind == FetcherKind::InSync && long_poll <= kept {
                 std::future::pending::<()>().await;
             }
             tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
@@ -155,7 +156,7 @@ impl Task<'_> {
         if !backlog.is_empty() {
             self.writing_back = Some(tokio::task::spawn_blocking(move || write_back(&backlog)));
         }
-        // In the other lane, the first commit of a replica would write all that is left at once.
+        // In the other kind of fetcher, the first commit of a replica would write all that is left at once.
         if applied.iter().any(|one| one.is_caught_up) {
             self.finish_write_back().await;
         }
@@ -315,7 +316,8 @@ pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
         let Some(request) = source.report(&keys, &shared.situation(broker_epoch)) else {
             continue;
         };
-        let call = (shared.calls[Lane::InSync as usize])(source.leader(), request, ANSWER_GRACE);
+        let call =
+            (shared.calls[FetcherKind::InSync as usize])(source.leader(), request, ANSWER_GRACE);
         tokio::select! {
             () = shared.stop.cancelled() => return,
             answer = call => {

@@ -11,9 +11,9 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, FetchRequest, FetchResponse};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::following::Standing;
 use highwater_replica::partition::Acknowledgement;
-use highwater_replica::refusal::Refusal;
 use highwater_replica::test_replica::{Replica, batch, broker_epoch, key, wait_for};
 use highwater_storage::Durability;
 use highwater_transport::{CallFault, RequestError};
@@ -75,7 +75,7 @@ impl Network {
         }
         let began = Instant::now();
         let fetch = leader.fetches().answer(request, lease::now());
-        let refused = |Refusal { code, message }| RequestError::Refused { code, message };
+        let refused = |ApiError { code, message }| RequestError::Refused { code, message };
         let mut fetch = fetch.map_err(refused)?;
         while !fetch.is_enough() && began.elapsed() < long_poll {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -2,7 +2,7 @@
 //!
 //! A request waits only for those of its own class, so that a slow list holds up no producer or consumer.
 
-use super::Aside;
+use super::WorkerPool;
 
 /// The kinds of request that have a pool of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,14 +26,14 @@ impl RequestClass {
 
 /// A pool for each [`RequestClass`].
 #[derive(Debug)]
-pub(crate) struct WorkerPools([Aside; RequestClass::COUNT]);
+pub(crate) struct WorkerPools([WorkerPool; RequestClass::COUNT]);
 
 impl WorkerPools {
     pub(crate) fn new() -> Self {
-        Self(std::array::from_fn(|_| Aside::for_surveys()))
+        Self(std::array::from_fn(|_| WorkerPool::for_requests()))
     }
 
-    pub(crate) const fn of(&self, class: RequestClass) -> &Aside {
+    pub(crate) const fn of(&self, class: RequestClass) -> &WorkerPool {
         &self.0[class as usize]
     }
 }

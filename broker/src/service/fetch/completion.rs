@@ -10,14 +10,14 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     AclOperation, FetchPartition, FetchPartitionResult, FetchRedirect, FetchTopicResult, QuotaLimit,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{Answer, Fetch};
-use highwater_replica::refusal::Refusal;
 
 use super::{Fetched, FetchedTopic, PARTITION_BYTES, Reader, Transfer, mapped_bytes};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::lease;
-use crate::resources::quotas::Payers;
+use crate::resources::quotas::QuotaAccounts;
 use crate::service::topics::RefusedTopics;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -28,14 +28,14 @@ use crate::telemetry::metrics::{Delivery, Metrics};
 /// What a fetch keeps for its result while it reads.
 pub(super) enum Completion {
     /// A broker has no quota. But without security, a client can call itself a follower.
-    Follower(Payers),
+    Follower(QuotaAccounts),
     Consumer(Consumer),
 }
 
 /// The same for a consumer.
 pub(super) struct Consumer {
     origin: Origin,
-    payers: Payers,
+    quota_accounts: QuotaAccounts,
     /// The index in the metadata log of the rules that have allowed the read.
     rules_index: u64,
     /// The topics of the request. Those with an id get their results from the read, and the others have theirs.
@@ -62,15 +62,17 @@ impl Completion {
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
         let answer = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
-            Self::Follower(payers) => for_follower(&shared.metrics, answer, &payers),
+            Self::Follower(quota_accounts) => {
+                for_follower(&shared.metrics, answer, &quota_accounts)
+            }
             Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
         }
     }
 }
 
-fn for_follower(metrics: &Metrics, answer: Answer, payers: &Payers) -> Fetched {
+fn for_follower(metrics: &Metrics, answer: Answer, quota_accounts: &QuotaAccounts) -> Fetched {
     metrics.replication().sent(answer.bytes);
-    payers.charge(QuotaLimit::FetchBytes, answer.bytes);
+    quota_accounts.charge(QuotaLimit::FetchBytes, answer.bytes);
     let topics = answer.topics.into_iter().map(|topic| FetchedTopic {
         topic: TopicRef::Id(topic.topic_id),
         id: Some(topic.topic_id),
@@ -86,17 +88,21 @@ fn for_follower(metrics: &Metrics, answer: Answer, payers: &Payers) -> Fetched {
         topics,
         redirects: answer.redirects,
         returns_to_leader: Vec::new(),
-        throttle_ms: payers.throttle_ms(QuotaLimit::FetchBytes),
+        throttle_ms: quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
         session_id: None,
     }
 }
 
 impl Consumer {
-    pub(super) fn new(reader: &Reader, rights: &Rights<'_>, session: Option<Box<Session>>) -> Self {
+    pub(super) fn new(
+        reader: &Reader,
+        permissions: &Permissions<'_>,
+        session: Option<Box<Session>>,
+    ) -> Self {
         Self {
             origin: reader.origin.clone(),
-            payers: reader.payers.clone(),
-            rules_index: rights.index(),
+            quota_accounts: reader.quota_accounts.clone(),
+            rules_index: permissions.index(),
             topics: Vec::new(),
             refused: RefusedTopics::default(),
             named_epochs: Vec::new(),
@@ -124,7 +130,7 @@ impl Consumer {
         &mut self,
         topic: TopicRef,
         partitions: &[FetchPartition],
-        error: Refusal,
+        error: ApiError,
     ) {
         let error = self.refused.add(error);
         let partitions = partitions
@@ -148,7 +154,8 @@ impl Consumer {
         }
         let delivery = Delivery::of(&answer);
         shared.metrics.delivered(delivery);
-        self.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
+        self.quota_accounts
+            .charge(QuotaLimit::FetchBytes, answer.bytes);
         self.authorize_again(shared, &mut answer);
         let returns_to_leader =
             returns_to_leader(&shared.cluster, &answer.topics, &self.named_epochs);
@@ -180,18 +187,18 @@ impl Consumer {
             topics: self.topics,
             redirects: answer.redirects,
             returns_to_leader,
-            throttle_ms: self.payers.throttle_ms(QuotaLimit::FetchBytes),
+            throttle_ms: self.quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
             session_id,
         }
     }
 
     fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {
-        let rights = Rights::of(&shared, &self.origin, Api::Fetch.name());
-        if rights.index() == self.rules_index {
+        let permissions = Permissions::of(&shared, &self.origin, Api::Fetch.name());
+        if permissions.index() == self.rules_index {
             return;
         }
         for topic in &mut answer.topics {
-            if let Err(error) = rights.check_topic(AclOperation::Read, topic.topic_id) {
+            if let Err(error) = permissions.check_topic(AclOperation::Read, topic.topic_id) {
                 answer
                     .redirects
                     .retain(|redirect| redirect.topic_id != topic.topic_id);
@@ -249,11 +256,11 @@ fn returns_to_leader(
     returns.collect()
 }
 
-fn unread(partition: PartitionId, refusal: &Refusal) -> FetchPartitionResult {
+fn unread(partition: PartitionId, error: &ApiError) -> FetchPartitionResult {
     FetchPartitionResult {
         partition,
-        error: refusal.code,
-        message: Some(refusal.message.clone()),
+        error: error.code,
+        message: Some(error.message.clone()),
         high_watermark: Offset::ZERO,
         last_stable: Offset::ZERO,
         log_start: Offset::ZERO,

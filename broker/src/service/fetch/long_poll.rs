@@ -22,8 +22,8 @@ use super::completion::Completion;
 use super::{Begun, FetchError, Fetched, PARTITION_BYTES, Reader, WAIT_MS_MAX};
 use crate::cluster::lease;
 use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
+use crate::service::api_error;
 use crate::service::eventual::Eventual;
-use crate::service::refusal;
 use crate::shared::Shared;
 
 /// Maximum number of fetches of a client's connection that new records wake. Further fetches read again after
@@ -78,7 +78,7 @@ pub(super) fn read(
         .answer_from(request, locality, lease::now())
     {
         Ok(fetch) => fetch,
-        Err(refusal) => return Eventual::Ready(Err(FetchError::Other(refusal))).into(),
+        Err(error) => return Eventual::Ready(Err(FetchError::Other(error))).into(),
     };
     let had_lease = shared.cluster.lease.is_valid();
     if fetch.is_loading() {
@@ -361,7 +361,7 @@ async fn bring_in(
             Err(error) => {
                 tracing::error!(%error, "reading cold data failed");
                 let message = "the broker's log has the details";
-                return Err(FetchError::Other(refusal(ErrorCode::Internal, message)));
+                return Err(FetchError::Other(api_error(ErrorCode::Internal, message)));
             }
         };
     }

@@ -16,11 +16,11 @@ use tokio::time::Instant;
 
 use super::long_poll::pause;
 use super::{FetchError, FetchLimits, FetchParams, Fetched, Reader, SessionParams, read};
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::cluster::lease;
 use crate::resources::spawn::RequestClass;
+use crate::service::api_error;
 use crate::service::eventual::Eventual;
-use crate::service::refusal;
 use crate::service::topics::{TopicPartitions, readable};
 use crate::shared::Shared;
 use crate::shared::consumer_sessions::{Circumstances, Claim, Session, SessionError, Size};
@@ -118,8 +118,8 @@ impl InSession {
             self.session.forget(&Arc::new(topic), &partitions);
         }
         let image = shared.cluster.metadata.published().load();
-        let rights = Rights::of(&shared, &self.reader.origin, Api::Fetch.name());
-        let readable = |topic: &TopicRef| readable(&image, &rights, topic);
+        let permissions = Permissions::of(&shared, &self.reader.origin, Api::Fetch.name());
+        let readable = |topic: &TopicRef| readable(&image, &permissions, topic);
         self.session.review(circumstances, now, readable);
         for TopicPartitions { topic, partitions } in topics {
             let (id, topic) = (readable(&topic), Arc::new(topic));
@@ -150,7 +150,7 @@ impl InSession {
         let work = async move {
             self.wait(&shared).await;
             let failed = || {
-                Err(FetchError::Other(refusal(
+                Err(FetchError::Other(api_error(
                     ErrorCode::Internal,
                     "the read has failed",
                 )))

@@ -12,7 +12,7 @@ use highwater_protocol::ids::Timestamp;
 use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
 use highwater_protocol::record::{RecordError, RecordLimits, UnpackedBatch, unfold_producer_batch};
 use highwater_protocol::record_batch::BatchHeader;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 
 use super::ProduceError;
 use crate::resources::memory::Memory;
@@ -121,7 +121,7 @@ impl Decompression {
         let limits = RecordLimits {
             decompressed_bytes_max,
         };
-        let too_much = || Refusal {
+        let too_much = || ApiError {
             code: match self.of_others {
                 0 => ErrorCode::BatchTooLarge,
                 _ => ErrorCode::Busy,
@@ -157,7 +157,7 @@ impl Decompression {
                     _ => format!("{error} ({RATIO_MAX} times max.message.bytes of the topic)"),
                 };
                 let code = ErrorCode::BatchTooLarge;
-                Refusal { code, message }.into()
+                ApiError { code, message }.into()
             }
             other => ProduceError::of_batch(other, true),
         })

@@ -6,11 +6,11 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record::RecordError;
 use highwater_protocol::record_batch::BatchError;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 
 use crate::service::acknowledgement::AckError;
-use crate::service::refusal;
+use crate::service::api_error;
 
 /// The most records that the errors of one request name.
 pub(super) const REJECTED_MAX: usize = 1000;
@@ -19,19 +19,19 @@ pub(super) const REJECTED_MAX: usize = 1000;
 #[derive(Debug, Clone)]
 pub(crate) enum ProduceError {
     /// The caller may not write to the topic, or it does not exist. All of its partitions share the message.
-    Topic(Arc<Refusal>),
-    TransactionalIdNotAuthorized(Arc<Refusal>),
+    Topic(Arc<ApiError>),
+    TransactionalIdNotAuthorized(Arc<ApiError>),
     TransactionWithoutAcksAll,
     /// An earlier batch of the producer was refused, and has to be sent first (`gaps.rs`).
     AfterGap,
     /// A batch cannot be read, or is too large.
     Malformed {
-        error: Refusal,
+        error: ApiError,
         fault: Malformed,
     },
     /// The records with these indexes break a rule of their topic.
     InvalidRecords {
-        error: Refusal,
+        error: ApiError,
         indexes: Vec<u32>,
     },
     /// The log has these sequence numbers, but no longer knows their offsets.
@@ -41,7 +41,7 @@ pub(crate) enum ProduceError {
     /// The batches are in the log, and may or may not stay there.
     Unacknowledged(AckError),
     /// Any other cause, which the code names.
-    Other(Refusal),
+    Other(ApiError),
 }
 
 /// What is wrong with a batch.
@@ -55,9 +55,9 @@ pub(crate) enum Malformed {
     OffsetDeltas { is_compressed: bool },
 }
 
-impl From<Refusal> for ProduceError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Other(refusal)
+impl From<ApiError> for ProduceError {
+    fn from(error: ApiError) -> Self {
+        Self::Other(error)
     }
 }
 
@@ -91,8 +91,8 @@ impl ProduceError {
         }
     }
 
-    pub(crate) fn to_refusal(&self) -> Refusal {
-        refusal(self.code(), self.message())
+    pub(crate) fn to_api_error(&self) -> ApiError {
+        api_error(self.code(), self.message())
     }
 
     /// The indexes of the records that have caused the error, if it names any.
@@ -127,7 +127,7 @@ impl ProduceError {
             }
             _ => "",
         };
-        let error = refusal(error.code(), format!("{error}{limit}"));
+        let error = api_error(error.code(), format!("{error}{limit}"));
         Self::Malformed { error, fault }
     }
 }

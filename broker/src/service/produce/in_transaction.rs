@@ -22,15 +22,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::TransactionVersion;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::{Partition, TransactionalWrite};
-use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
 use super::preconditions::{check_disk, check_lease};
-use super::producer_turns::{Fingerprint, Turn};
+use super::producer_order::{Fingerprint, OrderTicket};
 use super::results::{Position, Results};
 use super::{Producer, TransactionParams};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
 
@@ -50,7 +50,7 @@ pub(super) struct Transaction {
 pub(super) struct Unwritten {
     producer: CommitInTransaction,
     rules: TransactionRules,
-    turn: Turn,
+    turn: OrderTicket,
     /// The transactional id, if the coordinator must confirm that the producer id belongs to it.
     claimed: Option<Fingerprint>,
     writes: Vec<(Position, TransactionalWrite)>,
@@ -60,8 +60,8 @@ pub(super) struct Unwritten {
 pub(super) fn check(
     transaction: Option<&mut Transaction>,
     header: &BatchHeader,
-) -> Result<(), Refusal> {
-    let invalid = |message: &str| Err(refusal(ErrorCode::InvalidBatch, message));
+) -> Result<(), ApiError> {
+    let invalid = |message: &str| Err(api_error(ErrorCode::InvalidBatch, message));
     match transaction {
         None if header.is_transactional => {
             invalid("the batch is part of a transaction, but the request names no transactional id")
@@ -155,7 +155,7 @@ impl Unwritten {
         &mut self,
         shared: &Arc<Shared>,
         deadline: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let partitions = self.writes.iter().map(|(_, write)| write.partition.key());
         let partitions: Vec<_> = partitions.collect();
         check_partitions(shared, &self.producer, self.rules, partitions, deadline).await?;
@@ -169,10 +169,10 @@ impl Unwritten {
     fn append(&mut self, shared: &Shared, results: &mut Results) {
         let now = shared.clock.stamp();
         for (position, mut write) in std::mem::take(&mut self.writes) {
-            if let Err(refusal) = check_lease(&shared.cluster)
+            if let Err(error) = check_lease(&shared.cluster)
                 .and_then(|()| check_disk(&shared.config, &shared.replicas))
             {
-                results.refuse(shared, position, refusal);
+                results.refuse(shared, position, error);
                 continue;
             }
             match write.append(now) {
@@ -198,9 +198,9 @@ impl Unwritten {
                 return self.refuse(shared, results, ErrorCode::Busy, message);
             }
             if !self.may_append()
-                && let Err(refusal) = self.ask_coordinator(shared, deadline).await
+                && let Err(error) = self.ask_coordinator(shared, deadline).await
             {
-                return self.refuse(shared, results, refusal.code, &refusal.message);
+                return self.refuse(shared, results, error.code, &error.message);
             }
             self.append(shared, results);
         }
@@ -208,8 +208,8 @@ impl Unwritten {
             if self.writes.is_empty() {
                 return;
             }
-            if let Err(refusal) = self.ask_coordinator(shared, deadline).await {
-                return self.refuse(shared, results, refusal.code, &refusal.message);
+            if let Err(error) = self.ask_coordinator(shared, deadline).await {
+                return self.refuse(shared, results, error.code, &error.message);
             }
             self.append(shared, results);
         }
@@ -220,7 +220,7 @@ impl Unwritten {
     fn refuse(self, shared: &Shared, results: &mut Results, code: ErrorCode, message: &str) {
         for (position, _) in self.writes {
             let message = message.to_owned();
-            results.refuse(shared, position, Refusal { code, message });
+            results.refuse(shared, position, ApiError { code, message });
         }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 
 use super::decompression::Decompression;
 use super::inspection::{Inspected, inspect};
@@ -17,8 +17,8 @@ use super::results::Position;
 use super::validation::Validation;
 use super::{Checked, PartitionBatches, ProduceError, Produced, Producing, Size, stored};
 use crate::resources::spawn;
+use crate::service::api_error;
 use crate::service::eventual::Eventual;
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -62,14 +62,14 @@ pub(super) fn append(
 pub(super) async fn on_own_thread<T: Send + 'static>(
     coordinators: &Coordinators,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     let threads = Arc::clone(&coordinators.demanded_schemas.threads);
     let turn = threads.acquire_owned().await;
     let done = spawn::blocking(move || {
         let _turn = turn;
         work()
     });
-    let stopping = |_| refusal(ErrorCode::Busy, "the broker is stopping");
+    let stopping = |_| api_error(ErrorCode::Busy, "the broker is stopping");
     done.await.map_err(stopping)
 }
 

@@ -6,19 +6,19 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::principal::Principal;
 use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::{Partition, PartitionAppendError};
-use highwater_replica::refusal::Refusal;
 
-use crate::access::Rights;
+use crate::access::Permissions;
 use crate::auth::caller::Origin;
+use crate::service::api_error;
 use crate::service::coordinators::check_not_internal;
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 
 /// Refuses the topics that a coordinator, a restore or a mirror writes.
-pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Result<(), Refusal> {
+pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Result<(), ApiError> {
     check_not_internal(partition.topic())?;
     if config.restore_id.is_some() {
         partition.check_live(ErrorCode::Busy)?;
@@ -31,15 +31,15 @@ pub(super) fn check_writable(partition: &Partition, config: &TopicConfig) -> Res
 
 /// The lease is checked again before the response. This first check avoids appending records that the next leader would not
 /// have.
-pub(crate) fn check_lease(cluster: &Cluster) -> Result<(), Refusal> {
+pub(crate) fn check_lease(cluster: &Cluster) -> Result<(), ApiError> {
     if cluster.lease.is_valid() {
         return Ok(());
     }
     let message = "this broker's lease has expired; nothing was appended";
-    Err(refusal(ErrorCode::NotLeader, message))
+    Err(api_error(ErrorCode::NotLeader, message))
 }
 
-pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(), Refusal> {
+pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(), ApiError> {
     if !replicas.is_disk_low() {
         return Ok(());
     }
@@ -48,10 +48,10 @@ pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(
              free space on it; appends resume automatically",
         config.data_dir.display()
     );
-    Err(refusal(ErrorCode::DiskFull, message))
+    Err(api_error(ErrorCode::DiskFull, message))
 }
 
-pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<(), Refusal> {
+pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<(), ApiError> {
     let image = cluster.metadata.published().load();
     let Some(prefix) = image
         .security()
@@ -64,7 +64,7 @@ pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<
         "the topics that begin with {prefix:?} have used up their storage quota; delete records or topics, or raise \
              it with `highwater quota set`"
     );
-    Err(refusal(ErrorCode::QuotaExceeded, message))
+    Err(api_error(ErrorCode::QuotaExceeded, message))
 }
 
 /// A batch that does not fit into a response could never be fetched, whatever the topic allows.
@@ -79,7 +79,7 @@ pub(super) fn check_owner(
     shared: &Shared,
     origin: &Origin,
     header: &BatchHeader,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let Some(ProducerStamp { id, .. }) = header.producer else {
         return Ok(());
     };
@@ -87,15 +87,15 @@ pub(super) fn check_owner(
     if !id.has_owner() || header.is_transactional || is_own() {
         return Ok(());
     }
-    Rights::of(&shared, origin, Api::Produce.name()).refuse_foreign_producer()
+    Permissions::of(&shared, origin, Api::Produce.name()).refuse_foreign_producer()
 }
 
 #[cold]
-pub(crate) fn append_refusal(partition: &Partition, error: &PartitionAppendError) -> Refusal {
+pub(crate) fn append_error(partition: &Partition, error: &PartitionAppendError) -> ApiError {
     let message = format!(
         "topic {} partition {}: {error}",
         partition.topic(),
         partition.partition()
     );
-    refusal(error.code(), message)
+    api_error(error.code(), message)
 }

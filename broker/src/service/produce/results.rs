@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use super::error::REJECTED_MAX;
 use super::gaps::Gaps;
-use super::preconditions::append_refusal;
+use super::preconditions::append_error;
 use super::{PartitionBatches, ProduceError, Producer, Size};
 use crate::service::acknowledgement::{Wait, acknowledged};
-use crate::service::refusal;
+use crate::service::api_error;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
 use crate::shared::topic_ref::TopicRef;
@@ -96,7 +96,7 @@ impl Results {
         let partitions = &mut self.produced.topics[topic].partitions;
         partitions.push(PartitionResult {
             partition: batches.partition,
-            result: Err(refusal(ErrorCode::Internal, String::new()).into()),
+            result: Err(api_error(ErrorCode::Internal, String::new()).into()),
             stamp: self.gaps.as_ref().and_then(stamp),
         });
         (topic, partitions.len() - 1)
@@ -132,7 +132,10 @@ impl Results {
             indexes.truncate(REJECTED_MAX - self.rejected);
             self.rejected += indexes.len();
         }
-        let (topic, refusal) = (&self.produced.topics[position.0].topic, error.to_refusal());
+        let (topic, refusal) = (
+            &self.produced.topics[position.0].topic,
+            error.to_api_error(),
+        );
         let image = shared.cluster.metadata.image();
         match (topic, topic.find(&image)) {
             (_, Some(found)) => {
@@ -165,7 +168,7 @@ impl Results {
     ) {
         let appended = match appended {
             Ok(appended) => appended,
-            Err(error) => return self.refuse(shared, position, append_refusal(&partition, &error)),
+            Err(error) => return self.refuse(shared, position, append_error(&partition, &error)),
         };
         if !appended.is_duplicate {
             shared.metrics.produced(records.len());

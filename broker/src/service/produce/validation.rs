@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! `id`, and all ids are known:  QuickCheck, on the network thread -> append
-//! anything else:                `judge`, on a thread that may block -> append, or refuse
-//!                                -> `look_up` what is missing -> `judge` again
+//! anything else:                `validator`, on a thread that may block -> append, or refuse
+//!                                -> `look_up` what is missing -> `validator` again
 //! ```
 
-mod judge;
 mod look_up;
 #[cfg(test)]
 mod tests;
+mod validator;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use highwater_config::{SchemaValidation, TopicConfig};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::record::UnpackedBatch;
 use highwater_protocol::record_batch::Batches;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::panics::contain;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, timeout_at};
 
-use self::judge::{Findings, Judge, Rules, has_known_ids};
+use self::validator::{Findings, Rules, Validator, has_known_ids};
 use super::ProduceError;
 use super::error::REJECTED_MAX;
 use super::postponed::on_own_thread;
 use super::preconditions::batch_bytes_max;
+use crate::service::api_error;
 use crate::service::produce::decompression::Decompression;
-use crate::service::refusal;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
@@ -155,7 +155,7 @@ impl Validation {
         // One bad record decides, even if others could not be judged.
         if let Some(reason) = findings.reason.take() {
             return Err(ProduceError::InvalidRecords {
-                error: refusal(ErrorCode::SchemaMismatch, reason),
+                error: api_error(ErrorCode::SchemaMismatch, reason),
                 indexes: findings.refused,
             });
         }
@@ -170,13 +170,13 @@ impl Validation {
             "topic {} cannot check the schema of a batch, so nothing was appended: {obstacle}",
             topic.name
         );
-        Err(refusal(ErrorCode::Busy, message).into())
+        Err(api_error(ErrorCode::Busy, message).into())
     }
 
     fn deadline(&mut self) -> Instant {
         *self
             .deadline
-            .get_or_insert_with(|| Instant::now() + look_up::PATIENCE)
+            .get_or_insert_with(|| Instant::now() + look_up::TIME_LIMIT)
     }
 
     /// Gets from the registry what a pass has missed, or says why that failed.
@@ -202,7 +202,7 @@ impl Validation {
     }
 
     /// Runs a pass on a thread that may block.
-    async fn run(&mut self, mut pass: Pass) -> Result<Findings, Refusal> {
+    async fn run(&mut self, mut pass: Pass) -> Result<Findings, ApiError> {
         let shared = Arc::clone(&pass.shared);
         let done = on_own_thread(&shared.coordinators, move || {
             // A validator that panics must not end the broker.
@@ -212,7 +212,7 @@ impl Validation {
         let (findings, decompression) = done.await?;
         self.decompression = decompression;
         findings.map_err(|_| {
-            refusal(
+            api_error(
                 ErrorCode::InvalidBatch,
                 "the validator has failed on a record of the batch",
             )
@@ -236,11 +236,11 @@ struct Pass {
 impl Pass {
     /// # Errors
     /// Those of [`Decompression::open`]; `BatchTooLarge` after [`PASS_TIME_MAX`].
-    fn run(&mut self) -> Result<Findings, Refusal> {
+    fn run(&mut self) -> Result<Findings, ApiError> {
         let (known, began) = (self.topic.known(), Instant::now());
         let demanded = &self.shared.coordinators.demanded_schemas;
         let parsed = |id: u32| demanded.parsed.lock().get(id);
-        let mut judge = Judge::new(Rules {
+        let mut validator = Validator::new(Rules {
             topic: self.topic.name.as_str(),
             demand: self.demand,
             subjects: &known.subjects,
@@ -252,22 +252,22 @@ impl Pass {
             let (opened, _) = self
                 .decompression
                 .open(&header, batch, self.batch_bytes_max)
-                .map_err(|error| error.to_refusal())?;
+                .map_err(|error| error.to_api_error())?;
             for (index, record) in opened.iter().map_while(Result::ok).enumerate() {
-                if (judge.may_be_slow || index.is_multiple_of(RECORDS_PER_CLOCK_READING))
+                if (validator.may_be_slow || index.is_multiple_of(RECORDS_PER_CLOCK_READING))
                     && began.elapsed() > PASS_TIME_MAX
                 {
                     let message = format!(
                         "validating the batch takes more than {PASS_TIME_MAX:?}; send smaller batches"
                     );
-                    return Err(refusal(ErrorCode::BatchTooLarge, message));
+                    return Err(api_error(ErrorCode::BatchTooLarge, message));
                 }
-                judge.look_at(&record);
-                if judge.findings.refused.len() == REJECTED_MAX {
-                    return Ok(judge.findings);
+                validator.look_at(&record);
+                if validator.findings.refused.len() == REJECTED_MAX {
+                    return Ok(validator.findings);
                 }
             }
         }
-        Ok(judge.findings)
+        Ok(validator.findings)
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::fields::{check_body, version_in_metadata};
 use super::identity::{Identity, Source};
-use super::routes::Asked;
+use super::routes::RegistryRequest;
 use super::{Reply, json, reads, unavailable};
 
 /// After this time no further version is compared, so that the answer comes before a relaying broker gives up.
@@ -55,7 +55,7 @@ pub(super) fn invalid(reason: impl std::fmt::Display) -> Failure {
     Failure::new(42201, format!("Invalid schema: {reason}"))
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     pub(super) fn given(&self) -> Result<Entry, Failure> {
         let entry: Entry = self.body()?;
         let body: Map<String, Value> = self.body()?;

@@ -8,7 +8,7 @@ use highwater_protocol::schema_record::SchemaType;
 use highwater_schemas::rest::{Entry, Failure, escape};
 use serde_json::{Map, Value};
 
-use super::routes::{Asked, pairs, split, unsupported};
+use super::routes::{RegistryRequest, pairs, split, unsupported};
 
 /// The property in which Confluent repeats the number of a version.
 const VERSION_PROPERTY: &str = "confluent:version";
@@ -281,7 +281,7 @@ pub(crate) fn warning(request: &CallRegistryRequest, status: u16) -> Option<Stri
     (!shown.is_empty()).then(|| format!("299 highwater \"ignored: {}\"", shown.join(", ")))
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     /// The format that the query asks for, if schemas of this type have it.
     pub(super) fn format(&self, kind: SchemaType) -> Option<Format> {
         match (self.query.get("format")?.as_str(), kind) {

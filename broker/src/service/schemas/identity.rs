@@ -16,7 +16,7 @@ use serde_json::json;
 use super::check::{COMPARE_MAX, changed_meanwhile, invalid};
 use super::fields::Format;
 use super::reads;
-use super::routes::Asked;
+use super::routes::RegistryRequest;
 
 /// Hashed before a normal form whose plain hash belongs to another schema. It must never change.
 const SECOND_HASH_PREFIX: &[u8] = b"\0second\0";
@@ -216,7 +216,7 @@ fn last_with<'a>(ids: &[u32], versions: &'a [Version]) -> Option<&'a Version> {
     versions.iter().rfind(|(_, value)| ids.contains(&value.id))
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     /// Identifies the schema of a request. With `normalize=true`, Java's serializer leaves the entries of maps out of its message
     /// indexes, so it means another text than it sends. A version that release 0.2.0 stored for the sent text is still found.
     pub(super) fn identify(

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::identity::Source;
-use super::routes::Asked;
+use super::routes::RegistryRequest;
 use super::{Reply, json};
 use crate::cluster::identity::kafka_cluster_id;
 
@@ -95,7 +95,7 @@ pub(super) fn entry(
     })
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     pub(super) fn read(&self, path: &[&str]) -> Reply {
         let (entry, valid_for, rest) = match path {
             ["schemas", by @ ("ids" | "guids"), id, rest @ ..]

@@ -11,7 +11,7 @@ use highwater_schemas::rest::{Entry, Failure};
 use super::check::{changed_meanwhile, invalid};
 use super::fields::version_in_metadata;
 use super::identity::{Identity, Source};
-use super::routes::{Asked, Plan};
+use super::routes::{Plan, RegistryRequest};
 use super::{json, reads};
 
 /// What a registration has read from the registry, all at one moment.
@@ -35,7 +35,7 @@ fn named_version(given: &Entry) -> Wanted {
     }
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     pub(super) fn register(&self, subject: &str) -> Result<Plan, Failure> {
         self.check(Write, subject)?;
         let given = self.given()?;

@@ -1,4 +1,4 @@
-//! The registry's routes and their rights.
+//! The registry's routes and their permissions.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::fields::{Fields, check_query};
 use super::{API, failure, json, reads, unavailable};
-use crate::access::{CLUSTER, Resource, Rights};
+use crate::access::{CLUSTER, Permissions, Resource};
 use crate::auth::caller::Origin;
 use crate::shared::Shared;
 
@@ -47,17 +47,17 @@ impl From<CallRegistryResponse> for Plan {
 }
 
 /// A request at the coordinator.
-pub(super) struct Asked<'a> {
+pub(super) struct RegistryRequest<'a> {
     pub(super) shared: &'a Shared,
     /// `None` before the first use.
     pub(super) shard: Option<&'a Shard<Schemas>>,
     pub(super) query: HashMap<&'a str, String>,
     pub(super) fields: Fields,
-    rights: Rights<'a>,
+    permissions: Permissions<'a>,
     body: &'a [u8],
 }
 
-/// `T-key` and `T-value` have the rights of topic T, other subjects those of a topic of their name.
+/// `T-key` and `T-value` have the permissions of topic T, other subjects those of a topic of their name.
 pub(super) fn resource(subject: &str) -> Resource<'_> {
     let topic = subject
         .strip_suffix("-key")
@@ -121,15 +121,15 @@ pub(super) fn plan(
     let with_values = pairs(query)?
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)));
-    let asked = Asked {
+    let asked = RegistryRequest {
         shared,
         shard,
         query: with_values.collect(),
         fields: Fields::of(&request.method, &path),
-        rights: Rights::of(&shared, origin, API),
+        permissions: Permissions::of(&shared, origin, API),
         body: &request.body,
     };
-    asked.rights.check_logged_in().map_err(failure)?;
+    asked.permissions.check_logged_in().map_err(failure)?;
     check_query(&asked.fields, query)?;
     if let ["subjects" | "config" | "mode", subject, ..] | ["compatibility", _, subject, ..] =
         path[..]
@@ -166,7 +166,7 @@ pub(super) fn plan(
     }
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     pub(super) fn look<T>(
         &self,
         look: impl FnOnce(&Schemas) -> Result<T, Failure>,
@@ -180,13 +180,13 @@ impl Asked<'_> {
     }
 
     pub(super) fn check(&self, operation: AclOperation, subject: &str) -> Result<(), Failure> {
-        self.rights
+        self.permissions
             .check(operation, resource(subject))
             .map_err(failure)
     }
 
     pub(super) fn may_read(&self, subject: &str) -> bool {
-        self.rights.may(Describe, resource(subject))
+        self.permissions.may(Describe, resource(subject))
     }
 
     /// Python sends `True`.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::fields::check_body;
 use super::json;
-use super::routes::{Asked, Plan};
+use super::routes::{Plan, RegistryRequest};
 
 /// A string without its quotes, and any other value as JSON.
 fn text_of(value: &Value) -> String {
@@ -37,7 +37,7 @@ fn mode(schemas: &Schemas, subject: &str) -> Setting {
     }
 }
 
-impl Asked<'_> {
+impl RegistryRequest<'_> {
     /// Reads, sets or removes the mode or the configuration of a subject.
     pub(super) fn setting(
         &self,

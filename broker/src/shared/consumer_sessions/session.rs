@@ -2,7 +2,7 @@
 //!
 //! A partition is *pending* until the client is known to have all of its records and offsets. From then on it costs nothing
 //! until it marks itself, the client names it, or the circumstances change. A session hands out no records: the pending
-//! partitions are read by an ordinary fetch, which checks rights, leadership and the lease.
+//! partitions are read by an ordinary fetch, which checks permissions, leadership and the lease.
 
 use std::collections::{BTreeMap, HashMap, HashSet, btree_map};
 use std::sync::{Arc, Weak};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{TierChange, TierCommit};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partitions::Partitions;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -19,12 +19,12 @@ use crate::cluster::metadata::Metadata;
 const GATHER_MAX: Duration = Duration::from_secs(10);
 const BATCH_MAX: usize = 1000;
 /// For the decision and its arrival in this broker's image.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) commit: TierCommit,
-    pub(crate) decided: oneshot::Sender<Result<(), Refusal>>,
+    pub(crate) decided: oneshot::Sender<Result<(), ApiError>>,
     due: Instant,
 }
 
@@ -60,7 +60,7 @@ impl Commits {
         }
     }
 
-    pub(super) async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), Refusal> {
+    pub(super) async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), ApiError> {
         let delay = match self
             .partitions
             .online_one((commit.topic_id, commit.partition))
@@ -70,7 +70,7 @@ impl Commits {
             }
             _ => Duration::ZERO,
         };
-        let unknown = || Refusal {
+        let unknown = || ApiError {
             code: ErrorCode::RequestTimedOut,
             message: "the controller's decision has not arrived in time".to_owned(),
         };
@@ -81,12 +81,12 @@ impl Commits {
             self.metadata.until(|image| shows(image, &commit)).await;
             Ok(())
         };
-        timeout(delay + PATIENCE, shown)
+        timeout(delay + TIME_LIMIT, shown)
             .await
             .unwrap_or_else(|_| Err(unknown()))
     }
 
-    fn push(&self, commit: TierCommit, delay: Duration) -> oneshot::Receiver<Result<(), Refusal>> {
+    fn push(&self, commit: TierCommit, delay: Duration) -> oneshot::Receiver<Result<(), ApiError>> {
         let (decided, decision) = oneshot::channel();
         self.waiting.lock().push(Waiting {
             commit,

@@ -9,8 +9,8 @@ use highwater_cluster::moment::Moment;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Timestamp, TopicId};
 use highwater_protocol::messages::TierCommit;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use highwater_tier::{Host, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
@@ -82,7 +82,7 @@ impl Host for BrokerHost {
         self.store.delete(name).await
     }
 
-    async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), Refusal> {
+    async fn commit(&self, commit: TierCommit, is_urgent: bool) -> Result<(), ApiError> {
         drop(SLOT.try_with(Cell::take));
         self.commits.commit(commit, is_urgent).await
     }

@@ -140,7 +140,7 @@ fn options(config: &TierConfig) -> Options {
             .or_else(Options::system_trust_file),
         credentials: Credentials::named(&config.credentials),
         allow_http: config.allow_http == Switch::On,
-        patience: config.timeout,
+        time_limit: config.timeout,
     }
 }
 
@@ -203,7 +203,7 @@ impl TierStore {
         self.record.lock().counts
     }
 
-    /// The refused files, and why the latest request or a removal has failed. Keepers report uploads, and the cache reads.
+    /// The refused files, and why the latest request or a removal has failed. Tier tasks report uploads, and the cache reads.
     pub(crate) fn problem(&self) -> Option<String> {
         let mut problems = self.review_files();
         let record = self.record.lock();
@@ -350,7 +350,7 @@ impl TierStore {
         let listed = self.request(0, Box::pin(work)).await;
         let (mut record, error) = (self.record.lock(), listed.as_ref().err());
         record.list_error = error.cloned();
-        // The purge of a deleted topic begins with this listing, and has no keeper to report it.
+        // The purge of a deleted topic begins with this listing, and has no tier task to report it.
         if prefix.trim_end_matches('/').parse::<TopicId>().is_ok() {
             record
                 .removals

@@ -13,7 +13,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
+use highwater_replica::api_error::ApiError;
 use highwater_tier::TierError;
 use highwater_tier::catalog::{self, Catalog, Listed, Writer};
 use highwater_tier::owner::Standing;
@@ -360,7 +360,7 @@ async fn queues(
                 |_| true,
                 &mut bytes_left,
                 describe,
-                |refusal| Some(refusal.code),
+                |error| Some(error.code),
             );
             let Ok(saved) = read.await else {
                 is_complete = false;
@@ -381,14 +381,14 @@ async fn handled_letters(
     node: NodeId,
     queue: &str,
     pages_max: usize,
-) -> Result<SavedLetters, Refusal> {
+) -> Result<SavedLetters, ApiError> {
     let request = m::DescribeQueueRequest {
         queue: queue.to_owned(),
         pages_of: Vec::new(),
         with_handled: true,
     };
     let mut pages = match ask_broker(coordinators, node, &request).await {
-        Err(refusal) if refusal.code == ErrorCode::GroupNotFound => Vec::new(),
+        Err(error) if error.code == ErrorCode::GroupNotFound => Vec::new(),
         described => described?.handled.unwrap_or_default(),
     };
     if pages.len() > pages_max {

@@ -46,7 +46,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             Ok(Standing::Ours(claim))
                 if own.replace(*claim).is_some_and(|before| before != *claim) =>
             {
-                shared.replicas.tier.reset_keepers();
+                shared.replicas.tier.reset_tier_tasks();
             }
             Ok(Standing::Foreign(claim)) if is_news => error!(
                 "this broker uploads, evicts and sweeps nothing, because {}",

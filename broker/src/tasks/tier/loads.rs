@@ -41,8 +41,8 @@ async fn run_one(shared: Arc<Shared>, load: Load) {
     if let Some(host) = tier.host()
         && let Err(error) = tier.reads.cache.load(&**host, &tier.manifests, load).await
         && error.is_damage()
-        && let Some(keeper) = tier.keeper(key)
+        && let Some(tier_task) = tier.tier_task(key)
     {
-        keeper.on_damage(&error);
+        tier_task.on_damage(&error);
     }
 }

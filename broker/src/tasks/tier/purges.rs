@@ -163,8 +163,8 @@ mod tests {
             owner::take_over(&*host, nobody, QuorumGeneration::ZERO)
                 .await
                 .unwrap();
-            let refusal = host.confirm_owner().await.unwrap_err().to_string();
-            assert!(refusal.contains("stop the copy"), "{refusal}");
+            let error = host.confirm_owner().await.unwrap_err().to_string();
+            assert!(error.contains("stop the copy"), "{error}");
             sleep(2 * INTERVAL).await;
             shared.replicas.tier.owner.take_over(&host).await.unwrap();
             sleep(2 * INTERVAL).await;

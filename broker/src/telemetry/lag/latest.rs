@@ -43,10 +43,10 @@ impl LatestLags {
         }
     }
 
-    /// Notes a read, and waits for the first measurement after a rest. The `patience` counts from the end of the rest, so a
+    /// Notes a read, and waits for the first measurement after a rest. The `time_limit` counts from the end of the rest, so a
     /// partition leader that does not respond cannot delay read after read.
-    pub(crate) async fn ask(&self, patience: Duration) {
-        let deadline = self.note_read() + patience;
+    pub(crate) async fn ask(&self, time_limit: Duration) {
+        let deadline = self.note_read() + time_limit;
         let mut lags = self.lags.subscribe();
         if Instant::now() < deadline {
             let _ = timeout_at(deadline, lags.wait_for(Option::is_some)).await;
@@ -100,14 +100,14 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const TIME_LIMIT: Duration = Duration::from_secs(2);
 
     #[tokio::test(start_paused = true)]
     async fn the_first_read_after_a_rest_waits_for_new_lags_and_never_gets_old_ones() {
         let latest = LatestLags::new();
         for _ in 0..2 {
             assert!(latest.rest_if_unread() && latest.get().is_none());
-            let mut read = Box::pin(latest.ask(PATIENCE));
+            let mut read = Box::pin(latest.ask(TIME_LIMIT));
             assert!(read.as_mut().now_or_never().is_none());
             assert!(latest.woken().now_or_never().is_some());
             assert!(!latest.rest_if_unread());
@@ -120,8 +120,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_measurement_that_hangs_delays_only_the_first_read() {
         let latest = LatestLags::new();
-        latest.ask(PATIENCE).await;
-        assert!(latest.ask(PATIENCE).now_or_never().is_some());
+        latest.ask(TIME_LIMIT).await;
+        assert!(latest.ask(TIME_LIMIT).now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]

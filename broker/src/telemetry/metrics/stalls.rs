@@ -25,18 +25,18 @@ type Labels = [(&'static str, &'static str); 2];
 
 thread_local! {
     /// The turn that a connection has on this thread.
-    static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
+    static TURN: Cell<Option<TimeSlice>> = const { Cell::new(None) };
 }
 
 /// A turn is divided among its requests: each has the time until the next one begins.
 #[derive(Debug, Clone, Copy)]
-struct Turn {
+struct TimeSlice {
     work: &'static str,
     since: Instant,
     longest: (Duration, &'static str),
 }
 
-impl Turn {
+impl TimeSlice {
     const fn begin(work: &'static str, now: Instant) -> Self {
         Self {
             work,
@@ -87,7 +87,7 @@ impl Stalls {
     /// Runs a turn of a connection. `latest` keeps the API of its latest request, whose work may go on in later turns.
     pub(crate) fn time_turn<T>(&self, latest: &mut &'static str, turn: impl FnOnce() -> T) -> T {
         let began = Instant::now();
-        TURN.set(Some(Turn::begin(latest, began)));
+        TURN.set(Some(TimeSlice::begin(latest, began)));
         let output = turn();
         if let Some(turn) = TURN.take() {
             let now = Instant::now();
@@ -143,7 +143,7 @@ mod tests {
     fn a_turn_is_named_after_its_longest_request_and_not_after_its_last() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
-        let turn = Turn::begin("Fetch", began).then("Metadata", at(1));
+        let turn = TimeSlice::begin("Fetch", began).then("Metadata", at(1));
         let turn = turn.then("Produce", at(301)).then("Produce", at(302));
         assert_eq!(turn.longest, (Duration::from_millis(300), "Metadata"));
     }

@@ -22,7 +22,7 @@ fn recorded_events_appear_in_the_rendered_metrics() {
     metrics.request_failed(Api::Fetch, ErrorCode::Busy);
     metrics.request_failed(Api::Fetch, ErrorCode::Unrecognized(9999));
     let (code, message) = (ErrorCode::DiskFull, String::new());
-    metrics.batch_refused("orders", None, &Refusal { code, message });
+    metrics.batch_refused("orders", None, &ApiError { code, message });
     metrics.produced(100);
     metrics.fetched(200);
     metrics.bytes_in(10);

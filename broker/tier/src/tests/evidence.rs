@@ -36,7 +36,7 @@ fn a_listed_object_is_not_given_up_because_reads_of_it_fail() {
         it.host.mislead(&piece, fault, ALWAYS);
         assert!(matches!(it.stored(), Err(TierError::Store(_))), "{fault:?}");
         let give_up = request(true, TierAction::GiveUp);
-        run(it.keeper.check(&*it.host, &it.manifests, &give_up)).unwrap_err();
+        run(it.tier_task.check(&*it.host, &it.manifests, &give_up)).unwrap_err();
         it.host.mislead(&piece, fault, 0);
         assert_eq!(it.pointer(), pointer);
         assert!(it.stored().unwrap() == all);
@@ -93,9 +93,9 @@ fn a_check_names_an_object_that_cannot_be_read() {
         it.host.mislead(&name, Fault::Refused, ALWAYS);
         for deep in [false, true] {
             let check = request(deep, TierAction::Check);
-            let refusal = run(it.keeper.check(&*it.host, &it.manifests, &check)).unwrap_err();
-            assert_eq!(refusal.code, ErrorCode::PreconditionFailed);
-            assert!(refusal.message.contains(&name), "{}", refusal.message);
+            let error = run(it.tier_task.check(&*it.host, &it.manifests, &check)).unwrap_err();
+            assert_eq!(error.code, ErrorCode::PreconditionFailed);
+            assert!(error.message.contains(&name), "{}", error.message);
         }
         it.host.mislead(&name, Fault::Refused, 0);
         assert_eq!(it.check(false, TierAction::Check), []);
@@ -167,5 +167,5 @@ fn reads(it: &Fixture, cache: &Cache, offset: u64) -> bool {
 
 fn problem(it: &Fixture, cache: &Cache) -> TierProblem {
     let waits = cache.waits(&it.manifests, it.host.moment());
-    waits.added_to(it.keeper.status()).problem
+    waits.added_to(it.tier_task.status()).problem
 }

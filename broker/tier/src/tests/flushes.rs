@@ -8,12 +8,12 @@ use highwater_replica::test_replica::{
 
 use super::*;
 
-/// Asks for a flush, lets the keeper work without time passing, and returns what still stands in the way.
+/// Asks for a flush, lets the tier task work without time passing, and returns what still stands in the way.
 fn obstacle(it: &Fixture, end: u64) -> Option<String> {
     let end = Some(Offset::new(end));
-    it.keeper.flush(end).unwrap();
+    it.tier_task.flush(end).unwrap();
     it.work(Conditions::default());
-    it.keeper.flush(end).unwrap().obstacle
+    it.tier_task.flush(end).unwrap().obstacle
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn a_flush_uploads_at_once_and_later_records_wait_as_usual() {
         it.configure(|config| config.cleanup_policy = policy);
         assert_eq!(obstacle(&it, 0), None);
         it.append(2);
-        assert_eq!(it.keeper.flush(None).unwrap().end, Some(Offset::new(2)));
+        assert_eq!(it.tier_task.flush(None).unwrap().end, Some(Offset::new(2)));
         assert_eq!(obstacle(&it, 2), None);
         it.assert_stores_log();
         it.append(1);
@@ -49,13 +49,13 @@ fn a_new_leader_does_not_call_records_flushed_whose_object_is_missing() {
     let mut it = Fixture::uploaded(40);
     it.lose(&it.piece(0));
     it.restart();
-    assert!(it.keeper.flush(None).unwrap().obstacle.is_some());
+    assert!(it.tier_task.flush(None).unwrap().obstacle.is_some());
     assert!(obstacle(&it, 40).is_some());
 }
 
 #[test]
 fn a_flush_fails_if_an_unclean_election_has_cut_its_records_off() {
     let it = Fixture::uploaded(2);
-    let refusal = it.keeper.flush(Some(Offset::new(3))).unwrap_err();
-    assert!(refusal.message.contains("has lost records"));
+    let error = it.tier_task.flush(Some(Offset::new(3))).unwrap_err();
+    assert!(error.message.contains("has lost records"));
 }

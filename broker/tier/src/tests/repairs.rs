@@ -86,7 +86,7 @@ fn repair_after_losing_the_newest_remote_manifest_keeps_the_records_in_other_obj
 fn corruption_found_by_a_read_is_reported_until_the_object_is_intact_again() {
     let it = Fixture::uploaded(30);
     it.host.damage(&it.piece(1), 90);
-    it.keeper.on_damage(&it.stored().unwrap_err());
+    it.tier_task.on_damage(&it.stored().unwrap_err());
     it.wait(HOUR);
     assert_eq!(it.problem(), TierProblem::Damaged);
     it.host.damage(&it.piece(1), 90);

@@ -40,10 +40,10 @@ fn an_upload_is_triggered_by_size_by_age_or_by_a_partition_reassignment() {
     it.append(3);
     let since = it.host.stamp();
     it.wait(4 * MINUTE);
-    let status = it.keeper.status();
+    let status = it.tier_task.status();
     assert_eq!((it.end(), status.pending_since), (11, Some(since)));
     it.wait(MINUTE);
-    assert_eq!((it.end(), it.keeper.status().pending_since), (14, None));
+    assert_eq!((it.end(), it.tier_task.status().pending_since), (14, None));
     for _ in 0..2 {
         it.append(1);
         it.work(Conditions {

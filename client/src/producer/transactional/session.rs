@@ -435,7 +435,7 @@ impl Producer {
         self.core.identity.set(Some(identity));
         if is_troubled {
             // What they have waited for concerns the last transaction.
-            self.core.upkeep.wake();
+            self.core.periodic_work.wake();
         }
     }
 

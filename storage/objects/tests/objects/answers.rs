@@ -16,7 +16,7 @@ async fn answering(script: &[Reply]) -> Store {
 
 async fn impatient(millis: u64, script: &[Reply]) -> Store {
     let mock = Mock::start(script, None).await;
-    mock.store(|options| options.patience = Duration::from_millis(millis))
+    mock.store(|options| options.time_limit = Duration::from_millis(millis))
 }
 
 /// An answer that lacks the end of its body.

@@ -23,7 +23,7 @@ fn options(dir: &Path, credentials: &str) -> Options {
     Secret::new(credentials.to_owned()).write(&path).unwrap();
     Options {
         credentials: Credentials::File(path),
-        patience: Duration::from_secs(5),
+        time_limit: Duration::from_secs(5),
         ..Options::default()
     }
 }

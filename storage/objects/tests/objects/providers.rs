@@ -258,7 +258,7 @@ fn open(mock: &Mock, url: &str, credentials: &str) -> Store {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), credentials);
     options.endpoint = Some(mock.endpoint.clone());
-    options.patience = Duration::from_secs(2);
+    options.time_limit = Duration::from_secs(2);
     Store::open(url, &options).unwrap()
 }
 

@@ -47,7 +47,7 @@ fn with(status: u16, headers: &str, body: &str) -> Reply {
 
 async fn answering(script: &[Reply]) -> Store {
     let mock = Mock::start(script, None).await;
-    mock.store(|options| options.patience = Duration::from_secs(2))
+    mock.store(|options| options.time_limit = Duration::from_secs(2))
 }
 
 async fn fails(request: Request, reply: Reply, reason: &'static str) {

@@ -7,9 +7,9 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::log::Log;
 
-/// When more logs than this wait for a sync, there is a rush. One request over thousands of partitions causes one, such as
+/// When more logs than this wait for a sync, there is a burst. One request over thousands of partitions causes one, such as
 /// the markers of a large transaction.
-const RUSH: usize = 16;
+const BURST: usize = 16;
 
 /// Why a log must be synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,11 +36,11 @@ impl FlushReason {
 pub(super) enum FlushTurn {
     /// The one that has waited longest.
     Oldest,
-    /// The same, but in a rush the one that has waited shortest. So a single record does not wait for the thousands of logs
+    /// The same, but in a burst the one that has waited shortest. So a single record does not wait for the thousands of logs
     /// of another request. Other threads take the oldest, so each log gets its turn.
     Newest,
-    /// The oldest one, only in a rush or while syncs overlap.
-    Rush,
+    /// The oldest one, only in a burst or while syncs overlap.
+    Burst,
 }
 
 #[derive(Debug, Default)]
@@ -52,14 +52,14 @@ struct FlushState {
 }
 
 impl FlushState {
-    fn is_rush(&self) -> bool {
-        self.requests.len() > RUSH
+    fn is_burst(&self) -> bool {
+        self.requests.len() > BURST
     }
 
     fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
         match turn {
-            FlushTurn::Rush if !self.is_rush() && !self.overlaps => None,
-            FlushTurn::Newest if self.is_rush() => self.requests.pop_back(),
+            FlushTurn::Burst if !self.is_burst() && !self.overlaps => None,
+            FlushTurn::Newest if self.is_burst() => self.requests.pop_back(),
             _ => self.requests.pop_front(),
         }
     }
@@ -70,7 +70,7 @@ impl FlushState {
 pub(crate) struct FlushQueue {
     state: Mutex<FlushState>,
     ready: Condvar,
-    rush: Condvar,
+    burst: Condvar,
 }
 
 impl FlushQueue {
@@ -80,11 +80,11 @@ impl FlushQueue {
         if !state.stopped {
             state.requests.push_back(log);
             state.overlaps = overlaps;
-            let is_rush = state.is_rush();
+            let is_burst = state.is_burst();
             drop(state);
             let has_woken = self.ready.notify_one();
-            if is_rush || (overlaps && !has_woken) {
-                self.rush.notify_one();
+            if is_burst || (overlaps && !has_woken) {
+                self.burst.notify_one();
             }
         }
     }
@@ -104,8 +104,8 @@ impl FlushQueue {
             if state.stopped {
                 return None;
             }
-            if turn == FlushTurn::Rush {
-                self.rush.wait(&mut state);
+            if turn == FlushTurn::Burst {
+                self.burst.wait(&mut state);
             } else {
                 self.ready.wait(&mut state);
             }
@@ -119,7 +119,7 @@ impl FlushQueue {
             state.requests.clear();
         }
         self.ready.notify_all();
-        self.rush.notify_all();
+        self.burst.notify_all();
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn the_newest_fsync_request_does_not_wait_behind_a_long_flush_queue() {
         let engine = testing::start(&SimDisk::new());
-        let metas = (0..).take(RUSH + 3).map(partition);
+        let metas = (0..).take(BURST + 3).map(partition);
         let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();
         let mut state = FlushState::default();
         state.requests.extend(logs.iter().cloned());
@@ -142,15 +142,15 @@ mod tests {
             let expected = expected.map(|n| Arc::as_ptr(&logs[n]));
             assert_eq!(taken.as_ref().map(Arc::as_ptr), expected, "{turn:?}");
         };
-        takes(FlushTurn::Newest, Some(RUSH + 2));
-        takes(FlushTurn::Rush, Some(0));
+        takes(FlushTurn::Newest, Some(BURST + 2));
+        takes(FlushTurn::Burst, Some(0));
         takes(FlushTurn::Oldest, Some(1));
-        // The rush is over.
-        takes(FlushTurn::Rush, None);
+        // The burst is over.
+        takes(FlushTurn::Burst, None);
         takes(FlushTurn::Newest, Some(2));
         takes(FlushTurn::Oldest, Some(3));
-        assert!(state.take(FlushTurn::Rush).is_none());
+        assert!(state.take(FlushTurn::Burst).is_none());
         state.overlaps = true;
-        assert!(state.take(FlushTurn::Rush).is_some());
+        assert!(state.take(FlushTurn::Burst).is_some());
     }
 }

@@ -24,7 +24,7 @@ const READ_BYTES: u64 = 4 << 20;
 /// A reader, and the thread that reads ahead for it.
 const READERS: u64 = 2;
 /// The blocks of the journal in flight while commits overlap.
-const LANES: usize = 3;
+const COMMIT_SLOTS: usize = 3;
 
 /// It serves requests in their order. Each waits for both allowances, and then takes the latency.
 #[derive(Debug, Clone, Copy)]
@@ -189,8 +189,8 @@ impl Model {
             Commits::Absent => {}
             Commits::Every(spacing) => {
                 let overlaps = self.pace.overlaps_commits(self.origin + self.now);
-                let lanes = if overlaps { LANES } else { 1 };
-                if self.now >= self.next_block_at && running < lanes {
+                let commit_slots = if overlaps { COMMIT_SLOTS } else { 1 };
+                if self.now >= self.next_block_at && running < commit_slots {
                     self.submit(Measure::JournalCommit, 4096);
                     self.next_block_at = self.now + spacing;
                     report.overlapping += usize::from(overlaps);
@@ -328,7 +328,7 @@ fn a_reader_gets_a_share_of_a_disk_that_urgent_work_saturates() {
     }
 }
 
-/// The part of the commits that may overlap, if the writers want more of them than one lane can make.
+/// The part of the commits that may overlap, if the writers want more of them than one commit slot can make.
 fn overlap_percent(volume: Volume) -> usize {
     let (mut model, commits) = (Model::new(volume), Commits::Every(volume.latency * 2 / 3));
     model.run(SECOND, commits, 0);
@@ -357,7 +357,7 @@ fn commits_stop_overlapping_when_the_disk_reaches_its_limit_of_operations() {
 // ---- the scheduler ----
 
 /// Fills the window of a new scheduler with a turn that does not count as stalled, however long the test takes.
-fn fill_window(scheduler: &Scheduler) -> Turn<'_> {
+fn fill_window(scheduler: &Scheduler) -> IoPermit<'_> {
     let turn = scheduler.transfer(Work::History, PIECE_BYTES);
     scheduler.state.lock().last_turn_at += Duration::from_hours(1);
     turn

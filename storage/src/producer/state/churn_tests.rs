@@ -10,7 +10,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, set_producer, stamp};
 
-use super::{Producers, Verdict};
+use super::{Producers, SequenceCheck};
 use crate::io::sim_disk::{Dice, SimDisk};
 use crate::producer::budget::{ProducerBudget, SILENT_MS_MIN};
 use crate::producer::snapshot as producer_snapshot;
@@ -190,7 +190,10 @@ fn a_jump_of_the_clock_does_not_make_producers_silent() {
     for now in [599 * MINUTE, 600 * MINUTE].repeat(20) {
         assert_eq!(offer(&mut table, 100..101, now), 0);
     }
-    assert!(matches!(table.check(&header(0)), Verdict::Duplicate { .. }));
+    assert!(matches!(
+        table.check(&header(0)),
+        SequenceCheck::Duplicate { .. }
+    ));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use highwater_protocol::record_batch::BatchHeader;
 
 use super::Producer;
 use super::steady_clock::SteadyClock;
-use super::verdict::{SequenceError, UnitVerdict, Verdict, one};
+use super::verdict::{SequenceCheck, SequenceError, UnitVerdict, one};
 use crate::producer::budget::{
     Pressure, ProducerBudget, ProducerShare, SILENT_MS_MIN, with_reserve,
 };
@@ -252,7 +252,7 @@ impl Producers {
 
     /// The verdict on a batch. A batch without a producer id is appended.
     #[must_use]
-    pub fn check(&self, header: &BatchHeader) -> Verdict {
+    pub fn check(&self, header: &BatchHeader) -> SequenceCheck {
         let known = header.producer.and_then(|stamp| self.get(stamp.id));
         Producer::check(known, header)
     }

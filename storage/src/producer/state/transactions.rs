@@ -27,7 +27,7 @@ use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 use thiserror::Error;
 
-use super::{Producer, Producers, Verdict};
+use super::{Producer, Producers, SequenceCheck};
 use crate::mutant::{Mutant, mutate};
 
 /// A leader accepts no more transactions at once: their producers cannot be forgotten. Followers record whatever the
@@ -120,29 +120,31 @@ impl Producer {
     }
 
     /// The verdict on a batch of a producer; `None` if the producer is unknown.
-    pub(super) fn check(known: Option<&Self>, header: &BatchHeader) -> Verdict {
+    pub(super) fn check(known: Option<&Self>, header: &BatchHeader) -> SequenceCheck {
         let Some(stamp) = &header.producer else {
-            return Verdict::Append;
+            return SequenceCheck::Append;
         };
-        let verdict = known.map_or(Verdict::Append, |known| known.check_sequence(stamp, header));
+        let verdict = known.map_or(SequenceCheck::Append, |known| {
+            known.check_sequence(stamp, header)
+        });
         let open = known.filter(|known| known.transaction.is_some());
         match verdict {
-            Verdict::InvalidEpoch { .. } if header.is_transactional && open.is_none() => {
-                Verdict::Begins
+            SequenceCheck::InvalidEpoch { .. } if header.is_transactional && open.is_none() => {
+                SequenceCheck::Begins
             }
             // A transaction of an earlier epoch is another one, whose marker is still to come.
-            Verdict::Append if header.is_transactional => {
+            SequenceCheck::Append if header.is_transactional => {
                 let is_same = mutate!(
                     open.is_some_and(|open| open.epoch == stamp.epoch),
                     EpochOfTransactionIgnored => open.is_some()
                 );
                 if is_same {
-                    Verdict::Append
+                    SequenceCheck::Append
                 } else {
-                    Verdict::Begins
+                    SequenceCheck::Begins
                 }
             }
-            Verdict::Append if open.is_some() => Verdict::InTransaction,
+            SequenceCheck::Append if open.is_some() => SequenceCheck::InTransaction,
             verdict => verdict,
         }
     }

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 /// The verdict on a batch from a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceCheck {
     /// Append the batch.
     Append,
     /// Append the batch if the partition is part of the producer's transaction, which begins here.
@@ -100,33 +100,38 @@ pub enum SequenceError {
 }
 
 /// Converts the verdict on a single batch.
-pub(super) fn one(header: &BatchHeader, verdict: Verdict) -> Result<UnitVerdict, SequenceError> {
+pub(super) fn one(
+    header: &BatchHeader,
+    verdict: SequenceCheck,
+) -> Result<UnitVerdict, SequenceError> {
     let stamp = header.producer.as_ref();
     let producer = stamp.map_or(ProducerId::ZERO, |stamp| stamp.id);
     match verdict {
-        Verdict::Append => Ok(UnitVerdict::Append),
-        Verdict::Begins => {
+        SequenceCheck::Append => Ok(UnitVerdict::Append),
+        SequenceCheck::Begins => {
             Ok(stamp.map_or(UnitVerdict::Append, |stamp| UnitVerdict::Begins(*stamp)))
         }
-        Verdict::InTransaction => Err(SequenceError::InTransaction { producer }),
-        Verdict::Duplicate {
+        SequenceCheck::InTransaction => Err(SequenceError::InTransaction { producer }),
+        SequenceCheck::Duplicate {
             first_offset,
             last_offset,
         } => Ok(UnitVerdict::Duplicate {
             first_offset: Some(first_offset),
             last_offset: Some(last_offset),
         }),
-        Verdict::DuplicateUnknownOffset => Ok(UnitVerdict::Duplicate {
+        SequenceCheck::DuplicateUnknownOffset => Ok(UnitVerdict::Duplicate {
             first_offset: None,
             last_offset: None,
         }),
-        Verdict::OutOfOrder { expected, found } => Err(SequenceError::OutOfOrder {
+        SequenceCheck::OutOfOrder { expected, found } => Err(SequenceError::OutOfOrder {
             producer,
             expected,
             found,
         }),
-        Verdict::NumbersTaken { first } => Err(SequenceError::NumbersTaken { producer, first }),
-        Verdict::InvalidEpoch { current } => Err(SequenceError::InvalidEpoch {
+        SequenceCheck::NumbersTaken { first } => {
+            Err(SequenceError::NumbersTaken { producer, first })
+        }
+        SequenceCheck::InvalidEpoch { current } => Err(SequenceError::InvalidEpoch {
             producer,
             current,
             found: stamp.map_or(ProducerEpoch::ZERO, |stamp| stamp.epoch),

@@ -2,8 +2,8 @@
 //!
 //! - R25: a fetch session omits nothing that a full fetch would contain. A request has every partition whose log end or
 //!   durable end has changed since the follower last reported it. A response has every partition with records that the
-//!   follower lacks, unless it is full. Nor does a session keep a partition that has left its lane.
-//!   Only the in-sync lane has a session, because a leader keeps one for each follower.
+//!   follower lacks, unless it is full. Nor does a session keep a partition that has left its kind of fetcher.
+//!   Only the in-sync kind of fetcher has a session, because a leader keeps one for each follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) struct Session {
 }
 
 impl Oracle {
-    /// A follower sends a fetch in its catch-up lane.
+    /// A follower sends a fetch in its catch-up kind of fetcher.
     pub(crate) fn on_catch_up_fetch(&mut self, node: usize, leader: usize, request: &FetchRequest) {
         if session_of(request).is_some() {
             let what = format!("broker {node} has a session with {leader} in its catch-up lane");
@@ -35,8 +35,8 @@ impl Oracle {
         }
     }
 
-    /// A follower sends a fetch in its in-sync lane. `followed`: the state of all partitions in that lane. `failed`: those that
-    /// may be missing from the session. `has_reported`: no report about durable ends is pending.
+    /// A follower sends a fetch in its in-sync kind of fetcher. `followed`: the state of all partitions in that kind of fetcher.
+    /// `failed`: those that may be missing from the session. `has_reported`: no report about durable ends is pending.
     pub(crate) fn on_fetch(
         &mut self,
         node: usize,
@@ -85,11 +85,17 @@ impl Oracle {
         }
     }
 
-    /// After [`Self::on_fetch`]. `lane` has all partitions of the in-sync lane, also those whose replicas are offline.
-    pub(crate) fn on_lane(&mut self, node: usize, leader: usize, lane: &BTreeSet<Key>) {
+    /// After [`Self::on_fetch`]. `fetcher_kind` has all partitions of the in-sync kind of fetcher, also those whose replicas are
+    /// offline.
+    pub(crate) fn on_fetcher_kind(
+        &mut self,
+        node: usize,
+        leader: usize,
+        fetcher_kind: &BTreeSet<Key>,
+    ) {
         let session = self.sessions.get(&(node, leader));
         let mut keys = session.iter().flat_map(|session| session.reported.keys());
-        if let Some(key) = keys.find(|key| !lane.contains(key)).copied() {
+        if let Some(key) = keys.find(|key| !fetcher_kind.contains(key)).copied() {
             let what = format!(
                 "broker {node} leaves {} in its session with {leader}, and does not follow it there",
                 Name(key)

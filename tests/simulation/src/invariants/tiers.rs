@@ -363,11 +363,11 @@ impl Cluster {
 
     /// By Y3, the store has every object that a pointer leads to.
     pub(crate) fn check_losses(&mut self, node: usize) {
-        let keepers = self.tiering(node).keepers.values();
+        let tier_tasks = self.tiering(node).tier_tasks.values();
         let online =
-            keepers.filter(|one| !one.partition().is_retired() && !one.partition().is_offline());
+            tier_tasks.filter(|one| !one.partition().is_retired() && !one.partition().is_offline());
         let reports: Vec<String> = online
-            .map(|keeper| keeper.status())
+            .map(|tier_task| tier_task.status())
             .filter(|status| {
                 matches!(
                     status.problem,
@@ -454,7 +454,7 @@ impl Cluster {
         }
     }
 
-    /// Something that keepers have yet to do.
+    /// Something that tier tasks have yet to do.
     pub(super) fn tier_backlog(&mut self) -> Option<String> {
         self.plan.tiering?;
         for key in client_partitions(&self.image()) {
@@ -473,9 +473,9 @@ impl Cluster {
             if lacks_records || has_deleted {
                 let status = self
                     .tiering(node)
-                    .keepers
+                    .tier_tasks
                     .get(&key)
-                    .map(|keeper| keeper.status());
+                    .map(|tier_task| tier_task.status());
                 return Some(format!("{} needs a round: {status:?}", Name(key)));
             }
         }

@@ -11,7 +11,7 @@ pub(crate) const DEFAULT_SESSION_MS: u64 = 6000;
 /// How brokers probe their links and disks.
 #[derive(Debug, Clone, Copy)]
 pub struct HealthPlan {
-    /// The clock of the probes runs this many times as fast as the broker's. The product's patience is never less than 2 s,
+    /// The clock of the probes runs this many times as fast as the broker's. The product's time limit is never less than 2 s,
     /// which would outlast nearly all faults of a plan with short sessions.
     pub speed: u64,
     /// Whether brokers get verdicts without any reason while the faults last.

@@ -11,7 +11,7 @@ const SEEDS: u64 = 3;
 pub(super) fn trial_notices(mutant: Mutant) -> bool {
     let (trial, rule) = match mutant {
         Mutant::TroubledFollowerStays => (Trial::CutFollower, "R34"),
-        Mutant::LeaderWithoutTeamStays => (Trial::HungLeader, "R34"),
+        Mutant::LeaderWithoutHealthySetStays => (Trial::HungLeader, "R34"),
         Mutant::ReplacedLeaderDroppedAtOnce => (Trial::HungLeader, "R28"),
         Mutant::UnfitControllerStays => (Trial::DeafController, "R34"),
         Mutant::BehindBrokerStays => (Trial::DeafLeader, "R34"),

@@ -66,7 +66,7 @@ impl BareStore {
             trust_file: config.trust_file.or_else(Options::system_trust_file),
             credentials: Credentials::named(&config.credentials),
             allow_http: config.allow_http == Switch::On,
-            patience: config.timeout,
+            time_limit: config.timeout,
         };
         let runtime = Runtime::new()?;
         let store = Arc::new(runtime.block_on(async { Store::open(&url, &options) })?);

@@ -5,7 +5,7 @@ use std::path::Path;
 use highwater_config::{ConfigFile, Flag, KafkaImage, LoadOptions, Loaded, Origin};
 
 use super::checked;
-use super::volumes::{self, Place};
+use super::volumes::{self, CandidateDir};
 use crate::exit::Failure;
 use crate::security::has_run_closed;
 
@@ -41,7 +41,7 @@ pub(super) fn choose(
     let mut own = options.clone();
     own.sets.push("security.mode=off".to_owned());
     let own = checked(file, &own)?.config;
-    let default = Place::at(&own.data_dir);
+    let default = CandidateDir::at(&own.data_dir);
 
     let mut files = std::iter::once(KafkaImage::MOUNTED_FILE).chain(BITNAMI_FILES);
     let mounted = files.find(|name| Path::new(name).exists());
@@ -74,14 +74,14 @@ pub(super) fn choose(
 fn place_data(
     file: &ConfigFile,
     options: &mut LoadOptions,
-    default: &Place,
+    default: &CandidateDir,
 ) -> Result<Vec<String>, Failure> {
     let Loaded {
         mut config,
         origins,
         ..
     } = checked(file, options)?;
-    let configured = Place::at(&config.data_dir);
+    let configured = CandidateDir::at(&config.data_dir);
     let origin = origins.of("data.dir");
     let mounted = volumes::distinct(default, volumes::mounted());
     // Release 0.3.0 ignored Bitnami's settings as it did the volumes, so its data may be in `default` despite them.

@@ -32,14 +32,14 @@ enum Content {
 
 /// A directory that could have the data.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct CandidateDir {
     pub(super) dir: PathBuf,
     /// The mount point of its volume, or else the directory itself.
     top: PathBuf,
     content: Content,
 }
 
-impl Place {
+impl CandidateDir {
     pub(super) fn at(dir: &Path) -> Self {
         Self::below(dir, dir)
     }
@@ -79,7 +79,7 @@ impl Place {
 }
 
 /// The volumes that are mounted for the data of an image of Kafka.
-pub(super) fn mounted() -> Vec<Place> {
+pub(super) fn mounted() -> Vec<CandidateDir> {
     mounted_in(&mount_table())
 }
 
@@ -93,7 +93,7 @@ fn mount_points(table: &str) -> impl Iterator<Item = &Path> {
     points.map(Path::new)
 }
 
-fn mounted_in(table: &str) -> Vec<Place> {
+fn mounted_in(table: &str) -> Vec<CandidateDir> {
     let points: Vec<&Path> = mount_points(table).collect();
     let volume = |(dir, highest): (&str, &str)| {
         let dir = Path::new(dir);
@@ -101,14 +101,14 @@ fn mounted_in(table: &str) -> Vec<Place> {
             .ancestors()
             .take_while(|level| level.starts_with(highest));
         let top = levels.find(|level| points.contains(level))?;
-        Some(Place::below(top, dir))
+        Some(CandidateDir::below(top, dir))
     };
     KNOWN.into_iter().filter_map(volume).collect()
 }
 
 /// The volumes without those that are only another path of `default`, or of an earlier one.
-pub(super) fn distinct(default: &Place, volumes: Vec<Place>) -> Vec<Place> {
-    let mut kept: Vec<Place> = Vec::new();
+pub(super) fn distinct(default: &CandidateDir, volumes: Vec<CandidateDir>) -> Vec<CandidateDir> {
+    let mut kept: Vec<CandidateDir> = Vec::new();
     for volume in volumes {
         if !volume.is_same(default) && !kept.iter().any(|other| other.is_same(&volume)) {
             kept.push(volume);
@@ -118,7 +118,10 @@ pub(super) fn distinct(default: &Place, volumes: Vec<Place>) -> Vec<Place> {
 }
 
 /// Chooses the directory if no setting names one. Existing data comes first, then a volume.
-pub(super) fn choose<'a>(default: &'a Place, volumes: &'a [Place]) -> Result<&'a Place, Failure> {
+pub(super) fn choose<'a>(
+    default: &'a CandidateDir,
+    volumes: &'a [CandidateDir],
+) -> Result<&'a CandidateDir, Failure> {
     let all = std::iter::once(default).chain(volumes);
     let mut with_data = all.filter(|place| place.content == Content::Ours);
     match (with_data.next(), with_data.next()) {
@@ -146,10 +149,10 @@ pub(super) fn choose<'a>(default: &'a Place, volumes: &'a [Place]) -> Result<&'a
 
 /// Takes a volume in place of a new directory that is on none, because that directory would go with its container.
 pub(super) fn lasting<'a>(
-    named: &'a Place,
-    volumes: &'a [Place],
+    named: &'a CandidateDir,
+    volumes: &'a [CandidateDir],
     table: &str,
-) -> Result<&'a Place, Failure> {
+) -> Result<&'a CandidateDir, Failure> {
     let has_it = |point: &Path| point.parent().is_some() && named.dir.starts_with(point);
     if named.content != Content::Nothing || mount_points(table).any(has_it) {
         return Ok(named);
@@ -171,8 +174,12 @@ fn is_kept(dir: &Path, table: &str) -> bool {
 }
 
 /// Refuses to add to data that would go with the container, while its owner counts on a volume.
-pub(super) fn check_kept(used: &Place, volumes: &[Place], table: &str) -> Result<(), Failure> {
-    let is_used = |place: &Place| place.is_same(used) || used.dir.starts_with(&place.top);
+pub(super) fn check_kept(
+    used: &CandidateDir,
+    volumes: &[CandidateDir],
+    table: &str,
+) -> Result<(), Failure> {
+    let is_used = |place: &CandidateDir| place.is_same(used) || used.dir.starts_with(&place.top);
     let is_safe =
         used.content != Content::Ours || volumes.iter().any(is_used) || is_kept(&used.dir, table);
     let Some(unused) = volumes.first().filter(|_| !is_safe) else {
@@ -186,8 +193,12 @@ pub(super) fn check_kept(used: &Place, volumes: &[Place], table: &str) -> Result
 }
 
 /// A secured broker uses no volume of Kafka's. It must not begin in `default` beside one: its owner counts on that volume.
-pub(super) fn check_secured(default: &Place, volumes: &[Place]) -> Result<(), Failure> {
-    let is_used = |place: &Place| place.is_same(default) || default.dir.starts_with(&place.top);
+pub(super) fn check_secured(
+    default: &CandidateDir,
+    volumes: &[CandidateDir],
+) -> Result<(), Failure> {
+    let is_used =
+        |place: &CandidateDir| place.is_same(default) || default.dir.starts_with(&place.top);
     if default.content == Content::Ours || volumes.iter().any(is_used) {
         return Ok(());
     }
@@ -204,8 +215,12 @@ pub(super) fn check_secured(default: &Place, volumes: &[Place]) -> Result<(), Fa
 }
 
 /// A warning for the data and for each volume that a broker in `used` leaves aside.
-pub(super) fn warnings(used: &Place, default: &Place, volumes: &[Place]) -> Vec<String> {
-    let warning = |place: &Place, is_volume: bool| {
+pub(super) fn warnings(
+    used: &CandidateDir,
+    default: &CandidateDir,
+    volumes: &[CandidateDir],
+) -> Vec<String> {
+    let warning = |place: &CandidateDir, is_volume: bool| {
         let (dir, top) = (place.dir.display(), place.top.display());
         let problem = match place.content {
             _ if place.is_same(used) => return None,
@@ -234,9 +249,9 @@ mod tests {
 
     const ALL: [Content; 4] = [Nothing, Ours, Kafkas, Hidden];
 
-    fn place(dir: &str, content: Content) -> Place {
+    fn place(dir: &str, content: Content) -> CandidateDir {
         let (dir, top) = (PathBuf::from(dir), PathBuf::from(dir));
-        Place { dir, top, content }
+        CandidateDir { dir, top, content }
     }
 
     #[test]
@@ -321,8 +336,9 @@ mod tests {
             let table = format!(
                 "1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 {source} {point} rw - ext4 /dev/sda rw\n"
             );
-            let starts =
-                |dir, volumes: &[Place]| check_kept(&place(dir, Ours), volumes, &table).is_ok();
+            let starts = |dir, volumes: &[CandidateDir]| {
+                check_kept(&place(dir, Ours), volumes, &table).is_ok()
+            };
             let volumes = [place("/no/volume", Nothing)];
             assert_eq!(
                 starts("/no/default", &volumes),
@@ -400,7 +416,11 @@ mod tests {
             let dir = top.path().join("data");
             std::fs::create_dir(&dir).unwrap();
             std::fs::write(top.path().join(file), "").unwrap();
-            assert_eq!(Place::below(top.path(), &dir).content, content, "{file}");
+            assert_eq!(
+                CandidateDir::below(top.path(), &dir).content,
+                content,
+                "{file}"
+            );
         }
     }
 
@@ -409,6 +429,6 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let link = top.path().join("link");
         std::os::unix::fs::symlink(top.path(), &link).unwrap();
-        assert!(distinct(&Place::at(top.path()), vec![Place::at(&link)]).is_empty());
+        assert!(distinct(&CandidateDir::at(top.path()), vec![CandidateDir::at(&link)]).is_empty());
     }
 }

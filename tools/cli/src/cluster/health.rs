@@ -181,12 +181,12 @@ async fn look(session: &Session, timeout: Duration) -> Result<Health, Failure> {
         load: LoadScope::Brokers,
         ..Scope::BASIC
     };
-    let survey = doctor::survey(session, scope, timeout).await;
-    let cluster = survey.cluster.as_ref().map_err(failure)?;
-    survey.topics.as_ref().map_err(failure)?;
-    let mut findings = findings(&survey);
+    let snapshot = doctor::snapshot(session, scope, timeout).await;
+    let cluster = snapshot.cluster.as_ref().map_err(failure)?;
+    snapshot.topics.as_ref().map_err(failure)?;
+    let mut findings = findings(&snapshot);
     findings.retain(|finding| finding.check.effect != State::Healthy);
-    let verdict = verdict(&survey, &findings);
+    let verdict = verdict(&snapshot, &findings);
     if verdict.state < State::Unknown
         && let Some(gap) = doctor::hidden_topics(session, timeout).await
     {
@@ -194,7 +194,7 @@ async fn look(session: &Session, timeout: Duration) -> Result<Health, Failure> {
     }
     Ok(Health {
         controller: cluster.controller_id,
-        counts: survey.counts(),
+        counts: snapshot.counts(),
         verdict,
         findings,
     })

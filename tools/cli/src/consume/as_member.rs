@@ -86,7 +86,9 @@ fn start(args: &ConsumeArgs) -> Result<Start, Failure> {
         Place::Exact(offset) => Start::Offset(offset),
         Place::BeforeEnd(records) => Start::FromEnd(records),
         Place::Time(time) => Start::Time(time),
-        Place::AfterStart(_) => return Err(Failure::usage("-o +N cannot be used with --group")),
+        Place::AfterStart(_) => {
+            return Err(Failure::usage("-o +N cannot be used with --group"));
+        }
     })
 }
 

@@ -19,7 +19,7 @@ use crate::demo::pause;
 use crate::demo::screen::{Phase, Screen};
 use crate::demo::text::FileSet;
 use crate::demo::tier::{Moved, tiered};
-use crate::demo::verdict::{Kill, Verdict, millis};
+use crate::demo::verdict::{DemoReport, Kill, millis};
 use crate::exit::{Exit, Failure};
 use crate::output::{bytes, note, note_lines};
 use crate::own_brokers::{Brokers, timeouts};
@@ -54,7 +54,7 @@ pub(super) async fn tell(
     args: &DemoArgs,
     files: Option<&FileSet>,
     cleanup: &Cleanup,
-) -> Result<Verdict> {
+) -> Result<DemoReport> {
     let began = Instant::now();
     let mut brokers = Brokers::start("demo", args.nodes, &args.set, cleanup)?;
     let seeds = brokers.seeds();
@@ -119,7 +119,7 @@ pub(super) async fn tell(
     if args.keep {
         keep(brokers)?;
     }
-    Ok(Verdict {
+    Ok(DemoReport {
         elapsed: start.elapsed(),
         nodes: args.nodes,
         kill,

@@ -35,16 +35,16 @@ pub(crate) struct Kill {
 
 /// The results of the demo.
 #[derive(Debug)]
-pub(crate) struct Verdict {
+pub(crate) struct DemoReport {
     pub(crate) elapsed: Duration,
     pub(crate) nodes: u16,
     pub(crate) kill: Kill,
     pub(crate) consumer: KilledConsumer,
     pub(crate) moved: Moved,
-    pub(crate) judged: highwater_verify::Verdict,
+    pub(crate) judged: highwater_verify::DemoReport,
 }
 
-impl Verdict {
+impl DemoReport {
     /// Whether every acknowledged record was read once, in order and unchanged, and no other
     /// guarantee was violated.
     pub(crate) fn passed(&self) -> bool {
@@ -131,7 +131,7 @@ impl Verdict {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for DemoReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f)?;
         if cfg!(debug_assertions) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_client::{AdminError, GroupPosition, ListedGroup};
-use highwater_diagnosis::{GroupScope, Lag, Scope, Surveyor};
+use highwater_diagnosis::{GroupScope, Lag, Scope, SnapshotTaker};
 use highwater_protocol::views::{GroupListing, GroupSummary};
 
 use super::{State, engine_name, state_name};
@@ -72,8 +72,8 @@ async fn measure(session: &Session, groups: Vec<ListedGroup>) -> Vec<Row> {
         deadline: part_of(session.timeout, DEADLINE_MAX),
         ..Scope::BASIC
     };
-    let survey = Surveyor::new(session.admin()).survey(&scope).await;
-    let found: BTreeMap<_, _> = survey.all_groups().map(|one| (&one.name, one)).collect();
+    let snapshot = SnapshotTaker::new(session.admin()).snapshot(&scope).await;
+    let found: BTreeMap<_, _> = snapshot.all_groups().map(|one| (&one.name, one)).collect();
     let mut unknown = 0;
     let rows = groups.into_iter().map(|group| {
         let found = found.get(&group.group_id);

@@ -12,7 +12,7 @@ use highwater_client::{
     AclFilter, Admin, AdminError, ConfigSource, ErrorCode, LoadQuery, NodeId, Timestamp,
     TopicDescription, moment,
 };
-use highwater_diagnosis::{Gap, Groups, Report, Scope, Surveyor};
+use highwater_diagnosis::{Gap, Groups, Report, Scope, SnapshotTaker};
 use highwater_protocol::messages::DescribeConfigsRequest;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ impl Contents {
         timeout: Duration,
     ) -> Result<Self, AdminError> {
         let cluster = admin.describe_cluster().await?;
-        let surveyor = Surveyor::new(admin.clone());
+        let snapshot_taker = SnapshotTaker::new(admin.clone());
         let scope = Scope {
             deadline: timeout,
             ..Scope::EVERYTHING
@@ -69,8 +69,8 @@ impl Contents {
             .recent(Duration::MAX)
             .metrics()
             .replicas();
-        let (survey, loads, dumps, compared, acls, quotas) = tokio::join!(
-            surveyor.survey(&scope),
+        let (snapshot, loads, dumps, compared, acls, quotas) = tokio::join!(
+            snapshot_taker.snapshot(&scope),
             admin.describe_loads(&cluster, &query, timeout),
             admin.dump_diagnostics(&cluster, timeout),
             admin.cluster_settings(&cluster, timeout),
@@ -80,26 +80,26 @@ impl Contents {
 
         let mut contents = Self::default();
         contents.json("cluster.json", &cluster);
-        contents.json("findings.json", &Report::of(&survey));
+        contents.json("findings.json", &Report::of(&snapshot));
         contents.json("settings.json", &settings::to_json(&compared));
         for (node, error) in &compared.failed {
             contents.note(&format!("settings.json, broker {node}"), error);
         }
-        contents.part("quorum.json", survey.quorum.as_ref());
-        contents.part("moves.json", survey.moves.as_ref());
-        contents.part("groups.json", survey.groups.as_ref().map(groups));
-        let open = survey.transactions.as_ref().map(|all| &all.open);
+        contents.part("quorum.json", snapshot.quorum.as_ref());
+        contents.part("moves.json", snapshot.moves.as_ref());
+        contents.part("groups.json", snapshot.groups.as_ref().map(groups));
+        let open = snapshot.transactions.as_ref().map(|all| &all.open);
         contents.part("transactions.json", open);
-        if let Ok(all) = &survey.groups {
+        if let Ok(all) = &snapshot.groups {
             contents.note_coordinators("groups.json", all.loading, &all.missing);
         }
-        if let Ok(all) = &survey.transactions {
+        if let Ok(all) = &snapshot.transactions {
             contents.note_coordinators("transactions.json", all.loading, &all.missing);
         }
         contents.part("acls.json", acls);
         contents.part("quotas.json", quotas);
-        contents.part("topics.json", survey.topics.as_deref().map(topics));
-        if let Ok(topics) = &survey.topics {
+        contents.part("topics.json", snapshot.topics.as_deref().map(topics));
+        if let Ok(topics) = &snapshot.topics {
             let own = within(timeout, topic_settings(admin, topics)).await;
             contents.part("topic-settings.json", own);
         }

@@ -8,7 +8,7 @@ use highwater_client::{
     BalanceStatus, BrokerDescription, ClusterId, ClusterRates, LoadPeriod, NodeId, Timestamp,
     sum_current, sum_history, sum_topics,
 };
-use highwater_diagnosis::{Finding, Gap, Group, Part, State, Survey, findings, verdict};
+use highwater_diagnosis::{ClusterSnapshot, Finding, Gap, Group, Part, State, findings, verdict};
 use highwater_protocol::internal_topics::is_internal;
 use serde::Serialize;
 
@@ -87,11 +87,11 @@ pub(super) struct GroupRow {
 }
 
 impl Frame {
-    pub(super) fn of(survey: &Survey) -> Self {
-        let findings = findings(survey);
-        let verdict = verdict(survey, &findings);
-        let loads = || survey.readings().map(|(_, reading)| &reading.load);
-        let described = survey.topics.iter().flatten();
+    pub(super) fn of(snapshot: &ClusterSnapshot) -> Self {
+        let findings = findings(snapshot);
+        let verdict = verdict(snapshot, &findings);
+        let loads = || snapshot.readings().map(|(_, reading)| &reading.load);
+        let described = snapshot.topics.iter().flatten();
         let sizes: HashMap<&str, u32> = described
             .map(|t| (&*t.name, t.partitions.len() as u32))
             .collect();
@@ -106,22 +106,22 @@ impl Frame {
             produced_bytes_per_second: sum.produced_bytes_per_second,
             produced_records_per_second: sum.produced_records_per_second,
         });
-        let cluster = survey.cluster.as_ref().ok();
+        let cluster = snapshot.cluster.as_ref().ok();
         let brokers = cluster.iter().flat_map(|cluster| &cluster.brokers);
-        let groups = survey.groups.iter().flat_map(|groups| &groups.groups);
+        let groups = snapshot.groups.iter().flat_map(|groups| &groups.groups);
         Self {
-            at: survey.at,
+            at: snapshot.at,
             cluster_id: cluster.map(|cluster| cluster.cluster_id),
             state: verdict.state,
             summary: verdict.sentence,
             rates: sum_current(loads()).into(),
             history: sum_history(loads()).into_iter().map(Into::into).collect(),
-            brokers: brokers.map(|one| BrokerRow::of(one, survey)).collect(),
+            brokers: brokers.map(|one| BrokerRow::of(one, snapshot)).collect(),
             topics: topics.collect(),
             groups: groups.map(GroupRow::of).collect(),
-            moves: survey.moves.clone().ok(),
+            moves: snapshot.moves.clone().ok(),
             findings,
-            missing: missing(survey),
+            missing: missing(snapshot),
         }
     }
 
@@ -155,20 +155,20 @@ impl Frame {
     }
 }
 
-fn missing(survey: &Survey) -> Vec<String> {
+fn missing(snapshot: &ClusterSnapshot) -> Vec<String> {
     fn gap<T>(part: &Part<T>) -> Option<&Gap> {
         part.as_ref()
             .err()
             .filter(|gap| !matches!(gap, Gap::NotAsked))
     }
     let parts = [
-        ("brokers", gap(&survey.cluster)),
-        ("groups", gap(&survey.groups)),
-        ("moves", gap(&survey.moves)),
+        ("brokers", gap(&snapshot.cluster)),
+        ("groups", gap(&snapshot.groups)),
+        ("moves", gap(&snapshot.moves)),
     ];
     let parts = parts.into_iter();
     let parts = parts.filter_map(|(part, gap)| Some(format!("{part}: {}", gap?)));
-    let loads = survey.loads.iter();
+    let loads = snapshot.loads.iter();
     let loads = loads.filter_map(|(node, load)| Some(format!("broker {node}: {}", gap(load)?)));
     parts.chain(loads).collect()
 }
@@ -186,10 +186,10 @@ impl From<ClusterRates> for Rates {
 }
 
 impl BrokerRow {
-    fn of(broker: &BrokerDescription, survey: &Survey) -> Self {
-        let reading = survey.loads.get(&broker.node_id);
+    fn of(broker: &BrokerDescription, snapshot: &ClusterSnapshot) -> Self {
+        let reading = snapshot.loads.get(&broker.node_id);
         let reading = reading.and_then(|reading| reading.as_ref().ok());
-        let controller = survey.cluster.as_ref().ok();
+        let controller = snapshot.cluster.as_ref().ok();
         let controller = controller.and_then(|cluster| cluster.controller_id);
         Self {
             node_id: broker.node_id,

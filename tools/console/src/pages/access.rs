@@ -30,8 +30,8 @@ async fn tab(
         ("/access/quotas", "Quotas"),
         ("/access/tokens", "Tokens"),
     ];
-    let survey = visit.survey(Scope::BASIC).await;
-    let loads = super::load::ask(visit, &survey, "brokers".to_owned(), LoadQuery::new()).await;
+    let snapshot = visit.snapshot(Scope::BASIC).await;
+    let loads = super::load::ask(visit, &snapshot, "brokers".to_owned(), LoadQuery::new()).await;
     let mut modes = loads.iter().map(|load| &load.security_mode);
     let open = modes.find(|mode| *mode != "on" && name != "Quotas");
     let body = html! {

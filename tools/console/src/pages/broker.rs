@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{BrokerDescription, BrokerLoad, ClusterDescription, LoadPeriod, NodeId};
-use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Faults, PartCondition, Reading};
 use maud::{Html, html};
 
 use super::{brokers, load, topic};
@@ -27,8 +27,8 @@ fn find<'a>(
 }
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey_loads().await;
-    let cluster = match &survey.cluster {
+    let snapshot = visit.snapshot_loads().await;
+    let cluster = match &snapshot.cluster {
         Ok(cluster) => cluster.clone(),
         Err(_) => visit.admin().describe_cluster().await?,
     };
@@ -40,18 +40,18 @@ pub(super) async fn page(visit: Visit) -> Answer {
         (look::button(&visit, &at("log-level"), "Log level"))
         (look::button(&visit, &at("remove"), "Remove"))
     };
-    let reading = survey.loads.get(&node);
+    let reading = snapshot.loads.get(&node);
     let known = reading.and_then(|reading| reading.as_ref().ok());
     let body = html! {
         (look::heading(Section::Brokers, &title, buttons))
         div.figures {
-            (look::figure("State", brokers::state(broker, &survey)))
+            (look::figure("State", brokers::state(broker, &snapshot)))
             (look::figure("Leads", look::number(broker.leaders.into())))
             (look::figure("Replicas", look::number(broker.replicas.into())))
             @if let Some(disk) = brokers::disk(broker) { (look::figure("Disk", disk)) }
             @if let Some(known) = known { (look::figure("Up for", look::span(Duration::from_millis(known.load.uptime_ms)))) }
         }
-        div { (troubles(node, &survey.faults())) }
+        div { (troubles(node, &snapshot.faults())) }
         div {
             @if let Some(Err(gap)) = reading { (look::missing("the load", gap)) }
             @if let Some(known) = known { (charts(known)) }
@@ -62,7 +62,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         }
         div { @if let Some(known) = known { (disk::work(&known.load)) } }
         div { @if let Some(known) = known { (racks::readers(&known.load)) } }
-        (partitions(&visit, &survey, node))
+        (partitions(&visit, &snapshot, node))
     };
     Ok(Page::new(Section::Brokers, title).render(&visit, body))
 }
@@ -161,14 +161,14 @@ fn requests(load: &BrokerLoad) -> Html {
 }
 
 /// Those with problems come first, and the internal ones last.
-fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Html {
-    let all = survey.topics.iter().flatten();
+fn partitions(visit: &Visit, snapshot: &ClusterSnapshot, node: NodeId) -> Html {
+    let all = snapshot.topics.iter().flatten();
     let all = all.flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|one| (topic.name.as_str(), one))
     });
     let own = all.filter(|(_, one)| one.replicas.contains(&node));
-    let rows = own.map(|(name, one)| (survey.condition(name, one), name, one));
+    let rows = own.map(|(name, one)| (snapshot.condition(name, one), name, one));
     let mut rows: Vec<_> = rows.collect();
     rows.sort_by_key(|(condition, name, _)| (*condition, super::topics::is_internal(name)));
     let (shown, pager) = Listing::new(visit).page(&rows);
@@ -177,7 +177,7 @@ fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Html {
             tr data-key={ (name) "/" (one.partition) } {
                 td.name { a href={ (address::topic(name)) "/partitions" } { (name) "/" (one.partition) } }
                 td { @if one.leader == Some(node) { "leader" } @else { span.muted { "follower" } } }
-                td { (topic::partitions::chips(survey, one, None)) }
+                td { (topic::partitions::chips(snapshot, one, None)) }
                 td { (topic::condition(*condition)) }
             }
         }

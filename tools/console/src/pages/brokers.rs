@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_client::{BrokerDescription, NodeId};
-use highwater_diagnosis::{Faults, PartCondition, Reading, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Faults, PartCondition, Reading};
 use maud::{Html, html};
 
 use super::load;
@@ -15,32 +15,32 @@ use crate::visit::{Answer, Visit};
 const DISK_PERCENT_HIGH: u8 = 85;
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey_loads().await;
+    let snapshot = visit.snapshot_loads().await;
     let buttons = html! {
         (look::button(&visit, "/changes/elect", "Elect preferred leaders"))
         (look::button(&visit, "/changes/balance", "Balance"))
     };
-    let body = html! { (look::heading(Section::Brokers, "Brokers", buttons)) (table(&survey)) };
+    let body = html! { (look::heading(Section::Brokers, "Brokers", buttons)) (table(&snapshot)) };
     Ok(Page::new(Section::Brokers, "Brokers").render(&visit, body))
 }
 
-pub(super) fn table(survey: &Survey) -> Html {
-    let cluster = match &survey.cluster {
+pub(super) fn table(snapshot: &ClusterSnapshot) -> Html {
+    let cluster = match &snapshot.cluster {
         Ok(cluster) => cluster,
         Err(gap) => return look::missing("the brokers", gap),
     };
-    let faults = survey.faults();
+    let faults = snapshot.faults();
     let has_racks = cluster.brokers.iter().any(|broker| broker.rack.is_some());
     let rows = html! {
         @for broker in &cluster.brokers {
-            @let reading = survey.loads.get(&broker.node_id);
+            @let reading = snapshot.loads.get(&broker.node_id);
             @let now = reading.and_then(|reading| reading.as_ref().ok()).map(|reading| &reading.load.current);
             tr data-key=(broker.node_id) {
                 td.name.nowrap {
                     a href=(address::broker(broker.node_id)) { "Broker " (broker.node_id) }
                     @if cluster.controller_id == Some(broker.node_id) { " " span.tag { "controller" } }
                 }
-                td { (state(broker, survey)) (troubles(broker.node_id, &faults)) }
+                td { (state(broker, snapshot)) (troubles(broker.node_id, &faults)) }
                 td.muted { (endpoint(&broker.host, broker.port)) }
                 @if has_racks { td { (broker.rack.as_deref().unwrap_or(look::NONE)) } }
                 td.n { (look::number(broker.leaders.into())) }
@@ -74,10 +74,10 @@ pub(super) fn disk(broker: &BrokerDescription) -> Option<Html> {
     Some(look::share(used, total, DISK_PERCENT_HIGH))
 }
 
-pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Html {
-    let load = survey.loads.get(&broker.node_id);
+pub(super) fn state(broker: &BrokerDescription, snapshot: &ClusterSnapshot) -> Html {
+    let load = snapshot.loads.get(&broker.node_id);
     let has_responded = load.map(Result::is_ok);
-    let runs = broker.fenced && survey.shows_life(broker.node_id);
+    let runs = broker.fenced && snapshot.shows_life(broker.node_id);
     let is_cut_off = load.is_some_and(|load| load.as_ref().is_ok_and(Reading::is_cut_off));
     match broker.silent_ms.map(Duration::from_millis) {
         _ if runs => look::state(Tone::Warning, "fenced"),

@@ -5,7 +5,7 @@ pub(super) mod actions;
 use std::time::Duration;
 
 use highwater_client::{BalanceStatus, MoveReason, PlannedMove, QuorumDescription};
-use highwater_diagnosis::{Scope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Scope};
 use maud::{Html, html};
 
 use super::brokers;
@@ -16,11 +16,11 @@ use crate::visit::{Answer, Visit};
 pub(super) async fn page(visit: Visit) -> Answer {
     let mut scope = Scope::BASIC;
     scope.controller = true;
-    let survey = visit.survey(scope).await;
+    let snapshot = visit.snapshot(scope).await;
     let balances = |one: &PlannedMove| one.reason == MoveReason::Balance;
     let is_balancing = |status: &BalanceStatus| status.moves.iter().any(balances);
     let buttons = html! {
-        @if survey.moves.as_ref().is_ok_and(is_balancing) { (look::button(&visit, "/changes/cancel", "Cancel balancing")) }
+        @if snapshot.moves.as_ref().is_ok_and(is_balancing) { (look::button(&visit, "/changes/cancel", "Cancel balancing")) }
         (look::button(&visit, "/changes/elect", "Elect preferred leaders"))
         (look::button(&visit, "/changes/balance", "Balance"))
         (look::button(&visit, "/changes/voters", "Change voters"))
@@ -29,12 +29,12 @@ pub(super) async fn page(visit: Visit) -> Answer {
         (look::heading(Section::Changes, "Changes", buttons))
         section {
             h2 { "Moves of replicas" }
-            @match &survey.moves { Ok(status) => (moves(&visit, status)), Err(gap) => (look::missing("the moves", gap)) }
+            @match &snapshot.moves { Ok(status) => (moves(&visit, status)), Err(gap) => (look::missing("the moves", gap)) }
         }
-        section { @if let Ok(status) = &survey.moves { (absent(&visit, &survey, status)) } }
+        section { @if let Ok(status) = &snapshot.moves { (absent(&visit, &snapshot, status)) } }
         section {
             h2 { "Metadata quorum" }
-            @match &survey.quorum { Ok(one) => (quorum(one)), Err(gap) => (look::missing("the quorum", gap)) }
+            @match &snapshot.quorum { Ok(one) => (quorum(one)), Err(gap) => (look::missing("the quorum", gap)) }
         }
     };
     Ok(Page::new(Section::Changes, "Changes").render(&visit, body))
@@ -87,10 +87,10 @@ fn moves(visit: &Visit, status: &BalanceStatus) -> Html {
     }
 }
 
-fn absent(visit: &Visit, survey: &Survey, status: &BalanceStatus) -> Html {
+fn absent(visit: &Visit, snapshot: &ClusterSnapshot, status: &BalanceStatus) -> Html {
     let rows = html! {
         @for node in &status.absent {
-            @let lack = survey.lack_of_successors(node.node_id);
+            @let lack = snapshot.lack_of_successors(node.node_id);
             tr data-key=(node.node_id) {
                 td.name { a href=(address::broker(node.node_id)) { "Broker " (node.node_id) } }
                 td.n { (look::number(node.replicas.into())) }

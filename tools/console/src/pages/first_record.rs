@@ -1,14 +1,14 @@
 //! What a cluster without topics shows: how to send the first record.
 
 use highwater_client::Listener;
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use maud::{Html, html};
 
 use crate::Allow;
 use crate::look;
 use crate::visit::Visit;
 
-pub(super) fn help(visit: &Visit, survey: &Survey) -> Html {
+pub(super) fn help(visit: &Visit, snapshot: &ClusterSnapshot) -> Html {
     let own = visit.cluster().map_or("", |cluster| &cluster.shown_address);
     let is_closed = visit.cluster().is_some_and(|one| one.client.tls.is_some());
     let shell = format!(
@@ -29,7 +29,7 @@ pub(super) fn help(visit: &Visit, survey: &Survey) -> Html {
          client.producer().build().send(ProducerRecord::new(\"greetings\", \"hello\")).await?;"
     );
     let mut ways = vec![("Command line", shell), ("Rust", rust)];
-    if let Some(kafka) = kafka_address(survey, own) {
+    if let Some(kafka) = kafka_address(snapshot, own) {
         let security: &[_] = match is_closed {
             true => &[
                 ("security.protocol", "SASL_SSL"),
@@ -71,8 +71,8 @@ pub(super) fn help(visit: &Visit, survey: &Survey) -> Html {
 }
 
 /// The address of a listener for Kafka's clients. A wildcard is reached under the same host as the console's cluster.
-fn kafka_address(survey: &Survey, own: &str) -> Option<String> {
-    let brokers = survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+fn kafka_address(snapshot: &ClusterSnapshot, own: &str) -> Option<String> {
+    let brokers = snapshot.cluster.iter().flat_map(|cluster| &cluster.brokers);
     let serving = brokers.filter(|broker| !broker.fenced);
     let mut listeners = serving.flat_map(|broker| &broker.listeners);
     let kafka =

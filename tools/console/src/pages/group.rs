@@ -21,9 +21,9 @@ const TOPICS_SHOWN: usize = 10;
 pub(super) async fn page(visit: Visit) -> Answer {
     let (name, admin) = (visit.part("group"), visit.admin());
     let scope = GroupScope::Named(vec![name.to_owned()]);
-    let (group, survey) = tokio::join!(admin.describe_group(name), visit.survey_groups(scope));
+    let (group, snapshot) = tokio::join!(admin.describe_group(name), visit.snapshot_groups(scope));
     let group = group?;
-    let listed = survey.all_groups().find(|one| one.name == name);
+    let listed = snapshot.all_groups().find(|one| one.name == name);
     let lag = listed.and_then(Group::lag);
     let pace = listed.and_then(|listed| listed.pace.as_ref());
     let mut partitions = BTreeMap::<_, (Option<&GroupMember>, Option<&GroupPosition>)>::new();
@@ -41,7 +41,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let uncommitted = known.filter(|one| lag.is_some() && one.is_none()).count();
     let partitions: Vec<_> = partitions.into_iter().collect();
     let (shown, pager) = Listing::new(&visit).page(&partitions);
-    let rows = html! { @for (at, (member, position)) in shown { (row(&visit, at, *member, *position, survey.at)) } };
+    let rows = html! { @for (at, (member, position)) in shown { (row(&visit, at, *member, *position, snapshot.at)) } };
     let at = |page: &str| format!("{}/{page}", address::group(name));
     let buttons = html! {
         (look::button(&visit, &at("reset"), "Reset offsets"))
@@ -68,7 +68,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         div {
             @if let Some(note) = &group.note { (look::notice(Tone::Warning, look::sentence(note))) }
             @if let Some(Err(gap)) = listed.map(|listed| &listed.positions) { (look::missing("the offsets", gap)) }
-            @if listed.is_none() { (groups::gaps(&survey)) }
+            @if listed.is_none() { (groups::gaps(&snapshot)) }
             @if let Some(listed) = listed.filter(|listed| !listed.left_topics.is_empty()) {
                 (look::notice(Tone::Quiet, format!("No member reads {}, so the group is not stuck there. That lag counts until the group forgets the topic.", look::joined(&listed.left_topics, ", "))))
             }

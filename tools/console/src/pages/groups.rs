@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{GroupState, Timestamp};
-use highwater_diagnosis::{Gap, Group, GroupScope, Lag, Pace, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Gap, Group, GroupScope, Lag, Pace};
 use maud::{Html, html};
 
 use crate::address;
@@ -19,14 +19,14 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let groups = match listing.sorted_by() {
         "records" | "time" => GroupScope::Lag,
         _ => {
-            let names = visit.survey_groups(GroupScope::Names).await;
+            let names = visit.snapshot_groups(GroupScope::Names).await;
             let rows = rows(&names, &listing);
             let (shown, _) = listing.page(&rows);
             GroupScope::Named(shown.iter().map(|group| group.name.clone()).collect())
         }
     };
-    let survey = visit.survey_groups(groups).await;
-    let rows = rows(&survey, &listing);
+    let snapshot = visit.snapshot_groups(groups).await;
+    let rows = rows(&snapshot, &listing);
     let (shown, pager) = listing.page(&rows);
     let heads = html! {
         (listing.column("Group", "name")) (look::column("State")) (listing.column("#Members", "members")) (look::column("Topics"))
@@ -36,13 +36,13 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let body = html! {
         (look::heading(Section::Groups, "Groups", html! {}))
         (listing.toolbar("Filter by name", html! {}))
-        div { (gaps(&survey)) }
+        div { (gaps(&snapshot)) }
         @if !shown.is_empty() {
-            div.groups { (look::table_with(heads, html! { @for group in shown { (row(group, survey.at)) } })) }
+            div.groups { (look::table_with(heads, html! { @for group in shown { (row(group, snapshot.at)) } })) }
             (pager)
         } @else if visit.fields.has("q") {
             p.empty { "No group matches." }
-        } @else if survey.groups.is_ok() {
+        } @else if snapshot.groups.is_ok() {
             section.empty {
                 h2 { "No consumer groups yet" }
                 p { "The members of a group share the partitions of a topic, and the cluster remembers how far they have read." }
@@ -53,8 +53,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
     Ok(Page::new(Section::Groups, "Groups").render(&visit, body))
 }
 
-fn rows<'a>(survey: &'a Survey, listing: &Listing<'_>) -> Vec<&'a Group> {
-    let all = survey.all_groups();
+fn rows<'a>(snapshot: &'a ClusterSnapshot, listing: &Listing<'_>) -> Vec<&'a Group> {
+    let all = snapshot.all_groups();
     let mut rows: Vec<_> = all.filter(|group| listing.matches(&group.name)).collect();
     rows.sort_by_cached_key(|group| {
         Reverse(match listing.sorted_by() {
@@ -85,10 +85,10 @@ fn row(group: &Group, now: Timestamp) -> Html {
     }
 }
 
-/// Which groups may be missing from a survey.
-pub(super) fn gaps(survey: &Survey) -> Html {
+/// Which groups may be missing from a snapshot.
+pub(super) fn gaps(snapshot: &ClusterSnapshot) -> Html {
     html! {
-        @match &survey.groups {
+        @match &snapshot.groups {
             Err(gap) => (look::missing("the groups", gap)),
             Ok(groups) => {
                 @for (node, gap) in &groups.missing { (look::missing(&format!("the groups of broker {node}"), gap)) }
@@ -99,9 +99,9 @@ pub(super) fn gaps(survey: &Survey) -> Html {
 }
 
 /// Says how many groups may be missing among the readers of a topic.
-pub(super) fn unexamined(survey: &Survey) -> Html {
+pub(super) fn unexamined(snapshot: &ClusterSnapshot) -> Html {
     let is_unasked = |group: &&Group| matches!(group.positions, Err(Gap::NotAsked));
-    let others = survey.all_groups().filter(is_unasked).count();
+    let others = snapshot.all_groups().filter(is_unasked).count();
     let what = format!("the topics of {}", look::count(others, "group"));
     html! { @if others > 0 { (look::missing(&what, "there are too many groups")) } }
 }

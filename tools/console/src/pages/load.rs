@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use highwater_client::{BrokerLoad, ClusterRates, LoadQuery, sum_current, sum_history};
-use highwater_diagnosis::Survey;
+use highwater_diagnosis::ClusterSnapshot;
 use maud::{Html, html};
 
 use crate::look;
@@ -13,11 +13,11 @@ use crate::visit::{PART_TIMEOUT, Visit, lifetime};
 /// The responses of the brokers that serve clients. `name` stands for the query in the cache.
 pub(super) async fn ask(
     visit: &Visit,
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     name: String,
     query: LoadQuery,
 ) -> Arc<Vec<BrokerLoad>> {
-    let Ok(cluster) = &survey.cluster else {
+    let Ok(cluster) = &snapshot.cluster else {
         return Arc::default();
     };
     let fetch = async {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use highwater_client::BrokerLoad;
 use highwater_diagnosis::{
-    Finding, Gap, Scope, Severity, State, Subject, Survey, TOPICS_HIDDEN, findings,
+    ClusterSnapshot, Finding, Gap, Scope, Severity, State, Subject, TOPICS_HIDDEN, findings,
     may_miss_topics, unchecked, verdict,
 };
 use maud::{Html, html};
@@ -23,12 +23,14 @@ const RIGHTS_LIFETIME: Duration = Duration::from_secs(30);
 pub(super) async fn page(visit: Visit) -> Answer {
     let mut scope = Scope::OVERVIEW;
     scope.safety = true;
-    let survey = visit.survey(scope).await;
-    if matches!(survey.cluster, Err(Gap::Refused(_))) {
-        return Ok(Page::new(Section::Overview, "Overview").render(&visit, without_rights(&survey)));
+    let snapshot = visit.snapshot(scope).await;
+    if matches!(snapshot.cluster, Err(Gap::Refused(_))) {
+        return Ok(
+            Page::new(Section::Overview, "Overview").render(&visit, without_rights(&snapshot))
+        );
     }
-    let findings = findings(&survey);
-    let mut verdict = verdict(&survey, &findings);
+    let findings = findings(&snapshot);
+    let mut verdict = verdict(&snapshot, &findings);
     if verdict.state < State::Unknown && has_hidden_topics(&visit).await {
         verdict.state = State::Unknown;
         verdict.sentence = format!("The state of the cluster is not known: {TOPICS_HIDDEN}.");
@@ -41,24 +43,24 @@ pub(super) async fn page(visit: Visit) -> Answer {
     };
     let is_note = |one: &&Finding| one.severity == Severity::Note;
     let (advice, faults): (Vec<_>, Vec<_>) = findings.iter().partition(is_note);
-    let loads: Vec<_> = survey.readings().map(|(_, one)| &one.load).collect();
-    let is_empty = topics::own(&survey).is_some_and(|count| count == 0);
+    let loads: Vec<_> = snapshot.readings().map(|(_, one)| &one.load).collect();
+    let is_empty = topics::own(&snapshot).is_some_and(|count| count == 0);
     let body = html! {
         section class={ "verdict " (tone.class()) } data-key="verdict" {
             div {
                 h1 { (tone.sign()) (word) }
                 p { (verdict.sentence) }
             }
-            (totals(&survey))
+            (totals(&snapshot))
         }
         @if !faults.is_empty() { (list(&visit, "faults", &faults)) }
-        @if is_empty { (first_record::help(&visit, &survey)) }
-        div.charts data-key="charts" { (load::charts(&loads)) (stored(&survey, &loads)) }
-        section data-key="brokers" { h2 { "Brokers" } (brokers::table(&survey)) }
+        @if is_empty { (first_record::help(&visit, &snapshot)) }
+        div.charts data-key="charts" { (load::charts(&loads)) (stored(&snapshot, &loads)) }
+        section data-key="brokers" { h2 { "Brokers" } (brokers::table(&snapshot)) }
         @if !advice.is_empty() { section data-key="advice" { h2 { "Advice" } (list(&visit, "notes", &advice)) } }
         details #more data-key="more" {
             summary { "Check and measure this cluster" }
-            @for (check, reason) in unchecked(&survey) { p.muted { "Not checked here: " (check.title) " (" (reason) ")." } }
+            @for (check, reason) in unchecked(&snapshot) { p.muted { "Not checked here: " (check.title) " (" (reason) ")." } }
             p { "All checks, also those from the side of a client:" }
             (look::command(&visit.command(&["doctor"])))
             p { "These two are load, and belong on another machine than a broker:" }
@@ -81,28 +83,28 @@ async fn has_hidden_topics(visit: &Visit) -> bool {
     visit.viewer.session.until.is_some() && *visit.cached("hidden topics", asking.boxed()).await
 }
 
-fn without_rights(survey: &Survey) -> Html {
+fn without_rights(snapshot: &ClusterSnapshot) -> Html {
     html! {
         section.empty {
             h1 { "Welcome" }
             p { "The state of the cluster needs the right Describe on Cluster, which you do not have." }
             p {
-                "You may see " a href="/topics" { (look::count(topics::own(survey).unwrap_or(0), "topic")) }
+                "You may see " a href="/topics" { (look::count(topics::own(snapshot).unwrap_or(0), "topic")) }
                 " and " a href="/groups" { "your groups" } "."
             }
         }
     }
 }
 
-fn totals(survey: &Survey) -> Html {
+fn totals(snapshot: &ClusterSnapshot) -> Html {
     let total = |name, address, value: Option<String>| {
         let link = html! { a href=(address) { (value.as_deref().unwrap_or(look::NONE)) } };
         look::figure(name, link)
     };
     let number = |count: usize| look::number(count as u64);
-    let brokers = survey.cluster.as_ref().ok().map(|cluster| {
+    let brokers = snapshot.cluster.as_ref().ok().map(|cluster| {
         let all = cluster.brokers.len();
-        let responds = |node| survey.loads.get(&node).is_some_and(Result::is_ok);
+        let responds = |node| snapshot.loads.get(&node).is_some_and(Result::is_ok);
         let brokers = cluster.brokers.iter();
         match brokers.filter(|b| !b.fenced && responds(b.node_id)).count() {
             serving if serving < all => format!("{serving} of {all}"),
@@ -110,10 +112,10 @@ fn totals(survey: &Survey) -> Html {
         }
     });
     // Findings and brokers count the internal partitions, too.
-    let partitions = survey.topics.as_ref().ok().map(|all| {
+    let partitions = snapshot.topics.as_ref().ok().map(|all| {
         let own = all.iter().filter(|topic| !topics::is_internal(&topic.name));
         let own: usize = own.map(|topic| topic.partitions.len()).sum();
-        match survey.counts().partitions - own {
+        match snapshot.counts().partitions - own {
             0 => number(own),
             internal => format!("{} + {} internal", number(own), number(internal)),
         }
@@ -121,15 +123,15 @@ fn totals(survey: &Survey) -> Html {
     html! {
         div.figures {
             (total("Brokers", "/brokers", brokers))
-            (total("Topics", "/topics", topics::own(survey).map(number)))
+            (total("Topics", "/topics", topics::own(snapshot).map(number)))
             (total("Partitions", "/topics?sort=partitions", partitions))
-            (total("Groups", "/groups", survey.groups.as_ref().ok().map(|all| number(all.groups.len()))))
+            (total("Groups", "/groups", snapshot.groups.as_ref().ok().map(|all| number(all.groups.len()))))
         }
     }
 }
 
 /// The size of all logs, and when the first disk will be full.
-fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Html {
+fn stored(snapshot: &ClusterSnapshot, loads: &[&BrokerLoad]) -> Html {
     // A step counts only if all brokers have it; otherwise a restart would look like a loss of data.
     let mut steps = BTreeMap::<i64, (usize, u64)>::new();
     for step in loads.iter().flat_map(|load| &load.history) {
@@ -142,7 +144,9 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Html {
     let now = loads.iter().map(|load| load.current.end.millis()).max();
     let total: f64 = loads.iter().map(|load| load.current.log_bytes as f64).sum();
     points.extend(now.map(|now| (now, total)));
-    let full_in = survey.readings().filter_map(|(_, one)| one.disk_full_in());
+    let full_in = snapshot
+        .readings()
+        .filter_map(|(_, one)| one.disk_full_in());
     let free = loads.iter().map(|load| load.current.disk_free_bytes).min();
     let detail = match (full_in.min(), free) {
         (Some(time), _) => format!("a disk is full in {}", look::span(time)),
@@ -151,7 +155,7 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Html {
         }
         (None, free) => format!("{} free", look::bytes(free.unwrap_or(0))),
     };
-    let detail = match (loads.len(), survey.loads.len()) {
+    let detail = match (loads.len(), snapshot.loads.len()) {
         (some, all) if some < all => format!("on {some} of {}", look::count(all, "broker")),
         _ => detail,
     };

@@ -9,7 +9,7 @@ mod selection;
 
 use std::time::Duration;
 
-use highwater_diagnosis::{GroupScope, Scope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, GroupScope, Scope};
 use highwater_protocol::views::{QueueCounts, QueueView};
 use maud::{Html, html};
 
@@ -58,36 +58,36 @@ pub(super) fn dead_letters(queue: &QueueView) -> Option<&str> {
     queue.setting("dead.letters").filter(|name| *name != "none")
 }
 
-/// The queues whose topics a survey knows.
-pub(super) fn all(survey: &Survey) -> impl Iterator<Item = &QueueView> {
-    survey
+/// The queues whose topics a snapshot knows.
+pub(super) fn all(snapshot: &ClusterSnapshot) -> impl Iterator<Item = &QueueView> {
+    snapshot
         .queues
         .iter()
         .flat_map(|queues| queues.views.values())
 }
 
-/// Says how many queues a survey knows only by name.
-pub(super) fn unexamined(survey: &Survey) -> Html {
-    let named = survey
+/// Says how many queues a snapshot knows only by name.
+pub(super) fn unexamined(snapshot: &ClusterSnapshot) -> Html {
+    let named = snapshot
         .queues
         .as_ref()
         .map_or(0, |queues| queues.names.len());
-    let others = named.saturating_sub(all(survey).count());
+    let others = named.saturating_sub(all(snapshot).count());
     let what = format!("the topics of {}", look::count(others, "queue"));
     html! { @if others > 0 { (look::missing(&what, "there are too many queues, or a coordinator does not respond")) } }
 }
 
 /// Which queues may be missing from [`all`].
-pub(super) fn gaps(survey: &Survey) -> Html {
-    let queues = survey.queues.as_ref();
+pub(super) fn gaps(snapshot: &ClusterSnapshot) -> Html {
+    let queues = snapshot.queues.as_ref();
     let gap = queues.map_or_else(Some, |queues| queues.unlisted.as_ref());
-    html! { @if let Some(gap) = gap { (look::missing("some queues", gap)) } (unexamined(survey)) }
+    html! { @if let Some(gap) = gap { (look::missing("some queues", gap)) } (unexamined(snapshot)) }
 }
 
 pub(super) async fn list(visit: Visit) -> Answer {
     let (listing, mut scope) = (Listing::new(&visit), Scope::BASIC);
     scope.queues = GroupScope::Names;
-    let listed = visit.survey(scope.clone()).await;
+    let listed = visit.snapshot(scope.clone()).await;
     let mut names: Vec<_> = listed
         .queues
         .iter()
@@ -97,12 +97,12 @@ pub(super) async fn list(visit: Visit) -> Answer {
     names.retain(|name| listing.matches(name));
     let (shown, pager) = listing.page(&names);
     scope.queues = GroupScope::Named(shown.to_vec());
-    let survey = visit.survey(scope).await;
+    let snapshot = visit.snapshot(scope).await;
     let rows = html! {
         @for name in shown {
             tr data-key={ "=" (name) } {
                 td.name { a href=(address::queue(name)) { (name) } }
-                @if let Some(queue) = survey.queues.as_ref().ok().and_then(|all| all.views.get(name)) {
+                @if let Some(queue) = snapshot.queues.as_ref().ok().and_then(|all| all.views.get(name)) {
                     td { (state(queue)) }
                     td.n { (queue.members.len()) }
                     @for value in values(&queue.counts) { td.n { (value) } }

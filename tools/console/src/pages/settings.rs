@@ -26,9 +26,9 @@ pub(super) async fn of_all_brokers(
 }
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey(Scope::BASIC).await;
+    let snapshot = visit.snapshot(Scope::BASIC).await;
     let listing = Listing::new(&visit);
-    let content = match &survey.cluster {
+    let content = match &snapshot.cluster {
         Err(gap) => look::missing("the settings", gap),
         Ok(cluster) => {
             let all = of_all_brokers(&visit, cluster).await;

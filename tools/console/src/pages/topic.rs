@@ -8,7 +8,7 @@ pub(super) mod settings;
 mod tier;
 
 use highwater_client::{GroupPosition, TopicDescription};
-use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Condition, Group, GroupScope, Lag};
 use maud::{Html, html};
 
 use super::{groups, topics};
@@ -56,10 +56,10 @@ pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Html {
     html! { (look::heading(Section::Topics, name, buttons)) (look::tabs(shown, tabs[current as usize].1)) }
 }
 
-/// The topic of the path. If the survey lacks it, the brokers say whether it is new, missing or forbidden.
-async fn find(visit: &Visit, survey: &Survey) -> Result<TopicDescription, Problem> {
+/// The topic of the path. If the snapshot lacks it, the brokers say whether it is new, missing or forbidden.
+async fn find(visit: &Visit, snapshot: &ClusterSnapshot) -> Result<TopicDescription, Problem> {
     let name = visit.part("topic");
-    let mut topics = survey.topics.iter().flatten();
+    let mut topics = snapshot.topics.iter().flatten();
     match topics.find(|topic| topic.name == name) {
         Some(topic) => Ok(topic.clone()),
         None => Ok(visit.admin().describe_topic(name).await?),
@@ -77,8 +77,8 @@ pub(super) fn condition(condition: Condition) -> Html {
 }
 
 /// The groups with committed offsets in a topic, each with its lag there.
-fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, Lag)> {
-    let all = survey.all_groups();
+fn readers<'a>(snapshot: &'a ClusterSnapshot, topic: &TopicDescription) -> Vec<(&'a Group, Lag)> {
+    let all = snapshot.all_groups();
     let readers = all.filter_map(|group| {
         let positions = group.positions.iter().flatten();
         let own = positions.filter(|at| at.partition.topic == topic.name);
@@ -89,9 +89,11 @@ fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, 
 }
 
 pub(super) async fn groups(visit: Visit) -> Answer {
-    let survey = visit.survey_readers(GroupScope::Lag, GroupScope::Lag).await;
-    let topic = find(&visit, &survey).await?;
-    let readers = readers(&survey, &topic);
+    let snapshot = visit
+        .snapshot_readers(GroupScope::Lag, GroupScope::Lag)
+        .await;
+    let topic = find(&visit, &snapshot).await?;
+    let readers = readers(&snapshot, &topic);
     let rows = html! {
         @for (group, lag) in &readers {
             tr data-key=(group.name) {
@@ -99,14 +101,14 @@ pub(super) async fn groups(visit: Visit) -> Answer {
                 td { (groups::state(group.state)) }
                 td.n { (group.members) }
                 (groups::lag_cells(Some(lag)))
-                (look::cell(lag.last_commit.map(|at| groups::ago(at, survey.at))))
+                (look::cell(lag.last_commit.map(|at| groups::ago(at, snapshot.at))))
             }
         }
     };
-    let of_queues = queues::table(&survey, &topic.name);
+    let of_queues = queues::table(&snapshot, &topic.name);
     let body = html! {
         (head(&visit, &topic.name, Tab::Groups))
-        div { (groups::gaps(&survey)) (groups::unexamined(&survey)) (super::queues::gaps(&survey)) }
+        div { (groups::gaps(&snapshot)) (groups::unexamined(&snapshot)) (super::queues::gaps(&snapshot)) }
         @if readers.is_empty() && of_queues.is_none() {
             section.empty {
                 p { "No group has committed an offset in this topic. This command reads it as a member of one:" }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use highwater_client::{LoadQuery, TopicDescription, sum_topics};
-use highwater_diagnosis::{Condition, GroupScope, Scope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Condition, GroupScope, Scope};
 pub(super) use highwater_protocol::internal_topics::is_internal;
 use maud::{Html, html};
 
@@ -21,23 +21,23 @@ const READERS_LIFETIME: Duration = Duration::from_secs(10);
 const READERS_SHOWN: usize = 3;
 
 /// The number of topics without the internal ones.
-pub(super) fn own(survey: &Survey) -> Option<usize> {
-    let topics = survey.topics.as_ref().ok()?.iter();
+pub(super) fn own(snapshot: &ClusterSnapshot) -> Option<usize> {
+    let topics = snapshot.topics.as_ref().ok()?.iter();
     Some(topics.filter(|topic| !is_internal(&topic.name)).count())
 }
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey(Scope::BASIC).await;
+    let snapshot = visit.snapshot(Scope::BASIC).await;
     let listing = Listing::new(&visit);
     let filters = html! {
         (checkbox(&visit, "internal", "Internal topics"))
         (checkbox(&visit, "troubled", "Only with problems"))
     };
-    let is_empty = own(&survey) == Some(0) && !visit.fields.has("internal");
-    let content = match &survey.topics {
+    let is_empty = own(&snapshot) == Some(0) && !visit.fields.has("internal");
+    let content = match &snapshot.topics {
         Err(gap) => look::missing("the topics", gap),
-        Ok(_) if is_empty && survey.cluster.is_ok() => first_record::help(&visit, &survey),
-        Ok(topics) => list(&visit, &listing, &survey, topics).await,
+        Ok(_) if is_empty && snapshot.cluster.is_ok() => first_record::help(&visit, &snapshot),
+        Ok(topics) => list(&visit, &listing, &snapshot, topics).await,
     };
     let body = html! {
         (look::heading(Section::Topics, "Topics", look::button(&visit, "/create-topic", "Create a topic")))
@@ -48,9 +48,9 @@ pub(super) async fn page(visit: Visit) -> Answer {
 }
 
 /// The worst condition of a topic's partitions, and how many are in it.
-fn worst(survey: &Survey, topic: &TopicDescription) -> (Condition, usize) {
+fn worst(snapshot: &ClusterSnapshot, topic: &TopicDescription) -> (Condition, usize) {
     let partitions = topic.partitions.iter();
-    let conditions = partitions.map(|one| survey.condition(&topic.name, one));
+    let conditions = partitions.map(|one| snapshot.condition(&topic.name, one));
     let worst = conditions.clone().min().unwrap_or(Condition::Healthy);
     let count = conditions.filter(|condition| *condition == worst).count();
     (worst, count)
@@ -59,14 +59,14 @@ fn worst(survey: &Survey, topic: &TopicDescription) -> (Condition, usize) {
 async fn list(
     visit: &Visit,
     listing: &Listing<'_>,
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     topics: &[TopicDescription],
 ) -> Html {
     let (internal, troubled) = (visit.fields.has("internal"), visit.fields.has("troubled"));
     let is_wanted = |topic: &&TopicDescription| {
         listing.matches(&topic.name)
             && (internal || !is_internal(&topic.name))
-            && (!troubled || worst(survey, topic).0 != Condition::Healthy)
+            && (!troubled || worst(snapshot, topic).0 != Condition::Healthy)
     };
     let mut rows: Vec<_> = topics.iter().filter(is_wanted).collect();
     if rows.is_empty() {
@@ -78,7 +78,7 @@ async fn list(
         key => {
             match key {
                 "partitions" => rows.sort_by_key(|topic| Reverse(topic.partitions.len())),
-                "state" => rows.sort_by_cached_key(|topic| worst(survey, topic).0),
+                "state" => rows.sort_by_cached_key(|topic| worst(snapshot, topic).0),
                 _ => {}
             }
             let (shown, _) = listing.page(&rows);
@@ -87,7 +87,7 @@ async fn list(
             query = query.only(shown);
         }
     }
-    let (loads, readers) = tokio::join!(load::ask(visit, survey, name, query), readers(visit));
+    let (loads, readers) = tokio::join!(load::ask(visit, snapshot, name, query), readers(visit));
     let totals = sum_topics(loads.iter());
     let total = |topic: &TopicDescription| {
         let total = totals.get(topic.name.as_str());
@@ -109,7 +109,7 @@ async fn list(
     };
     let rows = html! {
         @for topic in shown {
-            @let (total, (condition, count)) = (total(topic), worst(survey, topic));
+            @let (total, (condition, count)) = (total(topic), worst(snapshot, topic));
             // Partitions whose leader did not respond are missing in the sums.
             @let at_least = if total.is_some_and(|total| (total.leaders as usize) < topic.partitions.len()) { "≥ " } else { "" };
             @let links = readers.links.get(&topic.name).map_or(&[][..], Vec::as_slice);
@@ -150,21 +150,23 @@ struct Readers {
 
 async fn readers(visit: &Visit) -> std::sync::Arc<Readers> {
     let fetch = async {
-        let survey = visit.survey_readers(GroupScope::Lag, GroupScope::Lag).await;
+        let snapshot = visit
+            .snapshot_readers(GroupScope::Lag, GroupScope::Lag)
+            .await;
         let mut links = BTreeMap::<String, Vec<Html>>::new();
-        for queue in queues::all(&survey) {
+        for queue in queues::all(&snapshot) {
             for topic in &queue.topics {
                 let link = html! { a href=(address::queue(&queue.name)) { (queue.name) " " small { "queue" } } };
                 links.entry(topic.to_string()).or_default().push(link);
             }
         }
-        for group in survey.all_groups() {
+        for group in snapshot.all_groups() {
             for topic in group.topics() {
                 let link = html! { a href=(address::group(&group.name)) { (group.name) } };
                 links.entry(topic.to_owned()).or_default().push(link);
             }
         }
-        let gap = html! { (groups::unexamined(&survey)) (queues::unexamined(&survey)) };
+        let gap = html! { (groups::unexamined(&snapshot)) (queues::unexamined(&snapshot)) };
         (Readers { links, gap }, READERS_LIFETIME)
     };
     visit.cached("readers", fetch.boxed()).await

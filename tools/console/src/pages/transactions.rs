@@ -26,11 +26,11 @@ const HANGING_SHOWN: usize = 100;
 pub(super) async fn page(visit: Visit) -> Answer {
     let mut scope = Scope::BASIC;
     scope.transactions = true;
-    let (survey, held) = tokio::join!(visit.survey(scope), held(&visit));
+    let (snapshot, held) = tokio::join!(visit.snapshot(scope), held(&visit));
     let in_partitions = held.iter().flat_map(|held| &held.transactions);
     let hanging = in_partitions.clone().filter(|one| one.is_hanging());
     let hanging: Vec<_> = hanging.collect();
-    let listed = survey.transactions.as_ref();
+    let listed = snapshot.transactions.as_ref();
     let open = listed.map_or(&[][..], |all| &all.open);
     let (shown, pager) = Listing::new(&visit).page(open);
     let rows = html! {
@@ -39,7 +39,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             tr data-key={ "=" (one.transactional_id) } {
                 td.name { (one.transactional_id) }
                 td { (state(one.state)) }
-                (look::cell(one.begun.map(|at| look::span(since(at, survey.at)))))
+                (look::cell(one.begun.map(|at| look::span(since(at, snapshot.at)))))
                 td.n { (one.producer_id) }
                 td.list {
                     @for held in holds.iter().take(PARTITIONS_SHOWN) { (place(held)) " " }
@@ -55,7 +55,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             tr {
                 td { (place(one)) }
                 td.n { (producer) }
-                td.n { (ago(one.last_written, survey.at)) }
+                td.n { (ago(one.last_written, snapshot.at)) }
                 td.acts { (look::link(&visit, &address::with("/transactions/abort", &[("partition", &partition), ("producer", &producer)]), "Abort")) }
             }
         }
@@ -63,7 +63,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let body = html! {
         (look::heading(Section::Transactions, "Transactions", html! {}))
         div {
-            @match &survey.transactions {
+            @match &snapshot.transactions {
                 Err(gap) => (look::missing("the transactions", gap)),
                 Ok(all) => @for (node, gap) in &all.missing { (look::missing(&format!("the transactions of broker {node}"), gap)) },
             }
@@ -85,7 +85,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         @if !shown.is_empty() {
             (look::table(&["Transactional id", "State", "#Open for", "#Producer", "Holds up readers of", ""], rows))
             (pager)
-        } @else if survey.transactions.is_ok() && held.iter().any(|held| held.unavailable.is_empty()) {
+        } @else if snapshot.transactions.is_ok() && held.iter().any(|held| held.unavailable.is_empty()) {
             section.empty {
                 h2 { "No transaction is open" }
                 p { "Readers of committed records wait for every open transaction in their partition. Open ones appear here, the oldest first." }

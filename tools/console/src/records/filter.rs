@@ -1,3 +1,3 @@
 //! The language of `where`, which the console shares with `highwater consume --where`.
 
-pub(super) use highwater_registry::filter::{Case, Filter, Verdict};
+pub(super) use highwater_registry::filter::{Case, Filter, FilterResult};

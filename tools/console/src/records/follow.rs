@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::apart::{Cancel, apart};
 use super::cursor::{Cursor, PARTITIONS_MAX};
-use super::filter::Verdict;
+use super::filter::FilterResult;
 use super::lines::{End, Note, Output, Progress, write_record};
 use super::plan::{self, Plan};
 use super::query::Query;
@@ -334,12 +334,12 @@ fn examine(query: &Query, batches: &[ReadBatch], cancel: &Cancel) -> Examined {
             let numeric = move || query.decoding.lock().value_with_numeric_times(&record);
             let record = super::decoding::replaced(record, &decoded);
             match query.filter.check_with_times(&record, &numeric, cancel) {
-                Verdict::Miss => {}
-                Verdict::NotJson => examined.not_json += 1,
-                Verdict::Hit if examined.lines.len() > ROUND_OUTPUT_BYTES_MAX => {
+                FilterResult::Miss => {}
+                FilterResult::NotJson => examined.not_json += 1,
+                FilterResult::Hit if examined.lines.len() > ROUND_OUTPUT_BYTES_MAX => {
                     examined.skipped += 1;
                 }
-                Verdict::Hit => {
+                FilterResult::Hit => {
                     examined.hits += 1;
                     write_record(query, batch.partition(), &record, &mut examined.lines);
                 }

@@ -61,10 +61,10 @@ impl Default for Budget {
 
 /// The state of one partition.
 #[derive(Debug)]
-struct Lane {
+struct PartitionSearch {
     partition: PartitionId,
     unread: Range<u64>,
-    /// Takes the place of `unread` when all lanes have read theirs.
+    /// Takes the place of `unread` when all partition searchs have read theirs.
     later: Option<Range<u64>>,
     window: Window,
     /// Number of offsets in the next window.
@@ -74,8 +74,8 @@ struct Lane {
     has_failed: bool,
 }
 
-impl Lane {
-    /// The lane with the greatest rank takes the next step; `None` if this lane has no step left.
+impl PartitionSearch {
+    /// The partition search with the greatest rank takes the next step; `None` if this partition search has no step left.
     fn rank(&self, order: Order) -> Option<(i128, bool)> {
         if self.unread.is_empty() {
             return (self.later.is_some() && !self.has_failed).then_some((i128::MIN, false));
@@ -108,7 +108,7 @@ pub(super) struct Search {
     output: Output,
     /// The range of this response.
     range: Cursor,
-    lanes: Vec<Lane>,
+    partition_searchs: Vec<PartitionSearch>,
     progress: Progress,
     /// Size of the lines in all windows.
     line_bytes: usize,
@@ -138,22 +138,25 @@ impl Search {
             output.note(note);
         }
         let width = query.limit.div_ceil(cursor.ranges.len().max(1));
-        let lanes = cursor.ranges.iter().map(|(partition, unread)| Lane {
-            partition: *partition,
-            unread: unread.clone(),
-            later: cursor.later.get(partition).cloned(),
-            window: Window::default(),
-            width: width.clamp(FIRST_WINDOW_MIN, WINDOW_HITS_MAX) as u64,
-            frontier: None,
-            has_failed: false,
-        });
+        let partition_searchs = cursor
+            .ranges
+            .iter()
+            .map(|(partition, unread)| PartitionSearch {
+                partition: *partition,
+                unread: unread.clone(),
+                later: cursor.later.get(partition).cloned(),
+                window: Window::default(),
+                width: width.clamp(FIRST_WINDOW_MIN, WINDOW_HITS_MAX) as u64,
+                frontier: None,
+                has_failed: false,
+            });
         Self {
             client,
             threads,
             query: Arc::new(query),
             budget,
             output,
-            lanes: lanes.collect(),
+            partition_searchs: partition_searchs.collect(),
             is_incomplete: cursor.is_partial,
             range: cursor,
             progress: Progress {
@@ -171,8 +174,9 @@ impl Search {
     /// Searches until the range, the limit or the budget ends.
     pub(super) async fn run(mut self) {
         let order = self.query.order;
-        let lanes = self.lanes.iter().enumerate();
-        let ranks = lanes.filter_map(|(at, lane)| Some((lane.rank(order)?, at)));
+        let partition_searchs = self.partition_searchs.iter().enumerate();
+        let ranks = partition_searchs
+            .filter_map(|(at, partition_search)| Some((partition_search.rank(order)?, at)));
         let mut queue: BinaryHeap<_> = ranks.collect();
         let mut end = End::Range;
         self.report().await;
@@ -185,7 +189,7 @@ impl Search {
             let step = if has_hit {
                 self.send_hit(at).await
             } else if self.progress.bytes >= self.budget.response_bytes || is_slow {
-                // The hits of the other lanes are still sent: every response makes progress.
+                // The hits of the other partition searchs are still sent: every response makes progress.
                 end = End::Budget;
                 continue;
             } else {
@@ -194,7 +198,11 @@ impl Search {
             if let Err(failure) = step {
                 self.on_failure(at, failure).await;
             }
-            queue.extend(self.lanes[at].rank(order).map(|rank| (rank, at)));
+            queue.extend(
+                self.partition_searchs[at]
+                    .rank(order)
+                    .map(|rank| (rank, at)),
+            );
             self.report_if_due().await;
         }
         let has_failed = end == End::Range && self.is_incomplete;
@@ -208,11 +216,11 @@ impl Search {
     }
 
     async fn send_hit(&mut self, at: usize) -> Result<(), Failure> {
-        let (order, lane) = (self.query.order, &mut self.lanes[at]);
-        let Some(hit) = lane.window.take_hit(order) else {
+        let (order, partition_search) = (self.query.order, &mut self.partition_searchs[at]);
+        let Some(hit) = partition_search.window.take_hit(order) else {
             return Ok(());
         };
-        let partition = lane.partition;
+        let partition = partition_search.partition;
         let line = if let Some(line) = hit.line {
             self.line_bytes -= line.len();
             line
@@ -239,22 +247,24 @@ impl Search {
             self.output.buffer.extend(line);
             self.progress.hits += 1;
         }
-        let lane = &mut self.lanes[at];
-        self.progress.not_json += lane.window.settle(order, &mut lane.unread);
+        let partition_search = &mut self.partition_searchs[at];
+        self.progress.not_json += partition_search
+            .window
+            .settle(order, &mut partition_search.unread);
         Ok(())
     }
 
     async fn read_window(&mut self, at: usize) -> Result<(), Failure> {
-        let (order, partition) = (self.query.order, self.lanes[at].partition);
+        let (order, partition) = (self.query.order, self.partition_searchs[at].partition);
         if self.leaderless.contains(&partition) {
             return Err(Failure::NoLeader);
         }
-        let lane = &mut self.lanes[at];
-        if lane.unread.is_empty() {
-            lane.unread = lane.later.take().unwrap_or_default();
+        let partition_search = &mut self.partition_searchs[at];
+        if partition_search.unread.is_empty() {
+            partition_search.unread = partition_search.later.take().unwrap_or_default();
         }
-        let offsets = lane.next_window(order);
-        let share = (HITS_WAITING_MAX / self.lanes.len()).min(WINDOW_HITS_MAX);
+        let offsets = partition_search.next_window(order);
+        let share = (HITS_WAITING_MAX / self.partition_searchs.len()).min(WINDOW_HITS_MAX);
         let hits_max = self.hits_left().min(share);
         let room = self.budget.line_bytes - self.line_bytes;
         let mut window = Window::new(offsets.clone(), hits_max, room);
@@ -262,7 +272,7 @@ impl Search {
         let (mut position, mut moved) = (offsets.start, Instant::now());
         while window.reached < window.offsets.end {
             if window.bytes > self.budget.window_bytes {
-                self.lanes[at].width = (window.records / 2).max(1);
+                self.partition_searchs[at].width = (window.records / 2).max(1);
                 match order {
                     // The newest records of the window are still ahead. Start again with a smaller one.
                     Order::Newest => return Ok(()),
@@ -294,39 +304,47 @@ impl Search {
             }
             self.report_if_due().await;
         }
-        let lane = &mut self.lanes[at];
+        let partition_search = &mut self.partition_searchs[at];
         if window.offsets != offsets {
-            lane.width = lane.width.min(window.offsets.end - window.offsets.start);
+            partition_search.width = partition_search
+                .width
+                .min(window.offsets.end - window.offsets.start);
         } else if window.bytes < self.budget.window_bytes / 4 && window.hits() <= hits_max / 2 {
-            lane.width = lane.width.saturating_mul(2);
+            partition_search.width = partition_search.width.saturating_mul(2);
         }
-        lane.frontier = window.last_time(order).or(lane.frontier);
+        partition_search.frontier = window.last_time(order).or(partition_search.frontier);
         self.line_bytes += window.line_bytes();
-        self.progress.not_json += window.settle(order, &mut lane.unread);
-        lane.window = window;
+        self.progress.not_json += window.settle(order, &mut partition_search.unread);
+        partition_search.window = window;
         Ok(())
     }
 
     async fn on_failure(&mut self, at: usize, failure: Failure) {
-        let lane = &mut self.lanes[at];
+        let partition_search = &mut self.partition_searchs[at];
         if let Failure::Read(ReadError::OffsetOutOfRange {
             requested, start, ..
         }) = failure
             && requested < start
         {
-            let first = start.get().clamp(lane.unread.start, lane.unread.end);
-            let (gone, partition) = (first - lane.unread.start, lane.partition.get());
-            lane.unread.start = first;
+            let first = start
+                .get()
+                .clamp(partition_search.unread.start, partition_search.unread.end);
+            let (gone, partition) = (
+                first - partition_search.unread.start,
+                partition_search.partition.get(),
+            );
+            partition_search.unread.start = first;
             return self.output.note(&Note::Gone { gone, partition });
         }
-        lane.has_failed = true;
+        partition_search.has_failed = true;
         self.is_incomplete = true;
         if let Failure::Read(error) = &failure
             && let Some(note) = Note::refused(error)
         {
             return self.output.note(&note);
         }
-        self.output.note(&Note::failed(lane.partition, &failure));
+        self.output
+            .note(&Note::failed(partition_search.partition, &failure));
         if matches!(&failure, Failure::Read(error) if error.is_retriable()) {
             self.report().await;
             let topic = self.client.admin().describe_topic(&self.query.topic).await;
@@ -360,12 +378,16 @@ impl Search {
     }
 
     async fn report(&mut self) {
-        let lanes = self.lanes.iter();
-        let lanes = lanes.filter(|lane| !lane.unread.is_empty() || lane.later.is_some());
-        let ranges = lanes
+        let partition_searchs = self.partition_searchs.iter();
+        let partition_searchs = partition_searchs.filter(|partition_search| {
+            !partition_search.unread.is_empty() || partition_search.later.is_some()
+        });
+        let ranges = partition_searchs
             .clone()
-            .map(|lane| (lane.partition, lane.unread.clone()));
-        let later = lanes.filter_map(|lane| Some((lane.partition, lane.later.clone()?)));
+            .map(|partition_search| (partition_search.partition, partition_search.unread.clone()));
+        let later = partition_searchs.filter_map(|partition_search| {
+            Some((partition_search.partition, partition_search.later.clone()?))
+        });
         let next = Cursor {
             ranges: ranges.collect(),
             later: later.collect(),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use highwater_client::{ReadBatch, ReadError};
 
 use super::apart::Cancel;
-use super::filter::Verdict;
+use super::filter::FilterResult;
 use super::lines::write_record;
 use super::query::{Order, Query};
 
@@ -81,12 +81,12 @@ impl Window {
             let numeric = move || query.decoding.lock().value_with_numeric_times(&record);
             let record = super::decoding::replaced(record, &decoded);
             match query.filter.check_with_times(&record, &numeric, cancel) {
-                Verdict::Miss => continue,
-                Verdict::NotJson => {
+                FilterResult::Miss => continue,
+                FilterResult::NotJson => {
                     self.not_json.end += 1;
                     continue;
                 }
-                Verdict::Hit => {}
+                FilterResult::Hit => {}
             }
             if self.hits.len() == self.hits_max
                 && let Some(oldest) = self.hits.pop_front()

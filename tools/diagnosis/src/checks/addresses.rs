@@ -1,6 +1,6 @@
 //! Whether clients find each broker at the addresses that it advertises.
 //!
-//! The critical checks need a survey with probes. `cluster health` makes none, so a rolling restart that changes the listeners
+//! The critical checks need a snapshot with probes. `cluster health` makes none, so a rolling restart that changes the listeners
 //! can wait for it between brokers.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use highwater_client::{BrokerDescription, Listener, NodeId};
 use crate::check::{CRITICAL, Check, Judge, Seen, WARNING, alert, despite};
 use crate::reading::Reading;
 use crate::report::State;
-use crate::survey::addresses::{Step, address, is_for_kafka, is_wildcard};
-use crate::survey::{Part, Probe, Survey};
+use crate::snapshot::addresses::{Step, address, is_for_kafka, is_wildcard};
+use crate::snapshot::{ClusterSnapshot, Part, Probe};
 use crate::text::{count, listed, short_duration};
 
 /// A look-up that takes longer is a finding.
@@ -25,7 +25,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The look-up of a broker's name fails or takes over a second, on a broker or on this machine. Brokers that have met go on with the addresses that they know, but clients and starting brokers may not connect.",
         remedy: "Repair the name servers in `/etc/resolv.conf` of that machine, beginning with the first, or add the missing record. If the name is wrong, correct it in `cluster.seeds` or in the advertised address, and restart the broker.",
         alert: alert("highwater_dns_failing_names > 0", 5),
-        judge: Judge::Survey(dns),
+        judge: Judge::ClusterSnapshot(dns),
         ..WARNING
     },
     Check {
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or correct a stale DNS record; or open the port.",
         see: Some("operating/FORMING.md#ports"),
         effect: State::Degraded,
-        judge: Judge::Survey(unreachable),
+        judge: Judge::ClusterSnapshot(unreachable),
         ..WARNING
     },
     Check {
@@ -44,7 +44,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Brokers share an address, or one leads to another broker, listener, cluster or program. Its clients cannot use the partitions that the broker leads.",
         remedy: "Give each broker an address of its own in `advertised.listen`, or in `kafka.advertised.listeners` for Kafka's clients, and restart it; or correct the DNS record or the forwarded port. A load balancer for all brokers serves only as a bootstrap address. If you have no clients of Kafka's, set `kafka.listeners = off`.",
         see: Some("operating/MONITORING.md#advertised-addresses"),
-        judge: Judge::Survey(wrong),
+        judge: Judge::ClusterSnapshot(wrong),
         ..CRITICAL
     },
     Check {
@@ -53,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Kafka's clients learn only of the brokers that have a listener with the same name as the one that they ask. They cannot use the partitions that the others lead.",
         remedy: "Use the same names in `kafka.listeners` on all brokers, or `off` on all, and restart those that you change. A broker also starts without the default listener if its port is in use.",
         see: Some("operating/MONITORING.md#advertised-addresses"),
-        judge: Judge::Survey(missing_listeners),
+        judge: Judge::ClusterSnapshot(missing_listeners),
         ..CRITICAL
     },
     Check {
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Make a certificate with all hosts of the broker, separated by commas: `highwater security issue --node ID=HOSTS --dir DIR`. Copy it and its key to the broker, and run `highwater security reload`. If the host is wrong, correct the advertised address instead.",
         see: Some("operating/SECURITY.md#rotation"),
         alert: alert("highwater_tls_host_missing == 1", 5),
-        judge: Judge::Survey(certificates),
+        judge: Judge::ClusterSnapshot(certificates),
         ..CRITICAL
     },
 ];
@@ -106,18 +106,18 @@ fn failure_of_all(alike: &[Probe], steps: &[Step]) -> Option<(NodeId, String)> {
     failure(alike.first()?, steps).filter(|_| all_fail)
 }
 
-fn reading_of(survey: &Survey, node: NodeId) -> Option<&Reading> {
-    survey.loads.get(&node)?.as_ref().ok()
+fn reading_of(snapshot: &ClusterSnapshot, node: NodeId) -> Option<&Reading> {
+    snapshot.loads.get(&node)?.as_ref().ok()
 }
 
 /// The probes that have met the wrong thing. A broker in a container advertises a loopback address to the clients on its host,
 /// and elsewhere anything may listen there. So such an address counts only if no other one works.
-fn misled(survey: &Survey, step: Step) -> Part<Vec<(NodeId, String)>> {
+fn misled(snapshot: &ClusterSnapshot, step: Step) -> Part<Vec<(NodeId, String)>> {
     let mut cases = Vec::new();
-    for probes in alike(survey.addresses.as_ref()?) {
+    for probes in alike(snapshot.addresses.as_ref()?) {
         let one_works = probes.iter().any(|probe| probe.outcome.is_ok());
         for probe in probes {
-            let is_remote = reading_of(survey, probe.node).is_some_and(|r| !r.load.is_loopback);
+            let is_remote = reading_of(snapshot, probe.node).is_some_and(|r| !r.load.is_loopback);
             if !(probe.is_loopback && is_remote && one_works) {
                 cases.extend(failure(probe, &[step]));
             }
@@ -127,17 +127,17 @@ fn misled(survey: &Survey, step: Step) -> Part<Vec<(NodeId, String)>> {
 }
 
 /// A fenced broker may have left its address to a successor.
-fn unfenced(survey: &Survey) -> Part<Vec<&BrokerDescription>> {
-    let mut brokers = survey.brokers()?;
+fn unfenced(snapshot: &ClusterSnapshot) -> Part<Vec<&BrokerDescription>> {
+    let mut brokers = snapshot.brokers()?;
     brokers.retain(|broker| !broker.fenced);
     Ok(brokers)
 }
 
-fn dns(survey: &Survey) -> Part<Option<Seen>> {
+fn dns(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
     let mut cases = Vec::new();
     // DNS may be the reason why a broker is not active.
-    let active = survey.readings().map(|(_, reading)| &reading.load);
-    for load in active.chain(&survey.inactive) {
+    let active = snapshot.readings().map(|(_, reading)| &reading.load);
+    for load in active.chain(&snapshot.inactive) {
         if let Some(names) = load
             .metric("dns_failing_names")
             .find(|one| one.number() > 0.0)
@@ -149,7 +149,7 @@ fn dns(survey: &Survey) -> Part<Option<Seen>> {
             ));
         }
     }
-    let probes = survey.addresses.as_deref().unwrap_or_default();
+    let probes = snapshot.addresses.as_deref().unwrap_or_default();
     cases.extend(alike(probes).filter_map(|alike| failure_of_all(alike, &[Step::LookUp])));
     for probe in probes {
         if probe.outcome.is_ok() && probe.look_up > LOOK_UP_MAX {
@@ -162,26 +162,29 @@ fn dns(survey: &Survey) -> Part<Option<Seen>> {
     }
     despite(
         fold(cases),
-        survey.require_loads().err().or_else(|| survey.loads_gap()),
+        snapshot
+            .require_loads()
+            .err()
+            .or_else(|| snapshot.loads_gap()),
     )
 }
 
-fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers().unwrap_or_default();
-    let cases = alike(survey.addresses.as_ref()?).filter_map(|alike| {
+fn unreachable(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers().unwrap_or_default();
+    let cases = alike(snapshot.addresses.as_ref()?).filter_map(|alike| {
         let probe = alike.first()?;
-        let reading = reading_of(survey, probe.node);
+        let reading = reading_of(snapshot, probe.node);
         let is_leaving = brokers
             .iter()
             .any(|b| b.node_id == probe.node && (b.fenced || b.shutting_down));
         // A broker that cannot serve refuses Kafka's clients on purpose.
         let refuses =
-            is_leaving || survey.lacks_controller() || reading.is_some_and(Reading::is_cut_off);
+            is_leaving || snapshot.lacks_controller() || reading.is_some_and(Reading::is_cut_off);
         match reading {
             Some(_) if probe.is_kafka && refuses => None,
             Some(_) => failure_of_all(alike, &[Step::LookUp, Step::Connection, Step::Response]),
             // Only a controller can tell a broker with a wrong address from one that is dead.
-            None if survey.lacks_controller() => None,
+            None if snapshot.lacks_controller() => None,
             // One that accepts connections and responds nowhere probably hangs.
             None => failure_of_all(alike, &[Step::LookUp, Step::Connection]),
         }
@@ -190,10 +193,10 @@ fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
 }
 
 /// A shared address is wrong even if this machine cannot reach it, or a load balancer happens to choose the right broker.
-fn wrong(survey: &Survey) -> Part<Option<Seen>> {
-    let mut cases = misled(survey, Step::Identity)?;
+fn wrong(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let mut cases = misled(snapshot, Step::Identity)?;
     let mut owners: BTreeMap<String, (NodeId, &str)> = BTreeMap::new();
-    for broker in unfenced(survey).unwrap_or_default() {
+    for broker in unfenced(snapshot).unwrap_or_default() {
         let (node, listeners) = (broker.node_id, broker.listeners.iter());
         for listener in listeners.filter(|one| one.name != Listener::BROKERS && !is_wildcard(one)) {
             let at = address(&listener.host, listener.port).to_lowercase();
@@ -205,13 +208,13 @@ fn wrong(survey: &Survey) -> Part<Option<Seen>> {
     }
     despite(
         fold(cases),
-        survey.brokers().err().or_else(|| survey.loads_gap()),
+        snapshot.brokers().err().or_else(|| snapshot.loads_gap()),
     )
 }
 
-fn missing_listeners(survey: &Survey) -> Part<Option<Seen>> {
-    survey.addresses.as_ref()?;
-    let brokers = unfenced(survey)?;
+fn missing_listeners(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    snapshot.addresses.as_ref()?;
+    let brokers = unfenced(snapshot)?;
     let mut owners: BTreeMap<&str, NodeId> = BTreeMap::new();
     for broker in &brokers {
         for listener in broker.listeners.iter().filter(|one| is_for_kafka(one)) {
@@ -233,9 +236,9 @@ fn missing_listeners(survey: &Survey) -> Part<Option<Seen>> {
 }
 
 /// Brokers check their hosts themselves, which covers those that this machine cannot reach.
-fn certificates(survey: &Survey) -> Part<Option<Seen>> {
-    let refused = misled(survey, Step::Certificate)?;
-    let lacking = survey.readings().filter_map(|(node, reading)| {
+fn certificates(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let refused = misled(snapshot, Step::Certificate)?;
+    let lacking = snapshot.readings().filter_map(|(node, reading)| {
         let hosts = listed(reading.flagged("tls_host_missing").iter());
         (!hosts.is_empty()).then(|| {
             (
@@ -244,5 +247,5 @@ fn certificates(survey: &Survey) -> Part<Option<Seen>> {
             )
         })
     });
-    despite(fold(lacking.chain(refused)), survey.loads_gap())
+    despite(fold(lacking.chain(refused)), snapshot.loads_gap())
 }

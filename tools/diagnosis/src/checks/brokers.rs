@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::report::State;
-use crate::survey::{Gap, INACTIVE, Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Gap, INACTIVE, Part};
 use crate::text::{count, listed, short_duration};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -18,10 +18,11 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/REPAIRS.md#quorum-lost"),
         alert: alert("sum by (job) (highwater_controller_active) != 1", 1),
-        judge: Judge::Survey(|survey| {
-            let is_missing = survey.lacks_controller();
-            let seen = is_missing.then(|| Seen::new(Subject::Cluster, without_controller(survey)));
-            despite(seen, survey.cluster.as_ref().err().cloned())
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let is_missing = snapshot.lacks_controller();
+            let seen =
+                is_missing.then(|| Seen::new(Subject::Cluster, without_controller(snapshot)));
+            despite(seen, snapshot.cluster.as_ref().err().cloned())
         }),
         ..CRITICAL
     },
@@ -34,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_brokers_fenced > 0", 2),
-        judge: Judge::Survey(down),
+        judge: Judge::ClusterSnapshot(down),
         ..WARNING
     },
     Check {
@@ -48,7 +49,7 @@ pub(super) const CHECKS: &[Check] = &[
             "up == 0 and on (job, instance) last_over_time(highwater_build_info[1d])",
             2,
         ),
-        judge: Judge::Survey(unreachable),
+        judge: Judge::ClusterSnapshot(unreachable),
         ..WARNING
     },
     Check {
@@ -88,8 +89,8 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Run at least three brokers, all with `cluster.voters` of 3 or more; a change of that setting needs a restart. New brokers get their votes within seconds.",
         command: Some("highwater cluster quorum"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::Survey(|survey| {
-            let brokers = survey.brokers()?;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let brokers = snapshot.brokers()?;
             let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
             Ok(match voters[..] {
                 [only] if brokers.len() > 1 => {
@@ -108,7 +109,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Run brokers in at least three racks, and for five voters two brokers each in two of them. The controller then moves the votes by itself, while all voters are up.",
         command: Some("highwater node list"),
         see: Some("operating/FORMING.md#racks"),
-        judge: Judge::Survey(voters_share_rack),
+        judge: Judge::ClusterSnapshot(voters_share_rack),
         ..WARNING
     },
     Check {
@@ -119,8 +120,8 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater balance status"),
         see: Some("operating/FAILURES.md#safe-mode"),
         alert: alert("highwater_safe_mode == 1", 15),
-        judge: Judge::Survey(|survey| {
-            let moves = survey.moves.as_ref()?;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let moves = snapshot.moves.as_ref()?;
             let has_work = moves.waiting > 0 || moves.absent.iter().any(|node| node.replicas > 0);
             let reason = moves.paused.as_ref().filter(|_| has_work);
             let evidence = reason.map(|reason| format!("Healing and moves wait: {reason}."));
@@ -139,7 +140,7 @@ pub(super) const CHECKS: &[Check] = &[
             "count by (job) (count by (job, version) (highwater_build_info)) > 1",
             360,
         ),
-        judge: Judge::Survey(mixed_versions),
+        judge: Judge::ClusterSnapshot(mixed_versions),
         ..NOTE
     },
     Check {
@@ -148,16 +149,16 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off.",
         remedy: "When you want to keep this build, run `highwater cluster upgrade`. There is no way back afterwards.",
         see: Some("operating/UPGRADING.md#versions-and-upgrades"),
-        judge: Judge::Survey(unfinished_upgrade),
+        judge: Judge::ClusterSnapshot(unfinished_upgrade),
         ..NOTE
     },
 ];
 
 /// A broker that is starting refuses requests with what it waits for, and only some of them may know the cause. One that runs
 /// reports it in its metrics.
-fn without_controller(survey: &Survey) -> String {
-    let missing = survey.groups.iter().flat_map(|groups| &groups.missing);
-    let loads = survey.loads.iter();
+fn without_controller(snapshot: &ClusterSnapshot) -> String {
+    let missing = snapshot.groups.iter().flat_map(|groups| &groups.missing);
+    let loads = snapshot.loads.iter();
     let loads = loads.filter_map(|(node, load)| Some((*node, load.as_ref().err()?)));
     let gaps = loads.chain(missing.map(|(node, gap)| (*node, gap)));
     let refusals = gaps.filter_map(|(node, gap)| match gap {
@@ -168,7 +169,7 @@ fn without_controller(survey: &Survey) -> String {
     });
     let refusals: BTreeMap<_, _> = refusals.collect();
     let refusals: String = refusals.into_values().take(5).collect();
-    let mut readings = survey.readings();
+    let mut readings = snapshot.readings();
     let witness = readings.find(|(_, one)| one.present("directories_unexpected").is_some());
     let directories = witness.map_or_else(String::new, |(node, _)| {
         format!(
@@ -180,8 +181,8 @@ fn without_controller(survey: &Survey) -> String {
 }
 
 /// A quorum of one or two voters may depend on a rack, too, but no rack is to blame if it has only one of them.
-fn voters_share_rack(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers()?;
+fn voters_share_rack(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers()?;
     let racks: BTreeSet<&str> = brokers.iter().filter_map(|b| b.rack.as_deref()).collect();
     let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
     let all = voters.len();
@@ -197,8 +198,8 @@ fn voters_share_rack(survey: &Survey) -> Part<Option<Seen>> {
     }))
 }
 
-fn unfinished_upgrade(survey: &Survey) -> Part<Option<Seen>> {
-    let cluster = survey.cluster.as_ref()?;
+fn unfinished_upgrade(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let cluster = snapshot.cluster.as_ref()?;
     let (now, possible) = (
         cluster.metadata_version,
         cluster.metadata_version_possible(),
@@ -208,8 +209,8 @@ fn unfinished_upgrade(survey: &Survey) -> Part<Option<Seen>> {
 }
 
 /// Builds between two releases have the same version, but may know different formats.
-fn mixed_versions(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers()?;
+fn mixed_versions(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers()?;
     let versions: BTreeSet<&str> = brokers.iter().map(|b| b.version.as_str()).collect();
     let formats = brokers.iter().map(|b| b.metadata_versions.highest.get());
     let formats: BTreeSet<_> = formats.collect();
@@ -225,22 +226,25 @@ fn mixed_versions(survey: &Survey) -> Part<Option<Seen>> {
     Ok(Some(Seen::new(Subject::Cluster, evidence)))
 }
 
-fn down(survey: &Survey) -> Part<Option<Seen>> {
-    let fenced = survey.brokers()?.into_iter().filter(|broker| broker.fenced);
+fn down(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let fenced = snapshot
+        .brokers()?
+        .into_iter()
+        .filter(|broker| broker.fenced);
     Ok(Seen::fold(fenced.map(|broker| {
         let node = broker.node_id;
         let rack = broker.rack.as_ref().map(|rack| format!("(rack {rack}) "));
-        let state = if survey.has_responded(node) {
+        let state = if snapshot.has_responded(node) {
             "is fenced, but it runs and responds. Unless it is starting or stopping, a link or its disk is at fault"
-        } else if survey.shows_life(node) {
+        } else if snapshot.shows_life(node) {
             "is fenced, but other brokers have heard from it in the last seconds. Unless it has just stopped, it runs, and a link or its disk is at fault"
         } else {
             "serves no clients"
         };
         let mut predicate = format!("{}{state}", rack.unwrap_or_default());
-        let mut absent = survey.moves.iter().flat_map(|moves| &moves.absent);
+        let mut absent = snapshot.moves.iter().flat_map(|moves| &moves.absent);
         let absent = absent.find(|absent| absent.node_id == node && absent.replicas > 0);
-        if let Some(lack) = survey.lack_of_successors(node) {
+        if let Some(lack) = snapshot.lack_of_successors(node) {
             predicate += &format!(". {lack}: bring it back, or add one");
         } else if let Some((replicas, millis)) =
             absent.and_then(|a| Some((a.replicas, a.heals_in_ms?)))
@@ -257,16 +261,16 @@ fn down(survey: &Survey) -> Part<Option<Seen>> {
     })))
 }
 
-fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
-    if survey.loads.is_empty() {
-        survey.require_loads()?;
+fn unreachable(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    if snapshot.loads.is_empty() {
+        snapshot.require_loads()?;
     }
-    let fenced = survey.brokers().unwrap_or_default();
+    let fenced = snapshot.brokers().unwrap_or_default();
     let is_fenced = |node| fenced.iter().any(|b| b.node_id == node && b.fenced);
-    let cases = survey.loads.iter().filter_map(|(node, load)| match load {
+    let cases = snapshot.loads.iter().filter_map(|(node, load)| match load {
         Err(gap @ (Gap::TimedOut(_) | Gap::Unreachable(_))) if !is_fenced(*node) => {
             let mut predicate = format!("counts as active, but does not respond: {gap}");
-            if survey.shows_life(*node) {
+            if snapshot.shows_life(*node) {
                 predicate += ". Other brokers have heard from it in the last seconds";
             }
             let seen = Seen::broker(*node, &predicate);

@@ -6,7 +6,7 @@ use highwater_client::{GroupPosition, Offset};
 
 use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::finding::Subject;
-use crate::survey::{Group, Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Group, Part};
 use crate::text::{argument, count, listed, short_duration};
 
 /// A group that has not committed for this long while records wait is stuck, or without members abandoned. An open
@@ -60,7 +60,9 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_records > 0 and on (job, instance, group) highwater_group_idle_seconds > 300)",
             5,
         ),
-        judge: Judge::Survey(|survey| groups(survey, |group| abandoned(survey, group))),
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            groups(snapshot, |group| abandoned(snapshot, group))
+        }),
         ..WARNING
     },
     Check {
@@ -76,7 +78,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300) unless on (job, group, topic) highwater_group_topic_left",
             2,
         ),
-        judge: Judge::Survey(|survey| groups(survey, |group| stuck(survey, group))),
+        judge: Judge::ClusterSnapshot(|snapshot| groups(snapshot, |group| stuck(snapshot, group))),
         ..WARNING
     },
     Check {
@@ -90,13 +92,13 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900) unless on (job, group, topic) highwater_group_topic_left",
             15,
         ),
-        judge: Judge::Survey(|survey| {
-            groups(survey, |group| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            groups(snapshot, |group| {
                 let lag = group.lag()?;
-                let is_behind = lag.time > BEHIND && !is_idle(survey, group);
+                let is_behind = lag.time > BEHIND && !is_idle(snapshot, group);
                 let (records, time) = (count(lag.records, "record"), short_duration(lag.time));
                 let predicate = format!("is {records} and {time} behind{}", uncommitted(group));
-                (is_behind && stuck(survey, group).is_none()).then(|| seen(group, &predicate))
+                (is_behind && stuck(snapshot, group).is_none()).then(|| seen(group, &predicate))
             })
         }),
         ..NOTE
@@ -108,8 +110,8 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Raise `retention.ms` or `retention.bytes` if the group needs every record. The finding ends when the group commits again or is reset. Delete the group if it is no longer used.",
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
-        judge: Judge::Survey(|survey| {
-            groups(survey, |group| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            groups(snapshot, |group| {
                 let missed = group.positions.iter().flatten().filter_map(|position| {
                     let (start, committed) = (position.start?, position.committed?);
                     (committed < start)
@@ -131,8 +133,8 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If the group should read the topic, start a consumer for it. Otherwise delete the offsets with `highwater group forget NAME --topic TOPIC`; the members can keep running.",
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
-        judge: Judge::Survey(|survey| {
-            groups(survey, |group| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            groups(snapshot, |group| {
                 let left = Some(&group.left_topics).filter(|left| !left.is_empty())?;
                 let topics = listed(left.iter());
                 let predicate = format!("has offsets in {topics}, which none of its members reads");
@@ -166,18 +168,18 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater txn list --older 5m"),
         see: Some("internals/TRANSACTIONS.md"),
         alert: alert("highwater_transaction_oldest_seconds > 300", 1),
-        judge: Judge::Survey(|survey| {
-            let all = survey.transactions.as_ref()?;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let all = snapshot.transactions.as_ref()?;
             let seen = Seen::fold(all.open.iter().filter_map(|one| {
                 let id = &one.transactional_id;
-                let age = survey.age(*all.coordinators.get(id)?, one.begun?);
+                let age = snapshot.age(*all.coordinators.get(id)?, one.begun?);
                 let time = short_duration(age);
                 let evidence = format!("The transaction of {id} has been open for {time}.");
                 let seen = Seen::new(Subject::Transaction(id.clone()), evidence);
                 let command = format!("highwater txn describe {}", argument(id));
                 (age > STUCK).then(|| seen.since(Some(age)).command(command))
             }));
-            despite(seen.or_else(|| unlisted_transactions(survey)), all.gap())
+            despite(seen.or_else(|| unlisted_transactions(snapshot)), all.gap())
         }),
         ..WARNING
     },
@@ -204,8 +206,8 @@ pub(super) const CHECKS: &[Check] = &[
 ];
 
 /// The lists lack the transactional ids that the user may not describe, but the coordinators' metrics cover all of them.
-fn unlisted_transactions(survey: &Survey) -> Option<Seen> {
-    Seen::fold(survey.readings().filter_map(|(node, reading)| {
+fn unlisted_transactions(snapshot: &ClusterSnapshot) -> Option<Seen> {
+    Seen::fold(snapshot.readings().filter_map(|(node, reading)| {
         let seconds = reading.gauge("transaction_oldest_seconds")?;
         let age = Duration::try_from_secs_f64(seconds).ok()?;
         let time = short_duration(age);
@@ -216,8 +218,11 @@ fn unlisted_transactions(survey: &Survey) -> Option<Seen> {
     }))
 }
 
-fn groups(survey: &Survey, judge: impl Fn(&Group) -> Option<Seen>) -> Part<Option<Seen>> {
-    let all = survey.groups.as_ref()?;
+fn groups(
+    snapshot: &ClusterSnapshot,
+    judge: impl Fn(&Group) -> Option<Seen>,
+) -> Part<Option<Seen>> {
+    let all = snapshot.groups.as_ref()?;
     let seen = all
         .groups
         .iter()
@@ -235,13 +240,13 @@ fn seen(group: &Group, predicate: &str) -> Seen {
 
 /// The time since the last commit of a group without members, if that is long ago. Consumers that assign partitions
 /// themselves commit without being members.
-fn idle_for(survey: &Survey, group: &Group) -> Option<Duration> {
+fn idle_for(snapshot: &ClusterSnapshot, group: &Group) -> Option<Duration> {
     let last_commit = group.lag()?.last_commit.filter(|_| group.members == 0)?;
-    Some(survey.age(group.coordinator, last_commit)).filter(|time| *time > STUCK)
+    Some(snapshot.age(group.coordinator, last_commit)).filter(|time| *time > STUCK)
 }
 
-fn is_idle(survey: &Survey, group: &Group) -> bool {
-    idle_for(survey, group).is_some()
+fn is_idle(snapshot: &ClusterSnapshot, group: &Group) -> bool {
+    idle_for(snapshot, group).is_some()
 }
 
 /// The end of a sentence about a lag, if a part of it is in partitions that the group may not be meant to read.
@@ -258,8 +263,8 @@ fn uncommitted(group: &Group) -> String {
 }
 
 /// A record must have waited for long, too, unless retention deletes the records before they get old.
-fn abandoned(survey: &Survey, group: &Group) -> Option<Seen> {
-    let (idle, lag) = (idle_for(survey, group)?, group.lag()?);
+fn abandoned(snapshot: &ClusterSnapshot, group: &Group) -> Option<Seen> {
+    let (idle, lag) = (idle_for(snapshot, group)?, group.lag()?);
     let mut positions = group.positions.iter().flatten();
     let is_overtaken = |one: &GroupPosition| match one.committed {
         Some(_) => one.start > one.committed,
@@ -278,11 +283,11 @@ fn abandoned(survey: &Survey, group: &Group) -> Option<Seen> {
 
 /// Both the record and the commit must be old: a group that replays old records commits, and a group on a quiet topic has
 /// had no reason to.
-fn stuck(survey: &Survey, group: &Group) -> Option<Seen> {
+fn stuck(snapshot: &ClusterSnapshot, group: &Group) -> Option<Seen> {
     let standstill = |position: &GroupPosition| {
         // Members share all partitions, while a group without members may read only some.
         let in_topic = position.counted_since.filter(|_| group.members > 0);
-        let since_commit = survey.age(group.coordinator, position.committed_at.or(in_topic)?);
+        let since_commit = snapshot.age(group.coordinator, position.committed_at.or(in_topic)?);
         Some(since_commit.min(position.waiting?)).filter(|time| *time > STUCK)
     };
     let positions = group.positions.iter().flatten();
@@ -291,7 +296,7 @@ fn stuck(survey: &Survey, group: &Group) -> Option<Seen> {
     let since = times
         .into_iter()
         .max()
-        .filter(|_| !is_idle(survey, group))?;
+        .filter(|_| !is_idle(snapshot, group))?;
     let lags = stuck.iter().filter_map(|p| p.lag());
     let records = lags.fold(0, u64::saturating_add);
     let predicate = format!(

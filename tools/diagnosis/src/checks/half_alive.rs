@@ -8,7 +8,7 @@ use highwater_protocol::messages::PartCondition;
 use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::report::State;
-use crate::survey::{Faults, Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Faults, Part};
 use crate::text::listed;
 
 const SEE: Option<&str> = Some("operating/FAILURES.md#a-link-or-a-disk-fails");
@@ -26,7 +26,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, from, to) (max_over_time(highwater_link_condition[1m])) >= 2",
             2,
         ),
-        judge: Judge::Survey(|survey| judge(survey, links)),
+        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, links)),
         ..WARNING
     },
     Check {
@@ -41,7 +41,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, broker) (max_over_time(highwater_disk_condition[1m])) >= 2",
             2,
         ),
-        judge: Judge::Survey(|survey| judge(survey, disks)),
+        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, disks)),
         ..WARNING
     },
     Check {
@@ -50,17 +50,17 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "It was down or slow, and is avoided for a moment, so that leaders do not move back and forth.",
         remedy: "Wait. With default settings it is trusted again after 5 seconds, or after up to 40 if it has failed repeatedly.",
         see: SEE,
-        judge: Judge::Survey(|survey| judge(survey, held)),
+        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, held)),
         ..NOTE
     },
 ];
 
-fn judge(survey: &Survey, cases: fn(&Faults) -> Vec<Seen>) -> Part<Option<Seen>> {
-    let seen = Seen::fold(cases(&survey.faults()));
+fn judge(snapshot: &ClusterSnapshot, cases: fn(&Faults) -> Vec<Seen>) -> Part<Option<Seen>> {
+    let seen = Seen::fold(cases(&snapshot.faults()));
     if seen.is_none() {
-        survey.require_loads()?;
+        snapshot.require_loads()?;
     }
-    despite(seen, survey.loads_gap())
+    despite(seen, snapshot.loads_gap())
 }
 
 /// The brokers to which the calls of `from` are in this condition; `None` if there are none.

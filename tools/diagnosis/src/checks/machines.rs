@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::finding::Subject;
 use crate::reading::Reading;
-use crate::survey::{Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Part};
 use crate::text::{count, short_duration};
 use crate::usage::{Usage, only_label};
 
@@ -28,7 +28,7 @@ pub(super) const CHECKS: &[Check] = &[
             "abs(highwater_clock_seconds - timestamp(highwater_clock_seconds)) > 2",
             2,
         ),
-        judge: Judge::Survey(clock_skew),
+        judge: Judge::ClusterSnapshot(clock_skew),
         ..WARNING
     },
     Check {
@@ -184,9 +184,9 @@ const fn direction(is_ahead: bool) -> &'static str {
 }
 
 /// The brokers whose clocks differ from those of a majority, whatever this machine's clock says.
-fn outvoted(survey: &Survey) -> Option<Seen> {
-    let median = survey.median_clock()?;
-    let cases = survey.readings().filter_map(|(node, reading)| {
+fn outvoted(snapshot: &ClusterSnapshot) -> Option<Seen> {
+    let median = snapshot.median_clock()?;
+    let cases = snapshot.readings().filter_map(|(node, reading)| {
         let (own, common) = (reading.clock_offset_ms, median.clock_offset_ms);
         let offset = Duration::from_millis(own.abs_diff(common));
         let predicate = format!(
@@ -198,7 +198,7 @@ fn outvoted(survey: &Survey) -> Option<Seen> {
         is_off.then(|| Seen::broker(node, &predicate))
     });
     let cases: Vec<_> = cases.collect();
-    let is_minority = 2 * cases.len() < survey.readings().count();
+    let is_minority = 2 * cases.len() < snapshot.readings().count();
     Seen::fold(cases).filter(|_| is_minority)
 }
 
@@ -212,16 +212,16 @@ const fn consequence(clocks: usize, is_ahead: bool) -> &'static str {
     }
 }
 
-fn clock_skew(survey: &Survey) -> Part<Option<Seen>> {
-    survey.require_loads()?;
-    if let Some(seen) = outvoted(survey) {
+fn clock_skew(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    snapshot.require_loads()?;
+    if let Some(seen) = outvoted(snapshot) {
         return Ok(Some(seen));
     }
-    let readings = survey.readings();
+    let readings = snapshot.readings();
     let skews = readings.filter_map(|(node, reading)| Some((node, skew(reading)?)));
     let skews: Vec<_> = skews.collect();
     if let [(_, (offset, is_ahead)), _, ..] = skews[..]
-        && skews.len() == survey.readings().count()
+        && skews.len() == snapshot.readings().count()
         && skews
             .iter()
             .all(|(_, s)| s.1 == is_ahead && s.0.abs_diff(offset) <= SKEW_MAX)
@@ -233,10 +233,10 @@ fn clock_skew(survey: &Survey) -> Part<Option<Seen>> {
     }
     let cases = skews.into_iter().map(|(node, (offset, is_ahead))| {
         let (offset, direction) = (short_duration(offset), direction(is_ahead));
-        let consequence = consequence(survey.readings().count(), is_ahead);
+        let consequence = consequence(snapshot.readings().count(), is_ahead);
         let predicate =
             format!("has a clock that is {offset} {direction} this machine's{consequence}");
         Seen::broker(node, &predicate)
     });
-    despite(Seen::fold(cases), survey.loads_gap())
+    despite(Seen::fold(cases), snapshot.loads_gap())
 }

@@ -12,7 +12,7 @@ use crate::finding::Subject;
 use crate::reading::Reading;
 use crate::report::State;
 use crate::skew::{LEADERS_APART_MIN, TopicSkew};
-use crate::survey::{Part, Survey};
+use crate::snapshot::{ClusterSnapshot, Part};
 use crate::text::{count, short_duration};
 
 pub(super) const CHECKS: &[Check] = &[
@@ -24,7 +24,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only offline"),
         see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("max by (job) (highwater_partitions_leaderless) > 0", 1),
-        judge: Judge::Survey(offline),
+        judge: Judge::ClusterSnapshot(offline),
         ..CRITICAL
     },
     Check {
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only offline"),
         see: Some("operating/FAILURES.md#waits-after-an-outage"),
         alert: alert("highwater_partitions_waiting > 0", 1),
-        judge: Judge::Survey(awaited_brokers),
+        judge: Judge::ClusterSnapshot(awaited_brokers),
         ..CRITICAL
     },
     Check {
@@ -45,12 +45,12 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Bring back the brokers whose replicas are not in sync.",
         command: Some("highwater partition list --only at-min-isr"),
         alert: alert("highwater_partitions_below_min_isr > 0", 1),
-        judge: Judge::Survey(|survey| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
             let object = "fewer replicas in sync than min.insync.replicas";
-            let seen = partitions(survey, object, |topic, partition| {
-                survey.condition(topic, partition) == Condition::BelowMinIsr
+            let seen = partitions(snapshot, object, |topic, partition| {
+                snapshot.condition(topic, partition) == Condition::BelowMinIsr
             })?;
-            despite(seen, survey.isr_mins_gap.clone())
+            despite(seen, snapshot.isr_mins_gap.clone())
         }),
         ..CRITICAL
     },
@@ -63,8 +63,8 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only under-replicated"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_under_replicated > 0", 10),
-        judge: Judge::Survey(|survey| {
-            let mut all = survey.topics.iter().flatten().flat_map(|t| &t.partitions);
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let mut all = snapshot.topics.iter().flatten().flat_map(|t| &t.partitions);
             let lacks = |p: &PartitionDescription| {
                 p.replicas_before_move() < p.replication_factor.map_or(0, usize::from)
             };
@@ -73,8 +73,8 @@ pub(super) const CHECKS: &[Check] = &[
             } else {
                 "a replica out of sync"
             };
-            partitions(survey, object, |topic, partition| {
-                let condition = survey.condition(topic, partition);
+            partitions(snapshot, object, |topic, partition| {
+                let condition = snapshot.condition(topic, partition);
                 matches!(condition, Condition::AtMinIsr | Condition::UnderReplicated)
             })
         }),
@@ -130,10 +130,10 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Add replicas with `highwater topic set-replicas TOPIC --to N`, and check `default.replication.factor`.",
         command: Some("highwater partition list"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::Survey(|survey| {
-            let has_others = survey.brokers()?.len() > 1;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let has_others = snapshot.brokers()?.len() > 1;
             // The controller adds replicas to internal topics by itself.
-            let topics = survey.topics.as_ref()?.iter().filter(|topic| {
+            let topics = snapshot.topics.as_ref()?.iter().filter(|topic| {
                 let is_single = topic.partitions.iter().any(|p| p.replicas.len() == 1);
                 has_others && is_single && !is_internal(&topic.name)
             });
@@ -149,8 +149,8 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Give all the same number with `highwater topic set-replicas TOPIC --to N`.",
         command: Some("highwater partition list"),
         see: Some("operating/CHANGING.md#changing-the-replication-factor"),
-        judge: Judge::Survey(|survey| {
-            let topics = survey.topics.as_ref()?.iter().filter(|topic| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let topics = snapshot.topics.as_ref()?.iter().filter(|topic| {
                 let factor = usize::from(topic.replication_factor());
                 let has_more = topic.partitions.iter().any(|p| p.replicas.len() > factor);
                 let is_moving = topic.partitions.iter().any(PartitionDescription::is_moving);
@@ -169,7 +169,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Move a replica to a broker in another rack with `highwater partition move TOPIC/N=NODE,NODE`.",
         command: Some("highwater node list"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::Survey(single_rack),
+        judge: Judge::ClusterSnapshot(single_rack),
         ..WARNING
     },
     Check {
@@ -178,8 +178,8 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Other brokers have a rack, so the placement of replicas cannot know which brokers fail together.",
         remedy: "Set `rack` on these brokers, and restart them one at a time.",
         command: Some("highwater node list"),
-        judge: Judge::Survey(|survey| {
-            let brokers = survey.brokers()?;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            let brokers = snapshot.brokers()?;
             let some_have = brokers.iter().any(|broker| broker.rack.is_some());
             let without = brokers.iter().filter(|b| some_have && b.rack.is_none());
             let without = without.map(|broker| Subject::Broker(broker.node_id));
@@ -197,27 +197,27 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job) (highwater_partitions_led) > 2 * min by (job) (highwater_partitions_led) and max by (job) (highwater_partitions_led) - min by (job) (highwater_partitions_led) >= 10",
             60,
         ),
-        judge: Judge::Survey(leader_skew),
+        judge: Judge::ClusterSnapshot(leader_skew),
         ..NOTE
     },
 ];
 
 /// A leader that waits for a resource has no log yet, and no election gives it one.
-fn offline(survey: &Survey) -> Part<Option<Seen>> {
+fn offline(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
     let is_offline = |topic: &str, partition: &PartitionDescription| {
         // A broker without a controller knows no leaders, and no election would help.
-        survey.condition(topic, partition) == Condition::Offline && !partition.is_leader_unknown()
+        snapshot.condition(topic, partition) == Condition::Offline && !partition.is_leader_unknown()
     };
-    let Some(mut seen) = partitions(survey, "no leader", is_offline)? else {
+    let Some(mut seen) = partitions(snapshot, "no leader", is_offline)? else {
         return Ok(None);
     };
-    let short: BTreeSet<NodeId> = survey
+    let short: BTreeSet<NodeId> = snapshot
         .readings()
         .filter(|(_, reading)| reading.present("replicas_waiting").is_some())
         .map(|(node, _)| node)
         .collect();
     let mut leaders = BTreeSet::new();
-    for topic in survey.topics.iter().flatten() {
+    for topic in snapshot.topics.iter().flatten() {
         let all = topic.partitions.iter();
         let affected = all.filter(|partition| is_offline(&topic.name, partition));
         leaders.extend(affected.map(|partition| partition.leader));
@@ -238,12 +238,12 @@ fn offline(survey: &Survey) -> Part<Option<Seen>> {
 }
 
 fn partitions(
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     object: &str,
     is_affected: impl Fn(&str, &PartitionDescription) -> bool,
 ) -> Part<Option<Seen>> {
     let mut affected = Vec::new();
-    for topic in survey.topics.as_ref()? {
+    for topic in snapshot.topics.as_ref()? {
         let all = topic.partitions.iter();
         let partitions = all.filter(|p| is_affected(&topic.name, p));
         affected.extend(partitions.map(|p| PartitionName::new(&topic.name, p.partition)));
@@ -254,14 +254,14 @@ fn partitions(
     let seen = Seen::have(affected.collect(), "partition", object);
     despite(
         seen,
-        survey.controller_gap().or_else(|| survey.leaders_gap()),
+        snapshot.controller_gap().or_else(|| snapshot.leaders_gap()),
     )
 }
 
 /// Only the controller knows for which brokers partitions wait.
-fn awaited_brokers(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers()?;
-    survey.require_loads()?;
+fn awaited_brokers(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers()?;
+    snapshot.require_loads()?;
     let case = |node: NodeId, reading: &Reading| {
         let label = format!("{{awaited=\"{node}\"}}");
         let partitions = reading.present(&format!("partitions_waiting{label}"))?;
@@ -278,18 +278,18 @@ fn awaited_brokers(survey: &Survey) -> Part<Option<Seen>> {
         ))
     };
     let cases = brokers.iter().filter_map(|broker| {
-        let mut readings = survey.readings();
+        let mut readings = snapshot.readings();
         readings.find_map(|(_, reading)| case(broker.node_id, reading))
     });
-    despite(Seen::fold(cases), survey.controller_gap())
+    despite(Seen::fold(cases), snapshot.controller_gap())
 }
 
-fn single_rack(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers()?.into_iter();
+fn single_rack(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers()?.into_iter();
     let racks = brokers.filter_map(|broker| Some((broker.node_id, broker.rack.as_deref()?)));
     let racks: BTreeMap<NodeId, &str> = racks.collect();
     let has_several = racks.values().collect::<BTreeSet<_>>().len() > 1;
-    partitions(survey, "all replicas in one rack", |_, partition| {
+    partitions(snapshot, "all replicas in one rack", |_, partition| {
         let [first, others @ ..] = &partition.replicas[..] else {
             return false;
         };
@@ -298,8 +298,8 @@ fn single_rack(survey: &Survey) -> Part<Option<Seen>> {
     })
 }
 
-fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
-    let brokers = survey.brokers()?.into_iter();
+fn leader_skew(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let brokers = snapshot.brokers()?.into_iter();
     let serving = brokers.filter(|b| !b.fenced && !b.draining && !b.shutting_down);
     let leaders: Vec<_> = serving.map(|b| (b.leaders as usize, b.node_id)).collect();
     let extremes = leaders.iter().max().zip(leaders.iter().min());
@@ -308,12 +308,12 @@ fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
     };
     // The leaderships of a broker that is down fall unevenly to the others, and no election gives them back.
     let serves = |node: NodeId| leaders.iter().any(|(_, id)| *id == node);
-    let topics = survey.topics.iter().flatten();
+    let topics = snapshot.topics.iter().flatten();
     let can_elect = topics.flat_map(|topic| &topic.partitions).any(|partition| {
         let preferred = partition.replicas.first().copied();
         preferred != partition.leader && preferred.is_some_and(serves)
     });
-    if !can_elect && survey.brokers()?.iter().any(|broker| broker.fenced) {
+    if !can_elect && snapshot.brokers()?.iter().any(|broker| broker.fenced) {
         return Ok(None);
     }
     if most > 2 * least && most - least >= LEADERS_APART_MIN {
@@ -321,7 +321,7 @@ fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
         let predicate = format!("leads {most}, and broker {idlest} leads {least}");
         return Ok(Some(Seen::broker(busiest, &predicate)));
     }
-    let skews = TopicSkew::all(survey, |partition| partition.leader);
+    let skews = TopicSkew::all(snapshot, |partition| partition.leader);
     Ok(Seen::fold(skews.into_iter().map(|skew| {
         let (topic, (busy, most), (idle, least)) = (skew.topic, skew.busy, skew.idle);
         let evidence = format!(

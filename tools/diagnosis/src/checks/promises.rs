@@ -3,8 +3,8 @@
 use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert};
 use crate::finding::Subject;
 use crate::fixes::REPLICAS;
-use crate::survey::safety::Safety;
-use crate::survey::{Part, Survey};
+use crate::snapshot::safety::Safety;
+use crate::snapshot::{ClusterSnapshot, Part};
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -13,7 +13,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The cluster has three brokers or more, but these topics have two replicas, or a `min.insync.replicas` of 1. While a broker is away, they refuse writes, or may acknowledge records that only one disk has.",
         remedy: "Give them three replicas with `highwater topic set-replicas TOPIC --to 3`, and a `min.insync.replicas` of 2. Check that setting and `default.replication.factor` on the brokers, too.",
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::Survey(|survey| topics(survey, weakness)),
+        judge: Judge::ClusterSnapshot(|snapshot| topics(snapshot, weakness)),
         ..WARNING
     },
     Check {
@@ -22,7 +22,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "With `durability = replicated`, a power failure can lose acknowledged records. A topic whose `min.insync.replicas` is its number of replicas refuses writes while one of them is away.",
         remedy: "Unless that is intended, set `durability = synced`, and a `min.insync.replicas` below the number of replicas.",
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::Survey(|survey| topics(survey, waiver)),
+        judge: Judge::ClusterSnapshot(|snapshot| topics(snapshot, waiver)),
         ..NOTE
     },
     Check {
@@ -31,7 +31,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "These topics take only records with a version of their subject, and it has none. It was deleted or never registered, or the topic was restored under another name.",
         remedy: "Register the schema with `highwater schema add SUBJECT FILE`. If the topic needs none, remove `key.schema.validation` or `value.schema.validation` with `highwater topic config TOPIC unset SETTING`.",
         see: Some("guides/SCHEMA-VALIDATION.md#what-passes"),
-        judge: Judge::Survey(missing_subjects),
+        judge: Judge::ClusterSnapshot(missing_subjects),
         ..WARNING
     },
     Check {
@@ -50,9 +50,9 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-fn missing_subjects(survey: &Survey) -> Part<Option<Seen>> {
-    let unmet = survey.unmet_demands.as_ref()?;
-    survey.topics.as_ref()?;
+fn missing_subjects(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let unmet = snapshot.unmet_demands.as_ref()?;
+    snapshot.topics.as_ref()?;
     Ok(Seen::fold(unmet.iter().map(|one| {
         Seen::new(Subject::Topic(one.topic.clone()), format!("Topic {one}."))
     })))
@@ -77,9 +77,12 @@ fn waiver(replicas: u16, safety: Safety) -> Option<&'static str> {
 }
 
 /// The promises need three brokers, so no setting of a topic cures a smaller cluster.
-fn topics(survey: &Survey, judge: fn(u16, Safety) -> Option<&'static str>) -> Part<Option<Seen>> {
-    let (safety, topics) = (survey.safety.as_ref()?, survey.topics.as_ref()?);
-    if survey.brokers()?.iter().filter(|b| !b.draining).count() < REPLICAS {
+fn topics(
+    snapshot: &ClusterSnapshot,
+    judge: fn(u16, Safety) -> Option<&'static str>,
+) -> Part<Option<Seen>> {
+    let (safety, topics) = (snapshot.safety.as_ref()?, snapshot.topics.as_ref()?);
+    if snapshot.brokers()?.iter().filter(|b| !b.draining).count() < REPLICAS {
         return Ok(None);
     }
     Ok(Seen::fold(topics.iter().filter_map(|topic| {

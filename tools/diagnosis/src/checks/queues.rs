@@ -9,7 +9,7 @@ use highwater_protocol::views::{QueueCounts, QueueView};
 use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::job_losses::job_losses;
-use crate::survey::{Gap, Part, Queues, Survey};
+use crate::snapshot::{ClusterSnapshot, Gap, Part, Queues};
 use crate::text::{argument, count, listed, short_duration};
 
 /// A queue without workers whose oldest record has this age is abandoned.
@@ -32,8 +32,8 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_dead_letters_failing) > 0",
             2,
         ),
-        judge: Judge::Survey(|survey| {
-            queues(survey, |_, queue| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            queues(snapshot, |_, queue| {
                 let why = queue.counts.dead_letter_error.as_ref()?;
                 let letters = count(queue.counts.dead, "dead letter");
                 let topic = queue.setting("dead.letters")?;
@@ -51,8 +51,8 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_partitions_full) > 0",
             5,
         ),
-        judge: Judge::Survey(|survey| {
-            queues(survey, |all, queue| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            queues(snapshot, |all, queue| {
                 let cause = cause(all.full.get(&queue.name)?, queue.setting("delay")?);
                 let full = queue.partitions.iter().filter(|one| one.counts.is_full);
                 let full: Vec<_> = full
@@ -73,8 +73,8 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)",
             10,
         ),
-        judge: Judge::Survey(|survey| {
-            queues(survey, |_, queue| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            queues(snapshot, |_, queue| {
                 // Leases outlast a change of the coordinator, which forgets the members.
                 let is_served = !queue.members.is_empty() || queue.counts.leased > 0;
                 let (ready, age) = (queue.counts.ready, oldest(&queue.counts));
@@ -92,7 +92,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue's settings lose jobs",
         meaning: "Its delay or its retries outlast a topic's own `retention.ms`, one of its topics is compacted or has `retention.bytes`, or its dead-letter topic takes smaller records than the topics that it reads.",
         remedy: "Change the setting that the finding names with `highwater topic config TOPIC set KEY=VALUE`, or lower the queue's `delay`, `backoff` or `attempts`.",
-        judge: Judge::Survey(losing),
+        judge: Judge::ClusterSnapshot(losing),
         ..QUEUE
     },
     Check {
@@ -104,7 +104,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_retention_used_ratio) > 0.8",
             1,
         ),
-        judge: Judge::Survey(expiring),
+        judge: Judge::ClusterSnapshot(expiring),
         ..QUEUE
     },
     Check {
@@ -113,7 +113,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue holds retention back",
         meaning: "An unfinished job or a pending dead letter is older than the default `retention.ms`. Its partition keeps it and all later records, unless the disk is full.",
         remedy: "Let workers finish the jobs that `highwater queue peek NAME` shows. Redrive the letters, or give them up with `highwater queue discard NAME --all`, in each queue that shares their topic. Delete a queue that is no longer used. To delete by age in any case, set `retention.ms` on the topic.",
-        judge: Judge::Survey(holding),
+        judge: Judge::ClusterSnapshot(holding),
         ..QUEUE
     },
     Check {
@@ -126,8 +126,8 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (delta(highwater_queue_expired_total[15m])) > 0",
             0,
         ),
-        judge: Judge::Survey(|survey| {
-            queues(survey, |_, queue| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            queues(snapshot, |_, queue| {
                 let missed = queue.partitions.iter().filter_map(|one| {
                     let (start, first) = (one.start_offset?, one.first_unfinished_offset?);
                     if first < start {
@@ -152,8 +152,8 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue has expired jobs",
         meaning: "Retention, a trim or compaction has removed records before they were done, at some time since the queue was created.",
         remedy: "If the queue has a dead-letter topic, `highwater queue dead NAME` lists their offsets, except those that compaction removed before the queue read them. A redrive cannot bring them back, so produce the jobs again that are still needed. The note stays until the queue is deleted.",
-        judge: Judge::Survey(|survey| {
-            queues(survey, |_, queue| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            queues(snapshot, |_, queue| {
                 let expired = queue.counts.expired_total;
                 (expired > 0).then(|| format!("has {}", count(expired, "expired job")))
             })
@@ -163,8 +163,11 @@ pub(super) const CHECKS: &[Check] = &[
 ];
 
 /// `judge` returns the rest of a sentence that begins with the queue.
-fn queues(survey: &Survey, judge: fn(&Queues, &QueueView) -> Option<String>) -> Part<Option<Seen>> {
-    let all = survey.queues.as_ref()?;
+fn queues(
+    snapshot: &ClusterSnapshot,
+    judge: fn(&Queues, &QueueView) -> Option<String>,
+) -> Part<Option<Seen>> {
+    let all = snapshot.queues.as_ref()?;
     let cases = all.views.iter().filter_map(|(name, queue)| {
         let evidence = format!("Queue {name} {}.", judge(all, queue)?);
         let command = format!("highwater queue describe {}", argument(name));
@@ -199,8 +202,8 @@ fn cause(report: &QueueReport, delay: &str) -> String {
     format!("{most} of {all} unfinished records {state}{memory}")
 }
 
-fn expiring(survey: &Survey) -> Part<Option<Seen>> {
-    let seen = queues(survey, |all, queue| {
+fn expiring(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let seen = queues(snapshot, |all, queue| {
         queue.partitions.iter().find_map(|one| {
             let (topic, age) = (&one.topic, oldest(&one.counts));
             let retention = all
@@ -213,11 +216,11 @@ fn expiring(survey: &Survey) -> Part<Option<Seen>> {
             ))
         })
     })?;
-    despite_unknown_limits(seen, survey)
+    despite_unknown_limits(seen, snapshot)
 }
 
-fn holding(survey: &Survey) -> Part<Option<Seen>> {
-    let seen = queues(survey, |all, queue| {
+fn holding(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let seen = queues(snapshot, |all, queue| {
         let partitions = queue.partitions.iter();
         let jobs = partitions.map(|one| ("job", &*one.topic, oldest(&one.counts)));
         let letters = queue
@@ -235,21 +238,21 @@ fn holding(survey: &Survey) -> Part<Option<Seen>> {
             ))
         })
     })?;
-    despite_unknown_limits(seen, survey)
+    despite_unknown_limits(seen, snapshot)
 }
 
-fn losing(survey: &Survey) -> Part<Option<Seen>> {
-    let seen = queues(survey, |all, queue| {
+fn losing(snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let seen = queues(snapshot, |all, queue| {
         let settings = all.settings.get(&queue.name)?;
         let losses = job_losses(settings, &queue.topics, &all.limits);
         losses.into_iter().next()
     })?;
-    despite_unknown_limits(seen, survey)
+    despite_unknown_limits(seen, snapshot)
 }
 
 /// A check of limits cannot pass while a queue has a backlog in a topic whose limits are unknown.
-fn despite_unknown_limits(seen: Option<Seen>, survey: &Survey) -> Part<Option<Seen>> {
-    let all = survey.queues.as_ref()?;
+fn despite_unknown_limits(seen: Option<Seen>, snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
+    let all = snapshot.queues.as_ref()?;
     let mut partitions = all.views.values().flat_map(|queue| &queue.partitions);
     let unknown = partitions.find(|p| p.counts.backlog() > 0 && !all.limits.knows(&p.topic));
     let reason = unknown.map(|one| format!("the settings of topic {} cannot be read", one.topic));

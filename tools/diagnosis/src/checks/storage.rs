@@ -96,16 +96,16 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/DISKS.md#when-nothing-can-move"),
         alert: alert("highwater_disks_stuck > 0", 15),
-        judge: Judge::Survey(|survey| {
-            survey.require_loads()?;
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            snapshot.require_loads()?;
             let predicate = "has a filling disk, and no other broker can take its replicas";
-            let cases = survey
+            let cases = snapshot
                 .readings()
                 .flat_map(|(_, reading)| reading.load.metric("disks_stuck"))
                 .filter(|series| series.number() > 0.0)
                 .filter_map(|series| only_label(series)?.parse().ok())
                 .map(|node| Seen::broker(node, predicate));
-            despite(Seen::fold(cases), survey.loads_gap())
+            despite(Seen::fold(cases), snapshot.loads_gap())
         }),
         ..WARNING
     },

@@ -6,8 +6,8 @@ use highwater_client::{DescribeTierResponse, NodeId, PartitionName, TierProblem,
 
 use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
 use crate::finding::Subject;
-use crate::survey::tiers::{is_owned_elsewhere, older_metadata};
-use crate::survey::{Part, Survey};
+use crate::snapshot::tiers::{is_owned_elsewhere, older_metadata};
+use crate::snapshot::{ClusterSnapshot, Part};
 use crate::text::{argument, bytes, count, short_duration};
 
 /// Uploads that are this late are a finding.
@@ -29,7 +29,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_tier_store_failing == 1 or highwater_tier_problems{problem=\"store\"} > 0 or highwater_tier_problems{problem=\"unverified\"} > 0",
             5,
         ),
-        judge: Judge::Survey(|survey| of_brokers(survey, failing)),
+        judge: Judge::ClusterSnapshot(|snapshot| of_brokers(snapshot, failing)),
         ..TIER
     },
     Check {
@@ -39,8 +39,8 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If the owner has lost its data directories and this cluster replaces it, run `highwater tier recover`. If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here.",
         see: Some("operating/TIERED-STORAGE.md#recovery"),
         alert: alert("highwater_tier_owned_elsewhere == 1", 1),
-        judge: Judge::Survey(|survey| {
-            of_brokers(survey, |_, node, broker| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            of_brokers(snapshot, |_, node, broker| {
                 let store = broker
                     .store
                     .as_ref()
@@ -59,7 +59,9 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Its topics refuse producers and consumers, and the cluster writes no catalog.",
         remedy: "Unless it is still running, continue it with `highwater tier recover`, with the same `--topic` if it had one. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster. If it was the recovery of a whole cluster, also set another `tier.store` here.",
         see: Some("operating/TIERED-STORAGE.md#recovery"),
-        judge: Judge::Survey(|survey| despite(of_brokers(survey, recovering)?, survey.loads_gap())),
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            despite(of_brokers(snapshot, recovering)?, snapshot.loads_gap())
+        }),
         ..TIER
     },
     Check {
@@ -67,8 +69,8 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The store knows changes that the cluster lacks",
         meaning: "A data directory was restored, or the quorum was recovered. The store keeps the topics, partitions and settings that the metadata lacks, and a shorter retention is not applied.",
         remedy: "Run the command that the finding names for each difference, such as `highwater tier recover --topic TOPIC`. The finding ends with the next catalog.",
-        judge: Judge::Survey(|survey| {
-            of_brokers(survey, |_, node, broker| {
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            of_brokers(snapshot, |_, node, broker| {
                 let differences = older_metadata(broker)?;
                 Some(Seen::broker(node, &format!("reports that {differences}")))
             })
@@ -81,7 +83,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The store is newer than the metadata, as after the restore of a data directory. Uploads and retention wait for your decision, and nothing is deleted.",
         remedy: "To keep the stored records and discard the local ones, run `highwater tier repair TOPIC --use-store`. To keep only the local ones, run `highwater tier drop TOPIC`. Either side may have the last copy of some records: first save the stored ones with `highwater tier recover --topic TOPIC --as NEW`, or the local ones with a backup.",
         alert: alert("highwater_tier_problems{problem=\"conflict\"} > 0", 1),
-        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Conflict)),
+        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Conflict)),
         ..TIER
     },
     Check {
@@ -91,7 +93,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects.",
         see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
         alert: alert("highwater_tier_problems{problem=\"damaged\"} > 0", 1),
-        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Damaged)),
+        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Damaged)),
         ..TIER
     },
     Check {
@@ -100,7 +102,9 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster.",
         remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate` if you have set it. Without that limit, the store, the network or the disk is too slow.",
         alert: alert("highwater_tier_upload_overdue_seconds > 600", 5),
-        judge: Judge::Survey(|survey| despite(of_brokers(survey, behind)?, survey.loads_gap())),
+        judge: Judge::ClusterSnapshot(|snapshot| {
+            despite(of_brokers(snapshot, behind)?, snapshot.loads_gap())
+        }),
         ..TIER
     },
     Check {
@@ -110,23 +114,23 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Their records were given up, or deleted before their upload. Readers skip them.",
         remedy: "The finding ends when retention passes the gap, or with `highwater topic trim TOPIC -p N --before OFFSET`, which also deletes all earlier records.",
         see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
-        judge: Judge::Survey(|survey| of_leaders(survey, TierProblem::Gap)),
+        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Gap)),
         ..TIER
     },
 ];
 
 fn of_brokers(
-    survey: &Survey,
-    judge: fn(&Survey, NodeId, &DescribeTierResponse) -> Option<Seen>,
+    snapshot: &ClusterSnapshot,
+    judge: fn(&ClusterSnapshot, NodeId, &DescribeTierResponse) -> Option<Seen>,
 ) -> Part<Option<Seen>> {
-    let tiers = survey.tiers.as_ref()?;
+    let tiers = snapshot.tiers.as_ref()?;
     let brokers = tiers.brokers.iter();
-    let cases = brokers.filter_map(|(node, broker)| judge(survey, *node, broker));
+    let cases = brokers.filter_map(|(node, broker)| judge(snapshot, *node, broker));
     despite(Seen::fold(cases), tiers.gap())
 }
 
-fn of_leaders(survey: &Survey, problem: TierProblem) -> Part<Option<Seen>> {
-    let (tiers, topics) = (survey.tiers.as_ref()?, survey.topics.as_ref()?);
+fn of_leaders(snapshot: &ClusterSnapshot, problem: TierProblem) -> Part<Option<Seen>> {
+    let (tiers, topics) = (snapshot.tiers.as_ref()?, snapshot.topics.as_ref()?);
     let names: BTreeMap<_, _> = topics.iter().map(|one| (one.topic_id, &one.name)).collect();
     let all = tiers.brokers.iter().flat_map(|(_, one)| &one.replicas);
     let affected = all.filter(|one| one.is_leader && one.problem == problem);
@@ -143,7 +147,11 @@ fn message(replica: &TierReplica) -> &str {
     replica.message.as_deref().unwrap_or_default()
 }
 
-fn failing(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {
+fn failing(
+    snapshot: &ClusterSnapshot,
+    node: NodeId,
+    broker: &DescribeTierResponse,
+) -> Option<Seen> {
     if is_owned_elsewhere(broker) {
         return None;
     }
@@ -155,18 +163,18 @@ fn failing(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Opti
         .as_deref()
         .filter(|_| older_metadata(broker).is_none());
     let why = of_store.or(of_replica)?;
-    let text = format!("cannot use the store: {why}{}", room(survey, node));
+    let text = format!("cannot use the store: {why}{}", room(snapshot, node));
     Some(Seen::broker(node, &text))
 }
 
-fn recovering(survey: &Survey, node: NodeId, _: &DescribeTierResponse) -> Option<Seen> {
-    let reading = survey.loads.get(&node)?.as_ref().ok()?;
+fn recovering(snapshot: &ClusterSnapshot, node: NodeId, _: &DescribeTierResponse) -> Option<Seen> {
+    let reading = snapshot.loads.get(&node)?.as_ref().ok()?;
     let topics = count(reading.present("tier_recovering_topics")?, "locked topic");
     Some(Seen::broker(node, &format!("reports {topics}")))
 }
 
-fn behind(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {
-    let reading = survey.loads.get(&node)?.as_ref().ok()?;
+fn behind(snapshot: &ClusterSnapshot, node: NodeId, broker: &DescribeTierResponse) -> Option<Seen> {
+    let reading = snapshot.loads.get(&node)?.as_ref().ok()?;
     if reading.gauge("tier_upload_overdue_seconds")? <= OVERDUE_SECONDS {
         return None;
     }
@@ -178,28 +186,33 @@ fn behind(survey: &Survey, node: NodeId, broker: &DescribeTierResponse) -> Optio
     let pending = bytes(reading.present("tier_pending_bytes").unwrap_or(0));
     let mut seen = Seen::broker(
         node,
-        &format!("has {pending} to upload{}", room(survey, node)),
+        &format!("has {pending} to upload{}", room(snapshot, node)),
     );
     if let Some(held) = led.find(|one| one.problem == TierProblem::OpenTransaction)
-        && let Some(topic) = survey
+        && let Some(topic) = snapshot
             .topics
             .iter()
             .flatten()
             .find(|one| one.topic_id == held.topic_id)
     {
         seen.evidence += &format!(" In {}/{}, {}.", topic.name, held.partition, message(held));
-        if let Some(open) = survey.transactions.iter().flat_map(|all| &all.open).next() {
+        if let Some(open) = snapshot
+            .transactions
+            .iter()
+            .flat_map(|all| &all.open)
+            .next()
+        {
             let id = &open.transactional_id;
             seen.evidence += &format!(" The oldest open transaction is {id}.");
             seen = seen.command(format!("highwater txn describe {}", argument(id)));
         }
     }
-    Some(seen.since(oldest.map(|oldest| survey.age(node, oldest))))
+    Some(seen.since(oldest.map(|oldest| snapshot.age(node, oldest))))
 }
 
 /// A further sentence, without its end, about how long the broker can do without eviction.
-fn room(survey: &Survey, node: NodeId) -> String {
-    let Some(Ok(reading)) = survey.loads.get(&node) else {
+fn room(snapshot: &ClusterSnapshot, node: NodeId) -> String {
+    let Some(Ok(reading)) = snapshot.loads.get(&node) else {
         return String::new();
     };
     let free = bytes(reading.load.current.disk_free_bytes);

@@ -1,13 +1,13 @@
-//! Addresses that fail only from where the survey is taken are no findings.
+//! Addresses that fail only from where the snapshot is taken are no findings.
 
 use std::time::Duration;
 
 use super::{Patient, find};
-use crate::Survey;
+use crate::ClusterSnapshot;
 use crate::report::{Report, State};
-use crate::survey::addresses::Step;
+use crate::snapshot::addresses::Step;
 
-fn codes(survey: &Survey) -> Vec<&'static str> {
+fn codes(snapshot: &ClusterSnapshot) -> Vec<&'static str> {
     let all = [
         "dns-failing",
         "address-unreachable",
@@ -15,7 +15,7 @@ fn codes(survey: &Survey) -> Vec<&'static str> {
         "certificate-unfit",
     ];
     all.into_iter()
-        .filter(|code| find(survey, code).is_some())
+        .filter(|code| find(snapshot, code).is_some())
         .collect()
 }
 
@@ -27,16 +27,16 @@ async fn a_kafka_listener_for_another_network_is_no_finding_while_one_works() {
         reading.load.is_loopback = false;
     }
     let with = |step: Step, is_loopback: bool, is_alone: bool| {
-        let mut survey = well.clone();
-        let probes = survey.addresses.as_mut().unwrap();
+        let mut snapshot = well.clone();
+        let probes = snapshot.addresses.as_mut().unwrap();
         if !is_alone {
             probes.push(probes[1].clone());
         }
         probes[1].outcome = Err((step, String::new()));
         probes[1].is_loopback = is_loopback;
-        let is_healthy = Report::of(&survey).verdict.state == State::Healthy;
-        assert_eq!(is_healthy, codes(&survey).is_empty());
-        codes(&survey)
+        let is_healthy = Report::of(&snapshot).verdict.state == State::Healthy;
+        assert_eq!(is_healthy, codes(&snapshot).is_empty());
+        codes(&snapshot)
     };
     for step in [Step::LookUp, Step::Connection, Step::Response] {
         assert!(with(step, false, false).is_empty());
@@ -55,14 +55,14 @@ async fn a_kafka_listener_for_another_network_is_no_finding_while_one_works() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_look_ups_are_reported_for_this_machine_and_for_brokers() {
     let (_broker, patient) = Patient::start(|_| {}).await;
-    let mut survey = patient.is_well().await;
-    let evidence = |survey: &Survey| find(survey, "dns-failing").unwrap().evidence;
-    survey.addresses.as_mut().unwrap()[0].look_up = Duration::from_secs(3);
-    assert!(evidence(&survey).contains("on this machine takes 3s"));
-    for reading in survey.loads.values_mut().flatten() {
+    let mut snapshot = patient.is_well().await;
+    let evidence = |snapshot: &ClusterSnapshot| find(snapshot, "dns-failing").unwrap().evidence;
+    snapshot.addresses.as_mut().unwrap()[0].look_up = Duration::from_secs(3);
+    assert!(evidence(&snapshot).contains("on this machine takes 3s"));
+    for reading in snapshot.loads.values_mut().flatten() {
         let mut metrics = reading.load.metrics.iter_mut();
         let failing = metrics.find(|one| one.name == "dns_failing_names");
         failing.unwrap().value = "2".to_owned();
     }
-    assert!(evidence(&survey).contains("dials 2 names"));
+    assert!(evidence(&snapshot).contains("dials 2 names"));
 }

@@ -1,4 +1,4 @@
-//! One value in the survey of a real broker is changed, to test the thresholds of checks.
+//! One value in the snapshot of a real broker is changed, to test the thresholds of checks.
 
 use std::time::Duration;
 
@@ -6,26 +6,30 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId, Timestamp};
 
 use super::{Patient, find};
-use crate::{Severity, Survey};
+use crate::{ClusterSnapshot, Severity};
 
 const GIB: u64 = 1 << 30;
 
-async fn healthy() -> Survey {
+async fn healthy() -> ClusterSnapshot {
     let broker = EmbeddedBroker::start().await.unwrap();
     Patient::at(broker.address()).await.is_well().await
 }
 
-fn load(survey: &mut Survey) -> &mut BrokerLoad {
-    let reading = survey.loads.values_mut().next().unwrap();
+fn load(snapshot: &mut ClusterSnapshot) -> &mut BrokerLoad {
+    let reading = snapshot.loads.values_mut().next().unwrap();
     &mut reading.as_mut().unwrap().load
 }
 
 /// The evidence of a check after a change; empty if it finds nothing.
-fn after(survey: &Survey, code: &str, change: impl FnOnce(&mut Survey)) -> String {
-    assert!(find(survey, code).is_none());
-    let mut survey = survey.clone();
-    change(&mut survey);
-    find(&survey, code).map_or_else(String::new, |finding| finding.evidence)
+fn after(
+    snapshot: &ClusterSnapshot,
+    code: &str,
+    change: impl FnOnce(&mut ClusterSnapshot),
+) -> String {
+    assert!(find(snapshot, code).is_none());
+    let mut snapshot = snapshot.clone();
+    change(&mut snapshot);
+    find(&snapshot, code).map_or_else(String::new, |finding| finding.evidence)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,8 +53,8 @@ async fn broker_metrics_above_their_thresholds_are_reported_as_problems() {
         ("transaction-stuck", "transaction_oldest_seconds", "", 300),
     ] {
         let with = |value: u64, is_recent: bool| {
-            after(&healthy, code, |survey| {
-                let mut metrics = load(survey).metrics.iter_mut();
+            after(&healthy, code, |snapshot| {
+                let mut metrics = load(snapshot).metrics.iter_mut();
                 let metric = metrics.find(|m| m.name == name && m.labels.contains(label));
                 let metric = metric.unwrap_or_else(|| panic!("the broker has no {name}"));
                 if is_recent || metric.growth.is_some() {
@@ -64,16 +68,16 @@ async fn broker_metrics_above_their_thresholds_are_reported_as_problems() {
         assert_eq!(with(1000, false), "", "{code}: old events do not count");
     }
 
-    let mut survey = healthy;
-    for metric in &mut load(&mut survey).metrics {
+    let mut snapshot = healthy;
+    for metric in &mut load(&mut snapshot).metrics {
         metric.value = "1".to_owned();
     }
-    let overloaded = find(&survey, "overloaded").unwrap();
+    let overloaded = find(&snapshot, "overloaded").unwrap();
     assert_eq!(overloaded.severity, Severity::Note);
-    for metric in &mut load(&mut survey).metrics {
+    for metric in &mut load(&mut snapshot).metrics {
         metric.value = "301".to_owned();
     }
-    let nameless = find(&survey, "transaction-stuck").unwrap();
+    let nameless = find(&snapshot, "transaction-stuck").unwrap();
     assert!(nameless.fixes.is_empty(), "{:?}", nameless.fixes);
 }
 
@@ -81,8 +85,8 @@ async fn broker_metrics_above_their_thresholds_are_reported_as_problems() {
 async fn slow_syncs_and_a_filling_disk_are_reported_only_if_sustained() {
     let healthy = healthy().await;
     let sync = |count, p50_us, p99_us| {
-        after(&healthy, "slow-sync", |survey| {
-            let sync = &mut load(survey).recent.sync;
+        after(&healthy, "slow-sync", |snapshot| {
+            let sync = &mut load(snapshot).recent.sync;
             (sync.count, sync.p50_us, sync.p99_us) = (count, p50_us, p99_us);
         })
     };
@@ -92,8 +96,8 @@ async fn slow_syncs_and_a_filling_disk_are_reported_only_if_sustained() {
     assert_eq!(sync(500, 4000, 900_000), "");
 
     let forecast = |steps: u64, free: fn(u64) -> u64| {
-        after(&healthy, "disk-filling", |survey| {
-            let load = load(survey);
+        after(&healthy, "disk-filling", |snapshot| {
+            let load = load(snapshot);
             load.history.clear();
             for step in 0..steps {
                 (load.current.disk_free_bytes, load.current.duration_ms) = (free(step), 10_000);
@@ -123,9 +127,14 @@ fn set(load: &mut BrokerLoad, name: &str, label: &str, value: f64) {
 }
 
 /// Ten minutes with slow syncs, in which the disk has done 60,000 commits and twice their bytes of write-back.
-fn loaded(healthy: &Survey, busy_seconds: f64, mean_ms: f64, least_ms: f64) -> Survey {
-    let mut survey = healthy.clone();
-    let load = load(&mut survey);
+fn loaded(
+    healthy: &ClusterSnapshot,
+    busy_seconds: f64,
+    mean_ms: f64,
+    least_ms: f64,
+) -> ClusterSnapshot {
+    let mut snapshot = healthy.clone();
+    let load = load(&mut snapshot);
     load.recent.duration_ms = 600_000;
     (load.recent.sync.count, load.recent.sync.p99_us) = (60_000, 2_000_000);
     for (name, label, value) in [
@@ -140,7 +149,7 @@ fn loaded(healthy: &Survey, busy_seconds: f64, mean_ms: f64, least_ms: f64) -> S
     ] {
         set(load, name, label, value);
     }
-    survey
+    snapshot
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,14 +164,14 @@ async fn doctor_tells_a_disk_at_its_limit_from_a_slow_one() {
         (600.0, 101.0, 90.0, true),
         (0.0, 500.0, 1.0, false),
     ] {
-        let survey = loaded(&healthy, busy_seconds, mean_ms, least_ms);
-        let found = ["disk-at-limit", "slow-sync"].map(|code| find(&survey, code).is_some());
+        let snapshot = loaded(&healthy, busy_seconds, mean_ms, least_ms);
+        let found = ["disk-at-limit", "slow-sync"].map(|code| find(&snapshot, code).is_some());
         let case = (busy_seconds, mean_ms, least_ms);
         assert_eq!(found, [is_at_limit, !is_at_limit], "{case:?}");
     }
 
-    let mut survey = loaded(&healthy, 600.0, 40.0, 1.0);
-    let evidence = find(&survey, "disk-at-limit").unwrap().evidence;
+    let mut snapshot = loaded(&healthy, 600.0, 40.0, 1.0);
+    let evidence = find(&snapshot, "disk-at-limit").unwrap().evidence;
     for words in [
         "120.0 MiB/s in 300 turns per second",
         "write_back uses most with 80.0 MiB/s",
@@ -170,29 +179,35 @@ async fn doctor_tells_a_disk_at_its_limit_from_a_slow_one() {
     ] {
         assert!(evidence.contains(words), "{evidence}");
     }
-    set(load(&mut survey), "disk_condition", "", 3.0);
-    assert!(find(&survey, "disk-at-limit").is_none(), "it hangs now");
+    set(load(&mut snapshot), "disk_condition", "", 3.0);
+    assert!(find(&snapshot, "disk-at-limit").is_none(), "it hangs now");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_mixed_broker_versions_and_paused_reassignments_but_no_false_clock_skew() {
     let healthy = healthy().await;
-    let versions = after(&healthy, "mixed-versions", |survey| {
-        let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+    let versions = after(&healthy, "mixed-versions", |snapshot| {
+        let brokers = &mut snapshot.cluster.as_mut().unwrap().brokers;
         brokers.push(brokers[0].clone());
         (brokers[1].node_id, brokers[1].version) = (NodeId::new(2), "99.0.0".to_owned());
     });
     assert!(versions.ends_with("and 99.0.0."), "{versions}");
     let paused = |waiting| {
-        after(&healthy, "healing-paused", |survey| {
-            let moves = survey.moves.as_mut().unwrap();
+        after(&healthy, "healing-paused", |snapshot| {
+            let moves = snapshot.moves.as_mut().unwrap();
             (moves.paused, moves.waiting) = (Some("safe mode".to_owned()), waiting);
         })
     };
     assert_eq!(paused(3), "Healing and moves wait: safe mode.");
     assert_eq!(paused(0), "", "every new controller begins in safe mode");
-    let skew = after(&healthy, "clock-skew", |survey| {
-        let reading = survey.loads.values_mut().next().unwrap().as_mut().unwrap();
+    let skew = after(&healthy, "clock-skew", |snapshot| {
+        let reading = snapshot
+            .loads
+            .values_mut()
+            .next()
+            .unwrap()
+            .as_mut()
+            .unwrap();
         (reading.clock_offset_ms, reading.round_trip) = (3000, Duration::from_secs(4));
     });
     assert_eq!(skew, "");
@@ -202,36 +217,40 @@ async fn doctor_reports_mixed_broker_versions_and_paused_reassignments_but_no_fa
 async fn no_election_is_advised_for_a_replica_that_waits_for_a_resource() {
     let (_broker, patient) = Patient::start(|_| {}).await;
     patient.create(NewTopic::new("orders")).await;
-    let mut survey = patient.is_well().await;
-    let mut topics = survey.topics.iter_mut().flatten();
+    let mut snapshot = patient.is_well().await;
+    let mut topics = snapshot.topics.iter_mut().flatten();
     let orders = topics.find(|topic| topic.name == "orders").unwrap();
     orders.partitions[0].error = ErrorCode::PartitionOffline;
-    let finding = find(&survey, "partition-offline").unwrap();
+    let finding = find(&snapshot, "partition-offline").unwrap();
     assert!(finding.remedy.contains("unclean election"));
-    set(load(&mut survey), "replicas_waiting", "", 1.0);
-    let finding = find(&survey, "partition-offline").unwrap();
+    set(load(&mut snapshot), "replicas_waiting", "", 1.0);
+    let finding = find(&snapshot, "partition-offline").unwrap();
     assert!(finding.evidence.contains("wait for inodes, memory"));
     assert!(!finding.remedy.contains("election"));
     assert!(finding.fixes.is_empty());
 }
 
-/// Gives the survey brokers whose clocks are so many hours ahead of the client's.
-fn set_clocks(survey: &mut Survey, hours: &[i64]) {
-    let first = survey.readings().next().unwrap().1.clone();
-    survey.loads.clear();
+/// Gives the snapshot brokers whose clocks are so many hours ahead of the client's.
+fn set_clocks(snapshot: &mut ClusterSnapshot, hours: &[i64]) {
+    let first = snapshot.readings().next().unwrap().1.clone();
+    snapshot.loads.clear();
     for (node, hours) in (1..).zip(hours) {
         let mut reading = first.clone();
         reading.clock_offset_ms = hours * 3_600_000;
         reading.load.current.end =
-            Timestamp::from_millis(survey.at.millis() + reading.clock_offset_ms);
-        survey.loads.insert(NodeId::new(node), Ok(reading));
+            Timestamp::from_millis(snapshot.at.millis() + reading.clock_offset_ms);
+        snapshot.loads.insert(NodeId::new(node), Ok(reading));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clock_skew_finding_names_the_broker_and_the_consequence() {
     let healthy = healthy().await;
-    let with = |hours: &[i64]| after(&healthy, "clock-skew", |survey| set_clocks(survey, hours));
+    let with = |hours: &[i64]| {
+        after(&healthy, "clock-skew", |snapshot| {
+            set_clocks(snapshot, hours)
+        })
+    };
     assert_eq!(with(&[0, 0, 0]), "");
     let outvoted =
         "Broker 2 has a clock that is 5h0m ahead of those of most brokers, which outvote it.";
@@ -257,10 +276,13 @@ async fn the_clock_skew_finding_names_the_broker_and_the_consequence() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_age_of_a_broker_timestamp_is_corrected_for_clock_skew() {
-    let mut survey = healthy().await;
-    let stamped = Timestamp::from_millis(survey.at.millis() - 7000);
+    let mut snapshot = healthy().await;
+    let stamped = Timestamp::from_millis(snapshot.at.millis() - 7000);
     for hours in [5, -5] {
-        set_clocks(&mut survey, &[0, hours, 0]);
-        assert_eq!(survey.age(NodeId::new(2), stamped), Duration::from_secs(7));
+        set_clocks(&mut snapshot, &[0, hours, 0]);
+        assert_eq!(
+            snapshot.age(NodeId::new(2), stamped),
+            Duration::from_secs(7)
+        );
     }
 }

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use highwater_client::{NewQueue, NewTopic, NodeId, Offset};
 
 use super::{Patient, WITHIN, find, partition};
-use crate::{Gap, Groups, Report, Scope, State, Subject, Survey, TopicLimits};
+use crate::{ClusterSnapshot, Gap, Groups, Report, Scope, State, Subject, TopicLimits};
 
 const LATE: Gap = Gap::TimedOut(Duration::from_secs(2));
 
@@ -20,10 +20,13 @@ const OF_GROUPS: [&str; 5] = [
 ];
 
 /// The checks that are not made after a change.
-fn unchecked(survey: &Survey, change: impl FnOnce(&mut Survey)) -> Vec<&'static str> {
-    let mut survey = survey.clone();
-    change(&mut survey);
-    let report = Report::of(&survey);
+fn unchecked(
+    snapshot: &ClusterSnapshot,
+    change: impl FnOnce(&mut ClusterSnapshot),
+) -> Vec<&'static str> {
+    let mut snapshot = snapshot.clone();
+    change(&mut snapshot);
+    let report = Report::of(&snapshot);
     let codes: Vec<_> = report.unchecked.iter().map(|one| one.code).collect();
     assert!(report.passed.iter().all(|code| !codes.contains(code)));
     codes
@@ -62,7 +65,7 @@ async fn a_check_is_reported_as_not_run_if_a_response_it_needs_is_missing() {
     );
 
     let of_groups = |change: fn(&mut Groups)| {
-        unchecked(&well, |survey| change(survey.groups.as_mut().unwrap()))
+        unchecked(&well, |snapshot| change(snapshot.groups.as_mut().unwrap()))
     };
     let without_list = of_groups(|all| all.missing.push((NodeId::new(2), LATE)));
     assert_eq!(without_list, OF_GROUPS);
@@ -91,16 +94,16 @@ async fn a_check_is_reported_as_not_run_if_a_response_it_needs_is_missing() {
     assert!(codes.contains(&"no-controller"), "{codes:?}");
     assert!(codes.contains(&"partition-offline"), "{codes:?}");
 
-    let mut survey = well;
-    survey.cluster = Err(LATE);
-    assert_eq!(Report::of(&survey).verdict.state, State::Unknown);
-    for reading in survey.loads.values_mut().flatten() {
+    let mut snapshot = well;
+    snapshot.cluster = Err(LATE);
+    assert_eq!(Report::of(&snapshot).verdict.state, State::Unknown);
+    for reading in snapshot.loads.values_mut().flatten() {
         let mut metrics = reading.load.metrics.iter_mut();
         let known = metrics.find(|one| one.name == "quorum_leader_known");
         known.unwrap().value = "0".to_owned();
     }
-    assert!(find(&survey, "no-controller").is_some());
-    assert_eq!(Report::of(&survey).verdict.state, State::Impaired);
+    assert!(find(&snapshot, "no-controller").is_some());
+    assert_eq!(Report::of(&snapshot).verdict.state, State::Impaired);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,7 +120,7 @@ async fn an_abandoned_group_is_detected_among_a_thousand_caught_up_groups() {
 
     let mut scope = Scope::OVERVIEW;
     scope.deadline = WITHIN;
-    let report = Report::of(&patient.surveyor.survey(&scope).await);
+    let report = Report::of(&patient.snapshot_taker.snapshot(&scope).await);
     let mut unchecked = report.unchecked.iter();
     let abandoned = unchecked.find(|one| one.code == "group-abandoned");
     let reason = &abandoned.unwrap().reason;

@@ -1,10 +1,10 @@
-//! The verdicts of several brokers are put into the survey of a real one, to test which of them count.
+//! The verdicts of several brokers are put into the snapshot of a real one, to test which of them count.
 
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId, PartitionId};
 
 use super::{Patient, find};
-use crate::{Gap, Report, State, Survey};
+use crate::{ClusterSnapshot, Gap, Report, State};
 
 /// The broker that reports a series, its name, its labels and its value.
 type Series = (u32, &'static str, &'static str, u8);
@@ -12,17 +12,17 @@ type Series = (u32, &'static str, &'static str, u8);
 const TWO_TO_THREE: &str = r#"from="2",to="3""#;
 const THIRD: &str = r#"broker="3""#;
 
-async fn healthy() -> Survey {
+async fn healthy() -> ClusterSnapshot {
     let broker = EmbeddedBroker::start().await.unwrap();
     Patient::at(broker.address()).await.is_well().await
 }
 
 /// Three brokers, of which the first ones have responded.
-fn three(healthy: &Survey, responding: u32, series: &[Series]) -> Survey {
-    let mut survey = healthy.clone();
-    let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+fn three(healthy: &ClusterSnapshot, responding: u32, series: &[Series]) -> ClusterSnapshot {
+    let mut snapshot = healthy.clone();
+    let brokers = &mut snapshot.cluster.as_mut().unwrap().brokers;
     *brokers = vec![brokers[0].clone(); 3];
-    survey.loads.clear();
+    snapshot.loads.clear();
     for (broker, number) in brokers.iter_mut().zip(1..) {
         let node = NodeId::new(number);
         let mut reading = healthy.readings().next().unwrap().1.clone();
@@ -42,18 +42,18 @@ fn three(healthy: &Survey, responding: u32, series: &[Series]) -> Survey {
             true => Err(Gap::Failed("the broker serves no clients".to_owned())),
             false => Ok(reading),
         };
-        survey.loads.insert(node, load);
+        snapshot.loads.insert(node, load);
     }
-    survey
+    snapshot
 }
 
-fn third_load(survey: &mut Survey) -> &mut BrokerLoad {
-    let reading = survey.loads.get_mut(&NodeId::new(3)).unwrap();
+fn third_load(snapshot: &mut ClusterSnapshot) -> &mut BrokerLoad {
+    let reading = snapshot.loads.get_mut(&NodeId::new(3)).unwrap();
     &mut reading.as_mut().unwrap().load
 }
 
-fn evidence(survey: &Survey, code: &str) -> String {
-    find(survey, code).map_or_else(String::new, |finding| finding.evidence)
+fn evidence(snapshot: &ClusterSnapshot, code: &str) -> String {
+    find(snapshot, code).map_or_else(String::new, |finding| finding.evidence)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,9 +77,9 @@ async fn the_cluster_is_reported_unhealthy_while_a_network_link_or_disk_is_slow_
         (disk(2), "disk-down", "3 has a disk that is far slower"),
         (disk(1), "just-recovered", "3 has a disk that works again"),
     ] {
-        let survey = three(&healthy, 3, &[series]);
-        assert!(evidence(&survey, code).contains(words), "{series:?}");
-        let is_healthy = Report::of(&survey).verdict.state == State::Healthy;
+        let snapshot = three(&healthy, 3, &[series]);
+        assert!(evidence(&snapshot, code).contains(words), "{series:?}");
+        let is_healthy = Report::of(&snapshot).verdict.state == State::Healthy;
         assert_eq!(is_healthy, code == "just-recovered", "{series:?}");
     }
 }
@@ -105,27 +105,27 @@ async fn a_two_way_link_failure_is_reported_even_if_one_broker_considers_the_oth
     let healthy = healthy().await;
     let down = (2, "link_condition", TWO_TO_THREE, 3);
     for (is_heard, links) in [(1, 1), (0, 2)] {
-        let survey = three(
+        let snapshot = three(
             &healthy,
             3,
             &[down, (3, "peer_heard", "broker=\"2\"", is_heard)],
         );
-        assert_eq!(survey.faults().links.len(), links);
+        assert_eq!(snapshot.faults().links.len(), links);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_a_broker_is_suggested_only_if_neither_client_nor_peers_hear_from_it() {
     let healthy = healthy().await;
-    let fixes = |survey: &Survey| find(survey, "broker-down").unwrap().fixes.len();
-    let mut survey = three(&healthy, 2, &[(1, "peer_heard", THIRD, 0)]);
-    assert_eq!(fixes(&survey), 1);
-    let purpose = find(&survey, "broker-down").unwrap().fixes[0].purpose;
+    let fixes = |snapshot: &ClusterSnapshot| find(snapshot, "broker-down").unwrap().fixes.len();
+    let mut snapshot = three(&healthy, 2, &[(1, "peer_heard", THIRD, 0)]);
+    assert_eq!(fixes(&snapshot), 1);
+    let purpose = find(&snapshot, "broker-down").unwrap().fixes[0].purpose;
     assert!(purpose.contains("node replace"), "{purpose}");
     let response = third_load(&mut three(&healthy, 3, &[])).clone();
-    survey.inactive.push(response);
-    assert_eq!(fixes(&survey), 0);
-    assert!(evidence(&survey, "broker-down").contains("but it runs"));
+    snapshot.inactive.push(response);
+    assert_eq!(fixes(&snapshot), 0);
+    assert!(evidence(&snapshot, "broker-down").contains("but it runs"));
     let heard = three(&healthy, 2, &[(1, "peer_heard", THIRD, 1)]);
     assert_eq!(fixes(&heard), 0);
 }
@@ -135,16 +135,16 @@ async fn a_cluster_whose_leaders_are_not_known_is_not_called_healthy() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let patient = Patient::at(broker.address()).await;
     patient.create(NewTopic::new("t")).await;
-    let mut survey = patient.is_well().await;
-    let partition = &mut survey.topics.as_mut().unwrap()[0].partitions[0];
+    let mut snapshot = patient.is_well().await;
+    let partition = &mut snapshot.topics.as_mut().unwrap()[0].partitions[0];
     (partition.error, partition.leader) = (ErrorCode::NotLeader, None);
 
-    let report = Report::of(&survey);
+    let report = Report::of(&snapshot);
     assert_eq!(report.verdict.state, State::Unknown);
     assert!(report.verdict.sentence.contains("not know the leaders"));
     assert!(!report.passed.contains(&"under-replicated"));
 
-    let one_is_down = three(&survey, 2, &[]);
+    let one_is_down = three(&snapshot, 2, &[]);
     assert!(find(&one_is_down, "broker-down").is_some());
     assert_eq!(Report::of(&one_is_down).verdict.state, State::Unknown);
 }
@@ -153,10 +153,10 @@ async fn a_cluster_whose_leaders_are_not_known_is_not_called_healthy() {
 async fn uneven_leaders_are_not_reported_while_a_broker_is_down_and_nothing_can_be_elected() {
     let healthy = healthy().await;
     for (responding, is_reported) in [(3, true), (2, false)] {
-        let mut survey = three(&healthy, responding, &[]);
-        let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+        let mut snapshot = three(&healthy, responding, &[]);
+        let brokers = &mut snapshot.cluster.as_mut().unwrap().brokers;
         (brokers[0].leaders, brokers[1].leaders) = (30, 5);
-        assert_eq!(find(&survey, "leader-skew").is_some(), is_reported);
+        assert_eq!(find(&snapshot, "leader-skew").is_some(), is_reported);
     }
 }
 
@@ -168,8 +168,8 @@ async fn uneven_leaders_of_one_topic_are_reported_if_an_election_or_balancing_cu
     let healthy = patient.is_well().await;
     // The topic has a partition for each of the leaders. The replicas take turns as the preferred one.
     let placed = |leaders: &[u32], replicas: &[u32]| {
-        let mut survey = three(&healthy, 3, &[]);
-        let topics = survey.topics.as_mut().unwrap();
+        let mut snapshot = three(&healthy, 3, &[]);
+        let topics = snapshot.topics.as_mut().unwrap();
         topics.retain(|topic| topic.name == "t");
         let model = topics[0].partitions.remove(0);
         topics[0].partitions.clear();
@@ -182,7 +182,7 @@ async fn uneven_leaders_of_one_topic_are_reported_if_an_election_or_balancing_cu
             partition.isr.clone_from(&partition.replicas);
             topics[0].partitions.push(partition);
         }
-        survey
+        snapshot
     };
     for (leaders, replicas, is_reported) in [
         (vec![1], vec![1, 2, 3], false),
@@ -197,14 +197,19 @@ async fn uneven_leaders_of_one_topic_are_reported_if_an_election_or_balancing_cu
         assert_eq!(found.is_some(), is_reported, "{leaders:?}");
     }
 
-    let fixes = |survey: &Survey| find(survey, "leader-skew").map(|found| found.fixes.len());
-    let mut survey = placed(&[1, 1, 1], &[1, 2, 3]);
-    assert!(evidence(&survey, "leader-skew").contains("1 leads 3 partitions of t, and broker 2"));
-    assert_eq!(fixes(&survey), Some(1), "an election is enough");
-    for partition in &mut survey.topics.as_mut().unwrap()[0].partitions {
+    let fixes =
+        |snapshot: &ClusterSnapshot| find(snapshot, "leader-skew").map(|found| found.fixes.len());
+    let mut snapshot = placed(&[1, 1, 1], &[1, 2, 3]);
+    assert!(evidence(&snapshot, "leader-skew").contains("1 leads 3 partitions of t, and broker 2"));
+    assert_eq!(fixes(&snapshot), Some(1), "an election is enough");
+    for partition in &mut snapshot.topics.as_mut().unwrap()[0].partitions {
         partition.replicas.sort_unstable();
     }
-    assert_eq!(fixes(&survey), Some(2), "the preferred leaders are uneven");
-    survey.topics.as_mut().unwrap()[0].partitions[0].isr.pop();
-    assert_eq!(fixes(&survey), None, "a replica is not in sync");
+    assert_eq!(
+        fixes(&snapshot),
+        Some(2),
+        "the preferred leaders are uneven"
+    );
+    snapshot.topics.as_mut().unwrap()[0].partitions[0].isr.pop();
+    assert_eq!(fixes(&snapshot), None, "a replica is not in sync");
 }

@@ -43,10 +43,10 @@ async fn a_lagging_group_without_members_is_reported_as_abandoned() {
     patient.has("group-abandoned", "is 8 records behind").await;
 
     let is_cured = async || {
-        let cured = patient.until("cured", |survey| {
-            let mut groups = survey.all_groups();
-            let is_measured = survey.groups.is_ok() && groups.all(|group| group.lag().is_some());
-            is_measured && find(survey, "group-abandoned").is_none()
+        let cured = patient.until("cured", |snapshot| {
+            let mut groups = snapshot.all_groups();
+            let is_measured = snapshot.groups.is_ok() && groups.all(|group| group.lag().is_some());
+            is_measured && find(snapshot, "group-abandoned").is_none()
         });
         cured.await;
     };

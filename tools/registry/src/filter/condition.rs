@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_protocol::record::RecordRef;
 
 use super::short::Short;
-use super::{Cancel, Case, Filter, NumericTimes, Verdict};
+use super::{Cancel, Case, Filter, FilterResult, NumericTimes};
 
 /// A condition on a record whose key and value are decoded already.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ impl Condition {
                     || (short.is_number() && numeric().is_some_and(|value| short.matches(&value)))
             }
             Form::Filter(filter) => {
-                filter.check_with_times(record, numeric, &Cancel::default()) == Verdict::Hit
+                filter.check_with_times(record, numeric, &Cancel::default()) == FilterResult::Hit
             }
         }
     }

@@ -15,7 +15,7 @@ use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
 use super::bucket;
-use super::manifest::{self, FORMAT, MANIFEST, MANIFEST_BYTES_MAX, Manifest, Place, SEAL};
+use super::manifest::{self, FORMAT, MANIFEST, MANIFEST_BYTES_MAX, Manifest, PartitionIndex, SEAL};
 use super::spool::{SpoolError, seekable};
 use super::tar_index::{self, Entries};
 use crate::exit::{Exit, Failure};
@@ -83,7 +83,7 @@ impl Archive {
     /// The verified content of a data file.
     pub(super) async fn read(
         &self,
-        place: Place,
+        place: PartitionIndex,
         file: &manifest::File,
     ) -> Result<Vec<u8>, Failure> {
         let name = manifest::file_name(place, file.base);
@@ -98,7 +98,11 @@ impl Archive {
     }
 
     /// The failure for damage in a partition.
-    pub(super) fn damaged(&self, (topic, partition): Place, problem: impl Display) -> Failure {
+    pub(super) fn damaged(
+        &self,
+        (topic, partition): PartitionIndex,
+        problem: impl Display,
+    ) -> Failure {
         let topic = &self.manifest.topics[topic].name;
         self.files
             .damaged(format_args!("{topic}/{partition}: {problem}"))

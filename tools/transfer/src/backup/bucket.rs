@@ -114,7 +114,7 @@ impl BucketArgs {
                 Some(file) => Credentials::File(file.into()),
             },
             allow_http: self.store_allow_http,
-            patience,
+            time_limit: patience,
         }
     }
 }

@@ -24,7 +24,7 @@ use serde_json::Value;
 use super::capture::{Capture, Next};
 use super::ends::{self, Range};
 use super::late_offsets::{self, LogEnds};
-use super::manifest::{self, Manifest, Place, file_name, sha256};
+use super::manifest::{self, Manifest, PartitionIndex, file_name, sha256};
 use super::queues::Queue;
 use super::retention::RETENTION;
 use super::sink::Sink;
@@ -390,7 +390,7 @@ impl Readers<'_> {
     async fn read(
         &self,
         topic: &TopicDescription,
-        place: Place,
+        place: PartitionIndex,
         part: &mut Part,
     ) -> Result<(), Failure> {
         let partition = topic.partitions[place.1].partition;
@@ -480,7 +480,7 @@ impl Readers<'_> {
 
     async fn write(
         &self,
-        place: Place,
+        place: PartitionIndex,
         ready: Vec<(u64, Vec<u8>)>,
         files: &mut Vec<manifest::File>,
     ) -> Result<(), Failure> {

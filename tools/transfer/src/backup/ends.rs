@@ -12,7 +12,7 @@ use highwater_protocol::record_batch::{BatchHeader, verify_batch};
 
 use super::AT_ONCE;
 use super::cut::Beyond;
-use super::manifest::Place;
+use super::manifest::PartitionIndex;
 use crate::exit::{Exit, Failure};
 
 /// Interval at which an open transaction is checked.
@@ -84,8 +84,8 @@ pub(super) async fn beyond(
     topics: &[TopicDescription],
     ends: &[Vec<Range>],
     patience: Duration,
-) -> Result<BTreeMap<Place, Beyond>, Failure> {
-    let mut grown: Vec<(Place, std::ops::Range<u64>)> = Vec::new();
+) -> Result<BTreeMap<PartitionIndex, Beyond>, Failure> {
+    let mut grown: Vec<(PartitionIndex, std::ops::Range<u64>)> = Vec::new();
     for (topic, later) in of_topics(admin, topics).await?.into_iter().enumerate() {
         let spans = ends[topic].iter().zip(later);
         let spans = spans.map(|(first, later)| first.end..later.end).enumerate();

@@ -96,7 +96,7 @@ pub(super) struct File {
 }
 
 /// A partition, by the index of its topic in the manifest and its number.
-pub(super) type Place = (usize, usize);
+pub(super) type PartitionIndex = (usize, usize);
 
 /// Readers ignore unknown fields, so only the format keeps an older build from restoring a part of the backup in silence.
 pub(super) fn lowest_format(queues: &[Queue], has_schemas: bool) -> u32 {
@@ -112,7 +112,7 @@ pub(super) fn lowest_format(queues: &[Queue], has_schemas: bool) -> u32 {
 }
 
 /// The name of a data file.
-pub(super) fn file_name((topic, partition): Place, base: u64) -> String {
+pub(super) fn file_name((topic, partition): PartitionIndex, base: u64) -> String {
     format!("data/{topic}/{partition}/{base:020}.log")
 }
 

@@ -12,7 +12,7 @@ use ring::digest::{Context, SHA256};
 
 use super::archive::Archive;
 use super::cut::up_to;
-use super::manifest::Place;
+use super::manifest::PartitionIndex;
 use super::scan::Scanned;
 use crate::exit::{Exit, Failure};
 use crate::progress::Progress;
@@ -66,7 +66,7 @@ impl<'a> Refill<'a> {
     pub(super) async fn run(
         mut self,
         archive: &Archive,
-        place: Place,
+        place: PartitionIndex,
         until: Option<Timestamp>,
         progress: &Progress,
     ) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use highwater_protocol::restored_batch::verify_restored_batch;
 use super::AT_ONCE;
 use super::archive::Archive;
 use super::cut::{Ledger, up_to};
-use super::manifest::{Partition, Place};
+use super::manifest::{Partition, PartitionIndex};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
@@ -89,7 +89,7 @@ impl Scanned {
 /// Reads all files of a partition, also those behind the point in time.
 pub(super) async fn scan(
     archive: &Archive,
-    place: Place,
+    place: PartitionIndex,
     until: Option<Timestamp>,
     progress: &Progress,
 ) -> Result<Scanned, Failure> {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::checkpoint::{Checkpoint, Stop, Stored};
 use super::partition::{Partition, Topic};
 use super::settings::SettingsArgs;
-use super::{checkpoint, groups, hidden, queues, survey, worker};
+use super::{checkpoint, groups, hidden, queues, topic_sync, worker};
 use crate::exit::{Exit, Failure, Failures};
 use crate::output::{self, printable};
 use crate::pattern::Pattern;
@@ -144,7 +144,7 @@ impl<'a> Job<'a> {
     }
 
     async fn look(&self) -> Result<(), Failure> {
-        self.insist(async || match survey::survey(self).await {
+        self.insist(async || match topic_sync::topic_sync(self).await {
             Err(Problem::Final(failure)) => Err(Problem::Final(failure)),
             // Some topics can be copied, and `watch` looks for the rest.
             Err(_) if self.plan.follows && !self.topics.borrow().is_empty() => Ok(()),
@@ -289,7 +289,7 @@ impl<'a> Job<'a> {
                 obstacle.is_some_and(|(failure, _)| failure.code != OPEN_TRANSACTION)
             });
             if may_have_moved || last.elapsed() >= self.plan.interval {
-                match survey::survey(self).await {
+                match topic_sync::topic_sync(self).await {
                     Err(Problem::Final(failure)) => return failure,
                     // The workers report what concerns records.
                     Err(_) if may_have_moved => {}

@@ -35,14 +35,14 @@ const HELD_LIMITS: u32 = 10;
 
 /// A partition in a request.
 #[derive(Debug, Clone)]
-pub(super) struct Asked {
+pub(super) struct PartitionRequest {
     pub(super) name: PartitionName,
     pub(super) topic_id: Uuid,
     /// A leader in another epoch refuses the request. Its log may have been truncated in between.
     pub(super) leader_epoch: i32,
 }
 
-impl Asked {
+impl PartitionRequest {
     fn index(&self) -> i32 {
         self.name.partition.get().cast_signed()
     }
@@ -117,7 +117,7 @@ impl<'a> Link<'a> {
         response
     }
 
-    pub(super) async fn bounds(&mut self, asked: &[Asked]) -> Result<Bounds, Problem> {
+    pub(super) async fn bounds(&mut self, asked: &[PartitionRequest]) -> Result<Bounds, Problem> {
         let starts = self.offsets(asked, End::First as i64).await?;
         Ok(Bounds(starts, self.offsets(asked, End::Last as i64).await?))
     }
@@ -125,7 +125,7 @@ impl<'a> Link<'a> {
     /// The offset of the first record at or after a time, if there is one.
     pub(super) async fn first_since(
         &mut self,
-        asked: &Asked,
+        asked: &PartitionRequest,
         since: Timestamp,
     ) -> Result<Option<u64>, Problem> {
         // Negative times have other meanings.
@@ -133,8 +133,12 @@ impl<'a> Link<'a> {
         Ok(u64::try_from(*found.await?.get(&asked.name)?).ok())
     }
 
-    async fn offsets(&mut self, asked: &[Asked], timestamp: i64) -> Result<Results<i64>, Problem> {
-        let partition = |one: &Asked| ListOffsetsPartition {
+    async fn offsets(
+        &mut self,
+        asked: &[PartitionRequest],
+        timestamp: i64,
+    ) -> Result<Results<i64>, Problem> {
+        let partition = |one: &PartitionRequest| ListOffsetsPartition {
             partition_index: one.index(),
             current_leader_epoch: one.leader_epoch,
             timestamp,
@@ -166,13 +170,13 @@ impl<'a> Link<'a> {
     /// The offset at which a leader epoch ends in each partition; negative if the leader does not know.
     pub(super) async fn epoch_ends(
         &mut self,
-        asked: &[(Asked, i32)],
+        asked: &[(PartitionRequest, i32)],
     ) -> Result<Results<i64>, Problem> {
         let mut results = BTreeMap::new();
         if asked.is_empty() {
             return Ok(Results(results));
         }
-        let partition = |(one, epoch): &(Asked, i32)| OffsetForLeaderPartition {
+        let partition = |(one, epoch): &(PartitionRequest, i32)| OffsetForLeaderPartition {
             partition: one.index(),
             current_leader_epoch: one.leader_epoch,
             leader_epoch: *epoch,
@@ -199,7 +203,7 @@ impl<'a> Link<'a> {
     /// cause of a delay.
     pub(super) async fn fetch(
         &mut self,
-        asked: &[(Asked, u64)],
+        asked: &[(PartitionRequest, u64)],
         bytes_max: i32,
         wait: Duration,
         note: impl Fn(&str),
@@ -210,7 +214,7 @@ impl<'a> Link<'a> {
             .supports::<FetchRequest>(FETCH_WITH_IDS)
             && asked.iter().all(|(one, _)| !one.topic_id.is_nil());
         let max_bytes = self.quota.fetch_bytes(bytes_max);
-        let partition = |(one, offset): &(Asked, u64)| FetchPartition {
+        let partition = |(one, offset): &(PartitionRequest, u64)| FetchPartition {
             partition: one.index(),
             current_leader_epoch: one.leader_epoch,
             fetch_offset: offset.cast_signed(),

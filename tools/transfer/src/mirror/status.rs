@@ -9,7 +9,7 @@ use highwater_kafka::error::codes;
 use serde::Serialize;
 
 use super::checkpoint::{Stop, Stored};
-use super::link::{Asked, Link, partition_name};
+use super::link::{Link, PartitionRequest, partition_name};
 use super::{SourceArgs, checkpoint, target};
 use crate::connect::connect;
 use crate::exit::{Exit, Outcome};
@@ -48,12 +48,12 @@ struct Status {
     stop: Option<Stop>,
     /// Where the last run has stopped with a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
-    stopped_at: Option<Place>,
+    stopped_at: Option<CopyEnd>,
 }
 
 /// The end of one partition of a copy.
 #[derive(Debug, Clone, Copy, Serialize)]
-struct Place {
+struct CopyEnd {
     partition: u32,
     offset: u64,
 }
@@ -62,7 +62,7 @@ impl Status {
     fn problem_text(&self) -> String {
         let problem = output::or_dash(self.problem);
         match self.stopped_at {
-            Some(Place { partition, offset }) => {
+            Some(CopyEnd { partition, offset }) => {
                 format!("{problem} (stopped in partition {partition} at offset {offset})")
             }
             None => problem,
@@ -85,7 +85,7 @@ pub(super) async fn run(args: &StatusArgs, connect_args: &ConnectArgs, json: boo
             let stored = Stored::parse(one.offset, one.metadata.as_deref())?;
             let stop = stored.checkpoint.stop?;
             let end = ends.iter().find(|end| end.partition == at.partition);
-            let place = Place {
+            let place = CopyEnd {
                 partition: at.partition.get(),
                 offset: end.and_then(|end| end.offset).map_or(0, Offset::get),
             };
@@ -141,7 +141,7 @@ pub(super) async fn run(args: &StatusArgs, connect_args: &ConnectArgs, json: boo
 async fn compare(cluster: &Cluster, mirrors: &mut [Status]) -> Result<(), Problem> {
     let names: Vec<String> = mirrors.iter().map(|one| one.topic.clone()).collect();
     let (_, source) = cluster.describe(Some(&names)).await?;
-    let mut by_leader: BTreeMap<String, Vec<Asked>> = BTreeMap::new();
+    let mut by_leader: BTreeMap<String, Vec<PartitionRequest>> = BTreeMap::new();
     for mirror in &mut *mirrors {
         let found = source
             .topics
@@ -170,7 +170,7 @@ async fn compare(cluster: &Cluster, mirrors: &mut [Status]) -> Result<(), Proble
             let name = partition_name(&mirror.topic, one.partition_index);
             let leader = address_of(&source, one.leader_id);
             let leader = leader.ok_or_else(|| Problem::Passing(format!("{name} has no leader")))?;
-            by_leader.entry(leader).or_default().push(Asked {
+            by_leader.entry(leader).or_default().push(PartitionRequest {
                 name,
                 topic_id: topic.topic_id,
                 leader_epoch: one.leader_epoch,

@@ -9,7 +9,7 @@ use highwater_config::units::{parse_duration, parse_size};
 use highwater_kafka::error::codes;
 
 use super::job::Job;
-use super::link::{Asked, Link};
+use super::link::{Link, PartitionRequest};
 use super::partition::Partition;
 use super::target;
 use super::worker::COPY_AGAIN;
@@ -60,7 +60,7 @@ async fn check_starts(job: &Job<'_>, topic: &str) -> Result<(), Problem> {
         let mut first = Some(partition.standing.borrow().source_start);
         if let Some(retention) = retention {
             let leader = leader.ok_or_else(|| Problem::Passing(format!("{name} has no leader")))?;
-            let asked = Asked {
+            let asked = PartitionRequest {
                 name: name.clone(),
                 topic_id: partition.topic.source_id,
                 leader_epoch: leader.epoch,

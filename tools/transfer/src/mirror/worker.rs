@@ -22,7 +22,7 @@ use self::appends::{Append, Pipeline};
 use super::checkpoint::{self, Checkpoint, Stop};
 use super::cursor::{Chunk, Cursor, Fingerprint, Refusal, Tail};
 use super::job::{Job, OPEN_TRANSACTION, TICK};
-use super::link::{Asked, Bounds, Link, Results};
+use super::link::{Bounds, Link, PartitionRequest, Results};
 use super::partition::Partition;
 use super::{AT_ONCE, target};
 use crate::exit::{Exit, Failure};
@@ -40,9 +40,9 @@ const SKIP_BATCH: &str = "once the source has deleted its records up to the end 
 const ROUNDS_IN_FLIGHT: usize = 3;
 
 /// A partition that the worker copies.
-struct Lane {
+struct PartitionCopy {
     partition: Rc<Partition>,
-    asked: Asked,
+    asked: PartitionRequest,
     cursor: Option<Cursor>,
     pipeline: Pipeline,
     /// The earliest time for the next cursor.
@@ -53,7 +53,7 @@ struct Lane {
     turn: u64,
 }
 
-impl Lane {
+impl PartitionCopy {
     fn rewind(&mut self) {
         (self.cursor, self.queued) = (None, None);
         self.retry_at = Instant::now() + RETRY_AFTER;
@@ -74,7 +74,7 @@ struct Round<'a> {
 struct Worker<'a> {
     job: &'a Job<'a>,
     link: Link<'a>,
-    lanes: BTreeMap<PartitionName, Lane>,
+    partition_copys: BTreeMap<PartitionName, PartitionCopy>,
     round: u64,
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
     let mut worker = Worker {
         job,
         link: Link::new(job.cluster, address.clone()),
-        lanes: BTreeMap::new(),
+        partition_copys: BTreeMap::new(),
         round: 0,
     };
     let warn = |line: &str| job.fail(Failure::new(Exit::Findings, "QueueNotMoved", line));
@@ -94,7 +94,7 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
     let fetching = async move {
         while let Ok(permit) = rounds.acquire().await {
             worker.assign(leader);
-            if worker.lanes.is_empty() {
+            if worker.partition_copys.is_empty() {
                 break;
             }
             let (began, mut appends) = (Instant::now(), Vec::new());
@@ -126,16 +126,16 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
     address
 }
 
-type Fetched = (Vec<(Asked, u64)>, Results<PartitionData>);
+type Fetched = (Vec<(PartitionRequest, u64)>, Results<PartitionData>);
 
 impl Worker<'_> {
     /// Fetches once, and adds what is to be appended. Returns whether a cursor has advanced.
     async fn next_round(&mut self, appends: &mut Vec<Append>) -> bool {
         let asked_at = moment::now();
         let fetched = self.fetch().await;
-        for lane in self.lanes.values_mut() {
-            if lane.cursor.is_some() && lane.pipeline.is_astray() {
-                lane.rewind();
+        for partition_copy in self.partition_copys.values_mut() {
+            if partition_copy.cursor.is_some() && partition_copy.pipeline.is_astray() {
+                partition_copy.rewind();
             }
         }
         match fetched {
@@ -146,8 +146,8 @@ impl Worker<'_> {
             }
             Ok(None) => false,
             Err(problem) => {
-                for lane in self.lanes.values_mut() {
-                    lane.fail(self.job, problem.clone());
+                for partition_copy in self.partition_copys.values_mut() {
+                    partition_copy.fail(self.job, problem.clone());
                 }
                 false
             }
@@ -156,29 +156,35 @@ impl Worker<'_> {
 
     /// Withdraws the appends of the partitions whose sources may have lost records.
     async fn resolve_doubts(&mut self, appends: &mut Vec<Append>) {
-        for (name, lane) in &mut self.lanes {
-            let Some(doubt) = lane.cursor.as_mut().and_then(Cursor::take_doubt) else {
+        for (name, partition_copy) in &mut self.partition_copys {
+            let Some(doubt) = partition_copy.cursor.as_mut().and_then(Cursor::take_doubt) else {
                 continue;
             };
-            let checked = Box::pin(lineage::check(self.job, &mut self.link, lane, doubt)).await;
+            let checked = Box::pin(lineage::check(
+                self.job,
+                &mut self.link,
+                partition_copy,
+                doubt,
+            ))
+            .await;
             if let Err(problem) = checked {
                 appends.retain(|append| append.name() != name);
-                lane.fail(self.job, problem);
+                partition_copy.fail(self.job, problem);
             }
         }
     }
 
     /// Takes over the partitions that the broker leads. A new leader epoch needs a new cursor.
     fn assign(&mut self, address: &str) {
-        let mut before = std::mem::take(&mut self.lanes);
+        let mut before = std::mem::take(&mut self.partition_copys);
         for partition in self.job.open_partitions() {
             let leader = partition.leader.borrow().clone();
             let Some(leader) = leader.filter(|leader| leader.address == address) else {
                 continue;
             };
             let name = partition.name.clone();
-            let mut lane = before.remove(&name).unwrap_or_else(|| Lane {
-                asked: Asked {
+            let mut partition_copy = before.remove(&name).unwrap_or_else(|| PartitionCopy {
+                asked: PartitionRequest {
                     name: name.clone(),
                     topic_id: partition.topic.source_id,
                     leader_epoch: leader.epoch,
@@ -190,46 +196,48 @@ impl Worker<'_> {
                 queued: None,
                 turn: 0,
             });
-            if lane.asked.leader_epoch != leader.epoch {
-                lane.asked.leader_epoch = leader.epoch;
-                lane.rewind();
-                lane.retry_at = Instant::now();
+            if partition_copy.asked.leader_epoch != leader.epoch {
+                partition_copy.asked.leader_epoch = leader.epoch;
+                partition_copy.rewind();
+                partition_copy.retry_at = Instant::now();
             }
-            self.lanes.insert(name, lane);
+            self.partition_copys.insert(name, partition_copy);
         }
     }
 
-    /// Gives cursors to the lanes that have none.
+    /// Gives cursors to the partition copys that have none.
     async fn open(&mut self) -> Result<(), Problem> {
         let (job, now) = (self.job, Instant::now());
-        let lanes = self.lanes.values_mut();
-        let closed = lanes.filter(|lane| lane.cursor.is_none() && lane.retry_at <= now);
-        let mut closed: Vec<&mut Lane> = closed.collect();
+        let partition_copys = self.partition_copys.values_mut();
+        let closed = partition_copys.filter(|partition_copy| {
+            partition_copy.cursor.is_none() && partition_copy.retry_at <= now
+        });
+        let mut closed: Vec<&mut PartitionCopy> = closed.collect();
         // An append of the last cursor would move the tail.
-        closed.retain_mut(|lane| lane.pipeline.has_drained());
+        closed.retain_mut(|partition_copy| partition_copy.pipeline.has_drained());
         if closed.is_empty() {
             return Ok(());
         }
         self.link.connect().await?;
         // The copy is asked first, so the source is never shorter just because another process has copied more.
         let (mut tails, mut asked, mut epochs) = (Vec::new(), Vec::new(), Vec::new());
-        for lane in &closed {
-            let partition = &lane.partition;
+        for partition_copy in &closed {
+            let partition = &partition_copy.partition;
             tails.push(target::tail(
                 &job.admin,
                 partition.topic.copy(),
                 partition.name.partition,
             ));
-            asked.push(lane.asked.clone());
+            asked.push(partition_copy.asked.clone());
         }
         // Each reads a batch, which may have a megabyte.
         let at_once = (job.fetch_bytes() >> 20).max(1) as usize;
         let tails: Vec<_> = stream::iter(tails).buffered(at_once).collect().await;
         let mut checkpoints = Vec::new();
-        for lane in &closed {
-            let checkpoint = lane.partition.standing.borrow().checkpoint;
+        for partition_copy in &closed {
+            let checkpoint = partition_copy.partition.standing.borrow().checkpoint;
             if let Some(epoch) = checkpoint.and_then(|one| one.epoch) {
-                epochs.push((lane.asked.clone(), epoch.get().cast_signed()));
+                epochs.push((partition_copy.asked.clone(), epoch.get().cast_signed()));
             }
             checkpoints.push(checkpoint);
         }
@@ -239,17 +247,17 @@ impl Worker<'_> {
         );
         let source = &source;
         let opened = closed.into_iter().zip(tails).zip(checkpoints);
-        let opened = opened.map(|((lane, tail), checkpoint)| async move {
+        let opened = opened.map(|((partition_copy, tail), checkpoint)| async move {
             let cursor = match tail {
-                Ok(tail) => resume(job, lane, &tail, checkpoint, source).await,
-                Err(error) => Err(of_copy(job, &lane.partition, error)),
+                Ok(tail) => resume(job, partition_copy, &tail, checkpoint, source).await,
+                Err(error) => Err(of_copy(job, &partition_copy.partition, error)),
             };
             match cursor {
                 Ok(cursor) => {
-                    lane.cursor = Some(cursor);
-                    lane.pipeline = Pipeline::default();
+                    partition_copy.cursor = Some(cursor);
+                    partition_copy.pipeline = Pipeline::default();
                 }
-                Err(problem) => lane.fail(job, problem),
+                Err(problem) => partition_copy.fail(job, problem),
             }
         });
         stream::iter(opened)
@@ -264,36 +272,44 @@ impl Worker<'_> {
         self.open().await?;
         let job = self.job;
         let mut appending = BTreeSet::new();
-        for (name, lane) in &mut self.lanes {
-            if !lane.pipeline.has_drained() {
+        for (name, partition_copy) in &mut self.partition_copys {
+            if !partition_copy.pipeline.has_drained() {
                 appending.insert(name.clone());
             }
         }
-        let is_wanted = |lane: &&Lane| {
-            let standing = lane.partition.standing.borrow();
+        let is_wanted = |partition_copy: &&PartitionCopy| {
+            let standing = partition_copy.partition.standing.borrow();
             // A late append of the previous leader's worker can set the progress back. Another chunk corrects that.
             let is_through = !job.plan.follows
-                && lane.queued >= standing.goal
-                && (standing.has_reached_goal() || appending.contains(&lane.asked.name));
-            lane.cursor.is_some() && !is_through
+                && partition_copy.queued >= standing.goal
+                && (standing.has_reached_goal() || appending.contains(&partition_copy.asked.name));
+            partition_copy.cursor.is_some() && !is_through
         };
-        let mut lanes: Vec<&Lane> = self.lanes.values().filter(is_wanted).collect();
-        if lanes.is_empty() {
+        let mut partition_copys: Vec<&PartitionCopy> =
+            self.partition_copys.values().filter(is_wanted).collect();
+        if partition_copys.is_empty() {
             return Ok(None);
         }
         // Only the first partition with records is sure to get some, so the one that has waited longest leads the request.
-        lanes.sort_by_key(|lane| lane.turn);
+        partition_copys.sort_by_key(|partition_copy| partition_copy.turn);
         let mut ranks = HashMap::new();
-        for (rank, lane) in lanes.iter().enumerate() {
-            ranks.entry(lane.asked.name.topic.clone()).or_insert(rank);
+        for (rank, partition_copy) in partition_copys.iter().enumerate() {
+            ranks
+                .entry(partition_copy.asked.name.topic.clone())
+                .or_insert(rank);
         }
-        lanes.sort_by_key(|lane| ranks.get(&lane.asked.name.topic).copied());
-        let is_new = lanes.iter().any(|lane| lane.queued.is_none());
+        partition_copys
+            .sort_by_key(|partition_copy| ranks.get(&partition_copy.asked.name.topic).copied());
+        let is_new = partition_copys
+            .iter()
+            .any(|partition_copy| partition_copy.queued.is_none());
         let wait = if is_new { Duration::ZERO } else { FETCH_WAIT };
-        let position = |lane: &Lane| lane.cursor.as_ref().map_or(0, Cursor::position);
-        let asked = lanes
+        let position = |partition_copy: &PartitionCopy| {
+            partition_copy.cursor.as_ref().map_or(0, Cursor::position)
+        };
+        let asked = partition_copys
             .into_iter()
-            .map(|lane| (lane.asked.clone(), position(lane)));
+            .map(|partition_copy| (partition_copy.asked.clone(), position(partition_copy)));
         let asked: Vec<_> = asked.collect();
         let note = |line: &str| job.note_once(line);
         let Some(results) = self
@@ -301,8 +317,8 @@ impl Worker<'_> {
             .fetch(&asked, job.fetch_bytes(), wait, note)
             .await?
         else {
-            for lane in self.lanes.values() {
-                lane.partition.standing.borrow_mut().obstacle = None;
+            for partition_copy in self.partition_copys.values() {
+                partition_copy.partition.standing.borrow_mut().obstacle = None;
             }
             return Ok(None);
         };
@@ -312,7 +328,7 @@ impl Worker<'_> {
     /// Turns a response into appends. Returns whether a cursor has advanced.
     fn take(
         &mut self,
-        asked: &[(Asked, u64)],
+        asked: &[(PartitionRequest, u64)],
         results: &Results<PartitionData>,
         asked_at: Timestamp,
         appends: &mut Vec<Append>,
@@ -320,41 +336,46 @@ impl Worker<'_> {
         self.round += 1;
         let (mut has_advanced, mut has_room) = (false, true);
         for (one, before) in asked {
-            let Some(lane) = self.lanes.get_mut(&one.name) else {
+            let Some(partition_copy) = self.partition_copys.get_mut(&one.name) else {
                 continue;
             };
-            let Some(cursor) = &mut lane.cursor else {
+            let Some(cursor) = &mut partition_copy.cursor else {
                 continue;
             };
             let taken = results.get(&one.name).and_then(|fetched| {
-                let is_gap = has_room && ends_in_gap(self.job, &lane.partition, *before, fetched);
+                let is_gap =
+                    has_room && ends_in_gap(self.job, &partition_copy.partition, *before, fetched);
                 has_room &= is_empty(fetched);
                 Ok((
                     fetched,
-                    next_chunk(&lane.partition, cursor, fetched, is_gap)?,
+                    next_chunk(&partition_copy.partition, cursor, fetched, is_gap)?,
                 ))
             });
             let position = cursor.position();
             let (fetched, chunk) = match taken {
                 Ok(taken) => taken,
                 Err(problem) => {
-                    lane.fail(self.job, problem);
+                    partition_copy.fail(self.job, problem);
                     continue;
                 }
             };
             let stable = u64::try_from(fetched.last_stable_offset).unwrap_or(0);
             if position > *before || position >= stable || !has_advanced {
-                lane.turn = self.round;
+                partition_copy.turn = self.round;
                 // While an append is in flight, the obstacle may be one of the target.
-                if position == *before && lane.pipeline.has_drained() {
-                    on_no_records(&lane.partition, position, fetched);
+                if position == *before && partition_copy.pipeline.has_drained() {
+                    on_no_records(&partition_copy.partition, position, fetched);
                 }
             }
             has_advanced |= position > *before;
             if let Some(chunk) = chunk {
-                lane.queued = Some(chunk.end);
-                let partition = Rc::clone(&lane.partition);
-                appends.push(lane.pipeline.push(partition, chunk, (stable, asked_at)));
+                partition_copy.queued = Some(chunk.end);
+                let partition = Rc::clone(&partition_copy.partition);
+                appends.push(
+                    partition_copy
+                        .pipeline
+                        .push(partition, chunk, (stable, asked_at)),
+                );
             }
         }
         has_advanced
@@ -364,19 +385,19 @@ impl Worker<'_> {
 /// Checks that the source still has what follows the copy, and what the copy was made from.
 async fn resume(
     job: &Job<'_>,
-    lane: &Lane,
+    partition_copy: &PartitionCopy,
     tail: &Tail,
     stored: Option<Checkpoint>,
     (bounds, epoch_ends): &(Bounds, Results<i64>),
 ) -> Result<Cursor, Problem> {
-    let (partition, name) = (&lane.partition, &lane.partition.name);
+    let (partition, name) = (&partition_copy.partition, &partition_copy.partition.name);
     if stored.is_some_and(|stored| stored.stop == Some(Stop::TombstonesExpired)) {
         return Err(tombstones_expired(name).into());
     }
     let (start, end) = bounds.get(name)?;
     // The leader has just confirmed its epoch. Kafka reports no end for a later one.
     if let Some(copied) = stored.and_then(|stored| stored.epoch)
-        && u32::try_from(lane.asked.leader_epoch).is_ok_and(|epoch| epoch < copied.get())
+        && u32::try_from(partition_copy.asked.leader_epoch).is_ok_and(|epoch| epoch < copied.get())
     {
         let finding = "the source has an earlier leader epoch than the records that were copied";
         return Err(truncated(name, finding).into());

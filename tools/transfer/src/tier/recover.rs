@@ -105,7 +105,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     }
     if args.dry_run {
         let mut plan = Plan::read(&remote, None).await?;
-        plan.survey(&remote, args).await?;
+        plan.list_store(&remote, args).await?;
         return plan.report(args, session);
     }
     let owners = owner::newest(&remote).await.map_err(of_store)?;
@@ -148,7 +148,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
         plan = Plan::read(&remote, Some(cluster)).await?;
     }
     let done = async {
-        plan.survey(&remote, args).await?;
+        plan.list_store(&remote, args).await?;
         check_owner(&remote, cluster).await?;
         if !args.give_up && plan.found.values().any(|found| found.gives_up) {
             let message = "the newest manifests of some partitions cannot be used, and their records would be deleted";

@@ -11,7 +11,7 @@ use highwater_client::{Client, Offset, OffsetSpec, ReadError, Start, Until};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::readers::{Place, poll_of};
+use super::readers::{ReaderPosition, poll_of};
 use super::{Shared, TablePlan, Target, WorkloadError};
 use crate::event::{Kind, Op, Purpose, TopicKind};
 
@@ -79,7 +79,7 @@ async fn read(
     let began = recorder.now();
     let mut end = offset(client, target, OffsetSpec::Latest).await?;
     let mut start = offset(client, target, OffsetSpec::Earliest).await?;
-    let mut place = Place::chosen(start);
+    let mut place = ReaderPosition::chosen(start);
     loop {
         let is_done = read_until(shared, client, target, &process, &mut place, end).await?;
         if target.kind == TopicKind::Stream {
@@ -87,7 +87,7 @@ async fn read(
                 // Retention may have overtaken the read.
                 let first = offset(client, target, OffsetSpec::Earliest).await?.min(end);
                 if first > place.position() {
-                    (start, place) = (first, Place::chosen(first));
+                    (start, place) = (first, ReaderPosition::chosen(first));
                     continue;
                 }
             }
@@ -118,7 +118,7 @@ async fn read_until(
     client: &Client,
     target: &Target,
     process: &str,
-    place: &mut Place,
+    place: &mut ReaderPosition,
     end: u64,
 ) -> Result<bool, WorkloadError> {
     let recorder = &shared.recorder;
@@ -136,7 +136,7 @@ async fn read_until(
         .await
         .map_err(failed)?;
     // This reader knows nothing of the ends that its predecessor was told, and a new leader may report a lower one.
-    *place = Place::chosen(place.position());
+    *place = ReaderPosition::chosen(place.position());
     while place.position() < end {
         let invoke = recorder.now();
         let batch = match timeout(PATIENCE * 2, reader.next_batch()).await {

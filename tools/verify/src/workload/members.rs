@@ -21,7 +21,7 @@ use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
 use super::monitor::MemberState;
-use super::readers::{Place, poll_of};
+use super::readers::{ReaderPosition, poll_of};
 use super::{GroupPlan, Plan, Shared, Target, WorkloadError};
 use crate::event::{Kind, Moment, Op, Ownership, Purpose};
 use crate::recorder::Recorder;
@@ -58,7 +58,7 @@ const OFFSETS_EVERY: Duration = Duration::from_millis(250);
 
 /// What happens to a member.
 #[derive(Debug, Clone, Copy)]
-enum Turn {
+enum MemberEvent {
     /// It commits and leaves.
     Leave,
     /// It ends without a word.
@@ -70,13 +70,13 @@ enum Turn {
 }
 
 /// The turns of all members. Each begins at another one.
-const TURNS: [Turn; 5] = [
-    Turn::Kill,
-    Turn::Suspend(Duration::from_secs(1)),
-    Turn::Leave,
+const TURNS: [MemberEvent; 5] = [
+    MemberEvent::Kill,
+    MemberEvent::Suspend(Duration::from_secs(1)),
+    MemberEvent::Leave,
     // Longer than its session: others take over, and it must notice when it resumes.
-    Turn::Suspend(Duration::from_secs(5)),
-    Turn::Drop,
+    MemberEvent::Suspend(Duration::from_secs(5)),
+    MemberEvent::Drop,
 ];
 
 /// How the life of a member ended.
@@ -250,7 +250,7 @@ struct Member {
 /// A partition that the member owns.
 #[derive(Debug, Default)]
 struct Owned {
-    place: Option<Place>,
+    place: Option<ReaderPosition>,
     /// The last records that it handled.
     handled: Option<ReadBatch>,
 }
@@ -282,16 +282,16 @@ impl Member {
                 *turn += 1;
                 tracing::debug!("{}: {next:?}", self.process);
                 match next {
-                    Turn::Leave => {
+                    MemberEvent::Leave => {
                         consumer.close(LEAVE_WITHIN).await?;
                         return Ok(End::Left);
                     }
-                    Turn::Drop => {
+                    MemberEvent::Drop => {
                         drop(consumer);
                         sleep(PAUSE).await;
                         return Ok(End::Left);
                     }
-                    Turn::Kill | Turn::Suspend(_) => interruption = Some(next),
+                    MemberEvent::Kill | MemberEvent::Suspend(_) => interruption = Some(next),
                 }
                 turn_at = Instant::now() + self.time_to_turn(*turn);
             }
@@ -320,7 +320,7 @@ impl Member {
             match interruption.take() {
                 // Suspends also the client's tasks, which run on this thread. The commit may come too
                 // late.
-                Some(Turn::Suspend(time)) => thread::sleep(time),
+                Some(MemberEvent::Suspend(time)) => thread::sleep(time),
                 Some(_) => return Ok(End::Killed),
                 None if Instant::now() < commit_at => {
                     // The next commit includes it.
@@ -376,7 +376,9 @@ impl Member {
             let owned = owned.entry(partition).or_default();
             let first = batch.records().next().transpose()?;
             let first = first.map_or(batch.base_offset(), |record| record.offset);
-            let place = owned.place.get_or_insert(Place::chosen(first.get()));
+            let place = owned
+                .place
+                .get_or_insert(ReaderPosition::chosen(first.get()));
             let op = poll_of(partition, batch, place, Purpose::Member)?;
             owned.handled = Some(batch.clone());
             op

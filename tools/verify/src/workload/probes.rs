@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::readers::{Place, poll_of};
+use super::readers::{ReaderPosition, poll_of};
 use super::{Shared, Target};
 use crate::event::{Bound, Kind, Op, Purpose};
 
@@ -149,7 +149,7 @@ impl Probe {
                 let Some(batch) = batch? else {
                     return Ok(self.empty(from, from));
                 };
-                let mut place = Place::chosen(from);
+                let mut place = ReaderPosition::chosen(from);
                 return poll_of(self.target.number, &batch, &mut place, Purpose::Tail);
             }
             if let Some(end) = reader.high_watermarks().values().next() {

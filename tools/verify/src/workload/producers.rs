@@ -57,11 +57,11 @@ pub(super) fn start(tasks: &mut JoinSet<()>, shared: &Arc<Shared>, client: &Clie
             TopicKind::Copy | TopicKind::Accounts => continue,
             TopicKind::Table => plan.table.as_ref().map(|table| table.rate),
         };
-        let lanes = targets.len() as f64 * f64::from(plan.producers);
-        let pace = rate.map(|rate| Duration::from_secs_f64(lanes / rate.max(1) as f64));
+        let partition_streams = targets.len() as f64 * f64::from(plan.producers);
+        let pace = rate.map(|rate| Duration::from_secs_f64(partition_streams / rate.max(1) as f64));
         let in_flight = (plan.in_flight / targets.len()).max(2);
         for target in targets {
-            let lane = Lane {
+            let partition_stream = PartitionStream {
                 shared: Arc::clone(shared),
                 producer: producer.clone(),
                 number,
@@ -72,13 +72,13 @@ pub(super) fn start(tasks: &mut JoinSet<()>, shared: &Arc<Shared>, client: &Clie
                 next: Arc::clone(&next),
                 last_ack: Instant::now(),
             };
-            tasks.spawn(lane.run());
+            tasks.spawn(partition_stream.run());
         }
     }
 }
 
 /// One producer's records of one partition.
-struct Lane {
+struct PartitionStream {
     shared: Arc<Shared>,
     producer: Producer,
     number: u32,
@@ -94,7 +94,7 @@ struct Lane {
     last_ack: Instant,
 }
 
-impl Lane {
+impl PartitionStream {
     async fn run(mut self) {
         let mut due = tokio::time::Instant::now();
         let mut waiting = VecDeque::new();

@@ -47,8 +47,8 @@ pub(super) async fn follow(
         }
     };
     let starts = reader.positions().into_iter();
-    let mut places: BTreeMap<u32, Place> = starts
-        .map(|(at, start)| (at.partition.get(), Place::chosen(start.get())))
+    let mut places: BTreeMap<u32, ReaderPosition> = starts
+        .map(|(at, start)| (at.partition.get(), ReaderPosition::chosen(start.get())))
         .collect();
     loop {
         let invoke = shared.recorder.now();
@@ -84,13 +84,13 @@ pub(super) async fn follow(
 
 /// Position of a reader in a partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Place {
+pub(super) struct ReaderPosition {
     position: u64,
     /// Whether the reader set the position itself.
     seek: bool,
 }
 
-impl Place {
+impl ReaderPosition {
     pub(super) fn chosen(position: u64) -> Self {
         Self {
             position,
@@ -133,7 +133,7 @@ fn seen(record: &RecordRef<'_>) -> Seen {
 pub(super) fn poll_of(
     partition: u32,
     batch: &ReadBatch,
-    place: &mut Place,
+    place: &mut ReaderPosition,
     purpose: Purpose,
 ) -> Result<Op, ReadError> {
     let mut found = Vec::with_capacity(batch.header().record_count as usize);
@@ -167,7 +167,7 @@ fn note_error(shared: &Shared, process: &str, first: u32, invoke: Moment, error:
 }
 
 /// Continues after an error that would be reported until the reader gets a new position.
-fn go_on(reader: &mut Reader, error: &ReadError, places: &mut BTreeMap<u32, Place>) {
+fn go_on(reader: &mut Reader, error: &ReadError, places: &mut BTreeMap<u32, ReaderPosition>) {
     let (ReadError::OffsetOutOfRange {
         topic, partition, ..
     }

@@ -365,7 +365,7 @@ impl ActiveController {
                 to,
             }));
         }
-        self.keep_sound_teams(now.image, &mut targets);
+        self.keep_sound_healthy_sets(now.image, &mut targets);
         targets.dedup_by_key(|target| (target.topic_id, target.partition));
         targets.truncate(LEADERS_PER_PLAN_MAX);
         let records = hand_leaderships(now.image, &targets, events).1;

@@ -35,7 +35,7 @@ impl ActiveController {
     /// How long the confirmation of the leadership may delay a heartbeat, in ms. 0 unless the heartbeat is routine: it
     /// has no news, and neither the broker's session nor its lease is about to end.
     #[must_use]
-    pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
+    pub fn time_limit_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
         let vitals = self.memory.registry.vitals(request.node_id);
         let presence = self.presence(now, request.node_id);
         let is_routine = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)

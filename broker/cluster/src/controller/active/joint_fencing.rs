@@ -21,7 +21,7 @@ use crate::metadata::image::ClusterImage;
 use crate::placement::reassignment::partitions_of;
 
 impl ActiveController {
-    /// Whether a fencing is deferred. The upkeep should then run often, because it makes that decision.
+    /// Whether a fencing is deferred. The periodic work should then run often, because it makes that decision.
     #[must_use]
     pub const fn is_deferring_fencing(&self) -> bool {
         self.memory.deferred_since_ms.is_some()
@@ -49,7 +49,7 @@ impl ActiveController {
         failed: &BTreeSet<NodeId>,
     ) -> bool {
         let since_ms = self.memory.deferred_since_ms.unwrap_or(now.now_ms);
-        // Sessions expire only with a round of upkeep, so the wait must not end between two rounds.
+        // Sessions expire only with a round of periodic work, so the wait must not end between two rounds.
         let waited_ms = self.memory.round_began_ms.saturating_sub(since_ms);
         let defers = !failed.is_empty()
             && waited_ms < self.settings.session_ms

@@ -135,7 +135,7 @@ impl ActiveController {
     }
 
     /// Returns leaderships once in each interval, and when a broker has been active for one. A decision moves a limited number,
-    /// so that brokers go on serving while they apply it, and the next round of upkeep continues.
+    /// so that brokers go on serving while they apply it, and the next round of periodic work continues.
     pub(super) fn give_leaders_back(
         &mut self,
         now: &Situation<'_>,
@@ -161,7 +161,7 @@ impl ActiveController {
                 && !full.contains(&node)
         };
         let mut leaders = preferred_leaders(now.image, may_lead_again, usize::MAX);
-        self.keep_sound_teams(now.image, &mut leaders);
+        self.keep_sound_healthy_sets(now.image, &mut leaders);
         let has_more = leaders.len() > LEADERS_PER_PLAN_MAX;
         leaders.truncate(LEADERS_PER_PLAN_MAX);
         let records = hand_leaderships(now.image, &leaders, events).1;

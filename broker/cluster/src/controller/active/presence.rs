@@ -8,7 +8,7 @@
 //! | [`Standing`] | the metadata log | May it lead, and be in sync? |
 //! | [`Session`] | the registry | May its process still run? |
 //! | [`Contact`] | its heartbeats | Can a decision rely on it? |
-//! | [`Stability`] | the rounds of upkeep | Has it been there, or away, for long? |
+//! | [`Stability`] | the rounds of periodic work | Has it been there, or away, for long? |
 //!
 //! [`Standings`](crate::replication::partition_change::Standings) has the first part for all brokers at once. Changes of partitions use that form,
 //! because they are planned for standings that the metadata does not have yet.
@@ -62,7 +62,7 @@ pub(super) enum Contact {
     Unheard,
 }
 
-/// For how long a broker has been there or away. A change shows here only after the next round of upkeep.
+/// For how long a broker has been there or away. A change shows here only after the next round of periodic work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stability {
     /// It has been active for a whole session.

@@ -1,4 +1,4 @@
-//! Notices that all topics are regular, by visiting only those that have changed. The upkeep then need not visit the others
+//! Notices that all topics are regular, by visiting only those that have changed. The periodic work then need not visit the others
 //! while topics are created or brokers restart.
 //!
 //! A topic is *regular* if it is settled, [`follow_moves_of`] has nothing to change, and no partition lacks or loses a replica.

@@ -1,4 +1,4 @@
-//! Notices when no topic needs upkeep, so that the rounds of an idle cluster do not visit all topics.
+//! Notices when no topic needs periodic work, so that the rounds of an idle cluster do not visit all topics.
 
 use super::{ActiveController, Situation};
 use crate::controller::{follow_moves, grow_topics};

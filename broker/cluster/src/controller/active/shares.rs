@@ -1,7 +1,7 @@
 //! Gives new brokers their share.
 //!
 //! ```text
-//! after a round of upkeep: added_brokers -> on a copy of the policy: plan_shares -> begin_shares
+//! after a round of periodic work: added_brokers -> on a copy of the policy: plan_shares -> begin_shares
 //! ```
 //!
 //! The plan's cost grows with the cluster, so neither a turn nor a heartbeat waits for it. It may be outdated when it begins,

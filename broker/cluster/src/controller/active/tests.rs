@@ -14,11 +14,11 @@ mod balancing;
 mod comparisons;
 mod copies;
 mod deaths;
-mod deputy;
 mod disks;
+mod fast_path;
+mod healthy_sets;
 mod presence;
 mod silence;
-mod teams;
 mod voters;
 
 const SESSION: u64 = 1000;
@@ -65,7 +65,7 @@ impl Bed {
         }
     }
 
-    /// Three brokers, after their first heartbeats and the first round of upkeep.
+    /// Three brokers, after their first heartbeats and the first round of periodic work.
     fn running() -> Self {
         let mut bed = Self::new(3, settings());
         bed.pass(TICK);
@@ -135,7 +135,7 @@ impl Bed {
         decision
     }
 
-    /// Runs one round of upkeep. Returns the events of each decision that had any.
+    /// Runs one round of periodic work. Returns the events of each decision that had any.
     fn tick(&mut self) -> Vec<Vec<Event>> {
         self.finish_round(self.begin_tick())
     }
@@ -160,7 +160,7 @@ impl Bed {
         all
     }
 
-    /// Lets time pass, with heartbeats and upkeep. Returns all events.
+    /// Lets time pass, with heartbeats and periodic work. Returns all events.
     fn pass(&mut self, ms: u64) -> Vec<Event> {
         let end = self.now_ms + ms;
         let mut all = Vec::new();
@@ -456,22 +456,23 @@ fn when_too_many_nodes_are_joining_the_controller_evicts_one_that_never_replicat
 #[test]
 fn the_controller_may_defer_processing_only_punctual_heartbeats_that_report_no_change() {
     let mut bed = Bed::new(3, settings());
-    let patience = |bed: &mut Bed, request| bed.ask(|policy, now| policy.patience_ms(now, request));
+    let time_limit =
+        |bed: &mut Bed, request| bed.ask(|policy, now| policy.time_limit_ms(now, request));
     let routine = bed.heartbeat(2);
     let [mut stopping, mut fenced, mut further] = [(); 3].map(|()| routine.clone());
     stopping.wants_shutdown = true;
     fenced.wants_fence = true;
     further.metadata_index += 1;
     bed.tick();
-    assert_eq!(patience(&mut bed, &routine), 0, "the first one");
+    assert_eq!(time_limit(&mut bed, &routine), 0, "the first one");
     bed.beat(&routine);
     bed.now_ms += SESSION / 4;
-    assert_eq!(patience(&mut bed, &routine), SESSION / 24);
+    assert_eq!(time_limit(&mut bed, &routine), SESSION / 24);
     for news in [&stopping, &fenced, &further] {
-        assert_eq!(patience(&mut bed, news), 0, "{news:?}");
+        assert_eq!(time_limit(&mut bed, news), 0, "{news:?}");
     }
     bed.now_ms += 1;
-    assert_eq!(patience(&mut bed, &routine), 0, "a late one");
+    assert_eq!(time_limit(&mut bed, &routine), 0, "a late one");
 }
 
 #[test]
@@ -489,11 +490,11 @@ fn a_suspension_of_the_controller_does_not_count_as_a_heartbeat() {
     assert_eq!(silent, nodes(&[2, 3]));
     // Its lease has run out, so the answer must not wait.
     let late = bed.heartbeat(2);
-    assert_eq!(bed.ask(|policy, now| policy.patience_ms(now, &late)), 0);
+    assert_eq!(bed.ask(|policy, now| policy.time_limit_ms(now, &late)), 0);
 }
 
 #[test]
-fn the_upkeep_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_changes() {
+fn the_periodic_work_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_changes() {
     let is_at_rest = |bed: &mut Bed| bed.ask(|policy, now| policy.is_at_rest(now));
     let mut bed = Bed::running();
     let id = bed.cluster.topic("t", &[1, 2], 1);
@@ -514,7 +515,7 @@ fn the_upkeep_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_chan
 }
 
 #[test]
-fn topics_stay_regular_while_a_broker_is_away_but_not_while_one_of_them_needs_upkeep() {
+fn topics_stay_regular_while_a_broker_is_away_but_not_while_one_of_them_needs_periodic_work() {
     let review = |bed: &mut Bed| {
         bed.ask(|policy, now| {
             policy.review_topics(now);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::liveness::timers::ROUNDS_PER_PATIENCE;
+use crate::liveness::timers::ROUNDS_PER_TIME_LIMIT;
 use crate::moment::Moment;
 
 /// A disk is busy at either of these rates. The smallest volumes for rent exceed them, and a disk that needs 100 ms for each
@@ -22,7 +22,7 @@ pub struct Completed {
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Throughput {
-    /// The totals at the last rounds, the oldest first. They span the patience. A shorter span could fall between the ends of two
+    /// The totals at the last rounds, the oldest first. They span the time limit. A shorter span could fall between the ends of two
     /// large syncs, and with a longer one, work from before a hang would delay its verdict.
     samples: VecDeque<(Moment, Completed)>,
     is_busy: bool,
@@ -43,7 +43,7 @@ impl Throughput {
                 self.busy_ms += now.millis_since(last);
             }
         }
-        if self.samples.len() as u64 == ROUNDS_PER_PATIENCE {
+        if self.samples.len() as u64 == ROUNDS_PER_TIME_LIMIT {
             self.samples.pop_front();
         }
         self.samples.push_back((now, total));

@@ -1,4 +1,4 @@
-//! The time that one decision of the upkeep takes in a cluster of 30,000 partitions.
+//! The time that one decision of the periodic work takes in a cluster of 30,000 partitions.
 //!
 //! The active controller decides while it holds the lock that heartbeats need, so a slow decision delays them:
 //!

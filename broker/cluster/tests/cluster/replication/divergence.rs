@@ -5,7 +5,7 @@ use highwater_cluster::replication::follower::{
     FollowedAnswer, FollowerStep, LogPosition, PartitionFollower, Quarantine,
 };
 use highwater_cluster::replication::leader::{
-    Departure, FetchAnswer, FetchRefusal, FollowerFetch, PartitionLeader, PartitionView,
+    Departure, FetchAnswer, FollowerFetch, FollowerFetchError, PartitionLeader, PartitionView,
     ReplicaView, TakeOver, WrittenMeans,
 };
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
@@ -72,10 +72,10 @@ fn follow(
         {
             Ok(FetchAnswer::Records) => FollowedAnswer::Agrees,
             Ok(FetchAnswer::Diverging(end)) => FollowedAnswer::Diverges(end),
-            Err(FetchRefusal::OutOfRange) => FollowedAnswer::OutOfRange {
+            Err(FollowerFetchError::OutOfRange) => FollowedAnswer::OutOfRange {
                 log_start: Offset::ZERO,
             },
-            Err(FetchRefusal::EpochAhead) => FollowedAnswer::EpochAhead,
+            Err(FollowerFetchError::EpochAhead) => FollowedAnswer::EpochAhead,
             Err(other) => panic!("{other:?}"),
         };
         let before = (log.end(), log.position().last_epoch);

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::{
-    AckState, AckWhen, Departure, FetchAnswer, FetchRefusal, FollowerFetch, NotEnoughReplicas,
-    PartitionLeader, PartitionView, ReplicaView, TakeOver, WrittenMeans,
+    AckState, AckWhen, Departure, FetchAnswer, FollowerFetch, FollowerFetchError,
+    NotEnoughReplicas, PartitionLeader, PartitionView, ReplicaView, TakeOver, WrittenMeans,
 };
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::{Acks, EpochEnd};
@@ -97,7 +97,7 @@ pub(crate) fn deliver(
     leader: &mut PartitionLeader,
     fetch: &FollowerFetch,
     now: u64,
-) -> Result<FetchAnswer, FetchRefusal> {
+) -> Result<FetchAnswer, FollowerFetchError> {
     // Beyond the end of any log in these tests.
     let end = Offset::new(1_000_000);
     let epoch_end = |epoch| Some(EpochEnd { epoch, end });
@@ -250,16 +250,31 @@ fn the_leader_validates_epochs_and_offset_of_a_fetch_before_checking_for_diverge
         fetch
     };
     let older = with(|fetch| fetch.leader_epoch = LeaderEpoch::new(2));
-    assert_eq!(ask(&older, None), Err(FetchRefusal::FencedLeaderEpoch));
+    assert_eq!(
+        ask(&older, None),
+        Err(FollowerFetchError::FencedLeaderEpoch)
+    );
     let newer = with(|fetch| fetch.leader_epoch = LeaderEpoch::new(4));
-    assert_eq!(ask(&newer, None), Err(FetchRefusal::UnknownLeaderEpoch));
+    assert_eq!(
+        ask(&newer, None),
+        Err(FollowerFetchError::UnknownLeaderEpoch)
+    );
     let stranger = with(|fetch| fetch.follower = node(9));
-    assert_eq!(ask(&stranger, None), Err(FetchRefusal::UnknownLeaderEpoch));
+    assert_eq!(
+        ask(&stranger, None),
+        Err(FollowerFetchError::UnknownLeaderEpoch)
+    );
     let earlier = with(|fetch| fetch.broker_epoch = BrokerEpoch::new(19));
-    assert_eq!(ask(&earlier, None), Err(FetchRefusal::StaleBrokerEpoch));
+    assert_eq!(
+        ask(&earlier, None),
+        Err(FollowerFetchError::StaleBrokerEpoch)
+    );
     // The range of the log is checked before divergence.
-    assert_eq!(ask(&fetch(2, 4, 4), None), Err(FetchRefusal::OutOfRange));
-    assert_eq!(ask(&good, None), Err(FetchRefusal::EpochAhead));
+    assert_eq!(
+        ask(&fetch(2, 4, 4), None),
+        Err(FollowerFetchError::OutOfRange)
+    );
+    assert_eq!(ask(&good, None), Err(FollowerFetchError::EpochAhead));
     let end = |epoch, end| {
         Some(EpochEnd {
             epoch: LeaderEpoch::new(epoch),
@@ -271,7 +286,7 @@ fn the_leader_validates_epochs_and_offset_of_a_fetch_before_checking_for_diverge
         assert_eq!(answer, Ok(FetchAnswer::Diverging(parts.unwrap())));
     }
     let empty = with(|fetch| (fetch.offset, fetch.last_epoch) = (Offset::new(11), None));
-    assert_eq!(ask(&empty, None), Err(FetchRefusal::OutOfRange));
+    assert_eq!(ask(&empty, None), Err(FollowerFetchError::OutOfRange));
     assert!(
         leader.followers().all(|(_, known)| known.is_none()),
         "none of them proved anything"
@@ -289,7 +304,7 @@ fn the_leader_refuses_a_followers_old_broker_epoch_after_a_fetch_with_a_newer_on
     };
     deliver(&mut leader, &reborn, 1).unwrap();
     let late = deliver(&mut leader, &fetch(2, 10, 10), 2);
-    assert_eq!(late, Err(FetchRefusal::StaleBrokerEpoch));
+    assert_eq!(late, Err(FollowerFetchError::StaleBrokerEpoch));
 }
 
 proptest! {

@@ -186,7 +186,7 @@ impl Scene {
         }
     }
 
-    /// Lets time pass, with heartbeats, pings and the controller's upkeep.
+    /// Lets time pass, with heartbeats, pings and the controller's periodic work.
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms / ROUND_MS {
             self.now_ms += ROUND_MS;

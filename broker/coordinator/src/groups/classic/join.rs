@@ -12,12 +12,12 @@ use super::{
 };
 use crate::groups::GroupReply;
 use crate::groups::draft::{Draft, new_member};
+use crate::groups::effects::{MemberId, refusal};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{
     MEMBERS_MAX, check_members, check_name, check_profiles, check_timeouts, profile_bytes,
 };
-use crate::groups::turn::{MemberId, refusal};
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{ShardError, Ticket};
 
 /// Maximum size of the metadata of one member, in bytes.
 const METADATA_BYTES_MAX: usize = 1 << 20;
@@ -33,7 +33,7 @@ impl Classic<'_, '_> {
         mut self,
         ticket: Ticket,
         request: ClassicJoin,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         check(&request)?;
         let instance = request.instance_id.as_deref();
         let holder = instance.and_then(|instance| holder(self.stored, self.live, instance));
@@ -42,7 +42,7 @@ impl Classic<'_, '_> {
         let id: MemberId = if !is_new {
             super::check_instance(self.stored, self.live, &request.member_id, instance)?;
             let invitation = self.live.invited.remove(request.member_id.as_str());
-            let is_invited = invitation.is_some_and(|until| until > self.turn.at.now);
+            let is_invited = invitation.is_some_and(|until| until > self.effects.at.now);
             if !is_invited && !self.knows(&request.member_id) {
                 return Err(unknown_member());
             }
@@ -77,11 +77,11 @@ impl Classic<'_, '_> {
             self.remove(replaced, &super::fenced());
         }
         if let Some(session) = self.live.sessions.get_mut(&id) {
-            session.renew(Some(&member), self.turn);
+            session.renew(Some(&member), self.effects);
         }
         if self.has_nothing_new(&id, &member) {
             let joined = self.joined(&id);
-            self.turn.answer(ticket, GroupReply::JoinClassic(joined));
+            self.effects.answer(ticket, GroupReply::JoinClassic(joined));
             return Ok(());
         }
         self.prepare(&request.protocol_type);
@@ -99,11 +99,11 @@ impl Classic<'_, '_> {
             member,
             order,
         };
-        self.turn.held.push(ticket);
+        self.effects.held.push(ticket);
         if let Some(earlier) = rebalance.joined.insert(id, joining)
             && let Some(ticket) = earlier.ticket
         {
-            self.turn
+            self.effects
                 .answer(ticket, GroupReply::Refused(super::rebalance_in_progress()));
         }
         self.complete_if_ready();
@@ -112,8 +112,8 @@ impl Classic<'_, '_> {
 
     /// Gives a new member its id. It joins with it, so that a client whose first request was lost does not become a member
     /// twice.
-    fn invite(&mut self, ticket: Ticket, member_id: String) -> Result<(), ShardRefusal> {
-        let now = self.turn.at.now;
+    fn invite(&mut self, ticket: Ticket, member_id: String) -> Result<(), ShardError> {
+        let now = self.effects.at.now;
         if self.live.invited.len() >= MEMBERS_MAX {
             self.live.invited.retain(|_, until| *until > now);
         }
@@ -123,12 +123,12 @@ impl Classic<'_, '_> {
                 "too many clients are joining the group",
             ));
         }
-        let until = self.turn.after(INVITATION_MS);
+        let until = self.effects.after(INVITATION_MS);
         self.live
             .invited
             .insert(Arc::from(member_id.as_str()), until);
-        self.turn.wake_at(until);
-        self.turn
+        self.effects.wake_at(until);
+        self.effects
             .answer(ticket, GroupReply::MemberIdRequired(member_id));
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Classic<'_, '_> {
         replaced: Option<&MemberId>,
         protocol_type: &str,
         member: &MemberValue,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let others = self.next_members();
         let others: Vec<&MemberValue> = others
             .into_iter()
@@ -174,7 +174,7 @@ impl Classic<'_, '_> {
         }
     }
 
-    fn check_room(&self, id: &MemberId, member: &MemberValue) -> Result<(), ShardRefusal> {
+    fn check_room(&self, id: &MemberId, member: &MemberValue) -> Result<(), ShardError> {
         let others = self.next_members();
         let others = || others.iter().filter(|(other, _)| *other != id);
         check_members(self.group_id, others().count())?;
@@ -183,7 +183,7 @@ impl Classic<'_, '_> {
         check_profiles(bytes + added)?;
         let present = self.stored.members.get(id);
         let present = present.map_or(0, |present| profile_bytes(id, present));
-        self.turn.check_room(added.saturating_sub(present))
+        self.effects.check_room(added.saturating_sub(present))
     }
 
     /// A static member has restarted, and everybody else can go on: it gets the assignment of its predecessor. Returns
@@ -223,14 +223,14 @@ impl Classic<'_, '_> {
         if led && !may_skip_assignment {
             joined.leader = replaced.to_string();
         }
-        draft.write(self.turn);
+        draft.write(self.effects);
         let fenced = super::fenced();
         self.live
-            .end_session(replaced, self.turn, GroupReply::Refused(fenced));
-        let mut session = crate::groups::live::Session::until(self.turn.at.now);
-        session.renew(Some(member), self.turn);
+            .end_session(replaced, self.effects, GroupReply::Refused(fenced));
+        let mut session = crate::groups::live::Session::until(self.effects.at.now);
+        session.renew(Some(member), self.effects);
         self.live.sessions.insert(Arc::clone(id), session);
-        self.turn.answer(ticket, GroupReply::JoinClassic(joined));
+        self.effects.answer(ticket, GroupReply::JoinClassic(joined));
         true
     }
 
@@ -289,7 +289,7 @@ pub(super) fn as_leader_sees<'a>(
 /// Most protocols of a member. Each is looked for in those of all other members; clients have fewer than ten.
 const PROTOCOLS_MAX: usize = 100;
 
-fn check(request: &ClassicJoin) -> Result<(), ShardRefusal> {
+fn check(request: &ClassicJoin) -> Result<(), ShardError> {
     check_timeouts(request.session_timeout_ms, request.rebalance_timeout_ms)?;
     check_name("new member id", &request.fresh_member_id)?;
     if request.protocol_type.is_empty() {

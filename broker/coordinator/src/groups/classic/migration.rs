@@ -15,6 +15,7 @@ use super::rebalance::choose;
 use super::{generation, is_classic, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
+use crate::groups::effects::{Effects, GroupId, refusal};
 use crate::groups::hand_over::by_topic;
 use crate::groups::limits::{
     ASSIGNMENTS_BYTES_MAX, LARGEST_STEP_BYTES, PARTITIONS_MAX, member_bytes,
@@ -22,17 +23,16 @@ use crate::groups::limits::{
 use crate::groups::live::LiveGroup;
 use crate::groups::rebalances::RebalanceReason;
 use crate::groups::stored::{StoredGroup, owned_by};
-use crate::groups::turn::{GroupId, Turn, refusal};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
-fn not_upgradable(reason: &str) -> ShardRefusal {
+fn not_upgradable(reason: &str) -> ShardError {
     let message = format!("the group cannot leave the classic protocol while it runs: {reason}");
     refusal(ErrorCode::InconsistentGroupProtocol, message)
 }
 
 /// Classic members name their topics. A partition that this broker's metadata lacks would drop out of an assignment or a
 /// report, and be free for others once the metadata arrives.
-fn check_known(has_unknown: bool) -> Result<(), ShardRefusal> {
+fn check_known(has_unknown: bool) -> Result<(), ShardError> {
     if !has_unknown {
         return Ok(());
     }
@@ -44,7 +44,7 @@ fn check_known(has_unknown: bool) -> Result<(), ShardRefusal> {
 pub(super) fn check_partitions(
     member: &MemberValue,
     cluster: &ClusterImage,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let is_unknown = |at: TopicPartition| match cluster.topic_by_id(at.topic_id) {
         Some(topic) => at.partition.get() as usize >= topic.partitions.len(),
         None => !cluster.was_deleted(at.topic_id),
@@ -61,8 +61,8 @@ pub(in crate::groups) fn upgrade(
     draft: &mut Draft<'_>,
     stored: &StoredGroup,
     live: &LiveGroup,
-    turn: &Turn<'_>,
-) -> Result<(), ShardRefusal> {
+    effects: &Effects<'_>,
+) -> Result<(), ShardError> {
     let rebalance = live.rebalance.as_ref();
     let rebalance = rebalance.filter(|next| next.of == generation(stored));
     let protocol_type = rebalance.map_or(&draft.value.protocol_type, |next| &next.protocol_type);
@@ -76,7 +76,7 @@ pub(in crate::groups) fn upgrade(
             draft.put_member(id, None);
             continue;
         }
-        let (subscription, assigned) = read(member, &draft.value.assignor, turn.at.cluster)?;
+        let (subscription, assigned) = read(member, &draft.value.assignor, effects.at.cluster)?;
         if !assigned.iter().all(|at| taken.insert(*at)) {
             return Err(not_upgradable("a partition is assigned to several members"));
         }
@@ -109,7 +109,7 @@ pub(in crate::groups) fn upgrade(
     if taken.len() > PARTITIONS_MAX || draft.bytes > LARGEST_STEP_BYTES {
         return Err(not_upgradable("it is too large"));
     }
-    turn.check_room(draft.bytes.saturating_sub(bytes_before))?;
+    effects.check_room(draft.bytes.saturating_sub(bytes_before))?;
     draft.value.engine = GroupEngine::Consumer;
     draft.value.target_epoch = epoch;
     draft.raise_epoch(RebalanceReason::Join);
@@ -121,7 +121,7 @@ fn read(
     member: &MemberValue,
     protocol: &str,
     cluster: &ClusterImage,
-) -> Result<(Subscription, BTreeSet<TopicPartition>), ShardRefusal> {
+) -> Result<(Subscription, BTreeSet<TopicPartition>), ShardError> {
     let chosen = member.protocols.iter().find(|one| one.name == protocol);
     let subscription = chosen.and_then(|chosen| Subscription::read(&chosen.metadata, cluster));
     let assigned = match member.assignment.is_empty() {
@@ -150,7 +150,7 @@ fn read(
 pub(in crate::groups) fn interrupt(
     stored: &StoredGroup,
     live: &mut LiveGroup,
-    turn: &mut Turn<'_>,
+    effects: &mut Effects<'_>,
 ) {
     let joined = live
         .rebalance
@@ -162,11 +162,11 @@ pub(in crate::groups) fn interrupt(
         if let Some(session) = live.sessions.get_mut(id) {
             waiting.extend(session.held.take().map(|held| held.ticket));
             session.overdue_at = None;
-            session.renew(Some(member), turn);
+            session.renew(Some(member), effects);
         }
     }
     for ticket in waiting {
-        turn.answer(ticket, GroupReply::Refused(rebalance_in_progress()));
+        effects.answer(ticket, GroupReply::Refused(rebalance_in_progress()));
     }
     live.assigned = None;
 }

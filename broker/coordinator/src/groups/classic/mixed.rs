@@ -16,15 +16,15 @@ use super::{
     rebalance_in_progress,
 };
 use crate::groups::draft::Draft;
+use crate::groups::effects::{MemberId, refusal};
 use crate::groups::hand_over::{advance, by_topic, release};
 use crate::groups::heartbeat::{
     check_room, finish, instance_in_use, unknown_member, want_the_same,
 };
 use crate::groups::live::Session;
 use crate::groups::rebalances::RebalanceReason;
-use crate::groups::turn::{MemberId, refusal};
 use crate::groups::{GroupReply, assignment};
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{ShardError, Ticket};
 
 impl Classic<'_, '_> {
     /// Lets a member join, possibly in the place of a static one. The response is never held.
@@ -35,17 +35,17 @@ impl Classic<'_, '_> {
         replaced: Option<&MemberId>,
         mut member: MemberValue,
         protocol_type: &str,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let Self {
             group_id,
             stored,
             live,
-            turn,
+            effects,
         } = self;
         let preferred = member.protocols.first();
         let preferred = preferred.filter(|_| protocol_type == PROTOCOL_TYPE);
         let subscription =
-            preferred.and_then(|one| Subscription::read(&one.metadata, turn.at.cluster));
+            preferred.and_then(|one| Subscription::read(&one.metadata, effects.at.cluster));
         let Some(Subscription {
             topics,
             owned,
@@ -70,10 +70,10 @@ impl Classic<'_, '_> {
             }
         }
         if let Some(before) = before {
-            migration::check_partitions(before, turn.at.cluster)?;
+            migration::check_partitions(before, effects.at.cluster)?;
         }
         let mut draft = Draft::new(group_id, stored);
-        check_room(&draft, id, before, &member, turn)?;
+        check_room(&draft, id, before, &member, effects)?;
 
         let is_same = before.is_some_and(|before| want_the_same(before, &member));
         member.epoch = draft.value.target_epoch;
@@ -96,14 +96,14 @@ impl Classic<'_, '_> {
             .unwrap_or_default()
             .to_owned();
         let session = live.sessions.entry(Arc::clone(id));
-        let session = session.or_insert_with(|| Session::until(turn.at.now));
-        session.renew(Some(&member), turn);
+        let session = session.or_insert_with(|| Session::until(effects.at.now));
+        session.renew(Some(&member), effects);
         session.overdue_at = None;
         draft.put_member(id, Some(member));
 
         // Without the new assignment, the member would have to join a second time.
-        if assignment::due(&draft, live, turn).is_some_and(|due| due <= turn.at.now) {
-            assignment::assign(&mut draft, live, turn);
+        if assignment::due(&draft, live, effects).is_some_and(|due| due <= effects.at.now) {
+            assignment::assign(&mut draft, live, effects);
         }
         let owned: Vec<TopicPartition> = owned.into_iter().collect();
         release(&mut draft, id, &owned);
@@ -119,10 +119,10 @@ impl Classic<'_, '_> {
             member_id: id.to_string(),
             members: Vec::new(),
         };
-        turn.answer(ticket, GroupReply::JoinClassic(joined));
+        effects.answer(ticket, GroupReply::JoinClassic(joined));
         // Members may wait for the new assignment, or the group may be ready for its downgrade.
-        turn.wake_at(turn.at.now);
-        finish(draft, live, turn);
+        effects.wake_at(effects.at.now);
+        finish(draft, live, effects);
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Classic<'_, '_> {
         ClassicSynced {
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocol: protocol.unwrap_or_else(|| preferred.to_owned()),
-            assignment: encode_assignment(&assigned, self.turn.at.cluster),
+            assignment: encode_assignment(&assigned, self.effects.at.cluster),
         }
     }
 
@@ -146,7 +146,7 @@ impl Classic<'_, '_> {
         self,
         id: &str,
         member: &MemberValue,
-    ) -> Result<GroupReply, ShardRefusal> {
+    ) -> Result<GroupReply, ShardError> {
         let stored = self.stored;
         let is_behind = stored
             .value
@@ -158,8 +158,8 @@ impl Classic<'_, '_> {
             return Ok(GroupReply::HeartbeatClassic);
         }
         if let Some(session) = self.live.sessions.get_mut(id) {
-            let overdue = self.turn.after(member.rebalance_timeout_ms.into());
-            self.turn
+            let overdue = self.effects.after(member.rebalance_timeout_ms.into());
+            self.effects
                 .wake_at(*session.overdue_at.get_or_insert(overdue));
         }
         Err(rebalance_in_progress())
@@ -174,18 +174,18 @@ impl Classic<'_, '_> {
             results.push(
                 leaving
                     .as_ref()
-                    .map_or_else(|refusal| refusal.code, |_| ErrorCode::None),
+                    .map_or_else(|error| error.code, |_| ErrorCode::None),
             );
             gone.extend(leaving.ok());
         }
         let gone: Vec<MemberId> = gone.into_iter().collect();
         for id in &gone {
             self.live
-                .end_session(id, self.turn, GroupReply::Refused(unknown_member()));
+                .end_session(id, self.effects, GroupReply::Refused(unknown_member()));
         }
         let mut draft = Draft::new(self.group_id, self.stored);
-        draft.remove_members(&gone, RebalanceReason::Leave, self.turn.at.wall);
-        finish(draft, self.live, self.turn);
+        draft.remove_members(&gone, RebalanceReason::Leave, self.effects.at.wall);
+        finish(draft, self.live, self.effects);
         GroupReply::LeaveClassic(results)
     }
 }

@@ -11,11 +11,11 @@ use super::consumer_protocol::PROTOCOL_TYPE;
 use super::{Classic, ClassicJoined, ClassicState, Rebalance, generation, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
+use crate::groups::effects::MemberId;
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::live::Session;
 use crate::groups::rebalances::RebalanceReason;
-use crate::groups::turn::MemberId;
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// The first members of a group wait this long for others, in ms. Each new one prolongs it.
 const FIRST_WAIT_MS: u64 = 500;
@@ -25,7 +25,7 @@ const FIRST_WAIT_MS_MAX: u64 = 3_000;
 impl<'a> Classic<'a, '_> {
     /// Does what is due without a request.
     pub(in crate::groups) fn visit(mut self) {
-        let now = self.turn.at.now;
+        let now = self.effects.at.now;
         self.live.invited.retain(|_, until| *until > now);
         let stored = self.stored;
         self.live
@@ -38,26 +38,26 @@ impl<'a> Classic<'a, '_> {
                 rebalance.is_some_and(|next| next.left.contains(id) || next.has_joined(id));
             let is_completing = self.state() == ClassicState::Completing;
             let session = self.live.sessions.entry(Arc::clone(id)).or_insert_with(|| {
-                Session::until(self.turn.after(member.session_timeout_ms.into()))
+                Session::until(self.effects.after(member.session_timeout_ms.into()))
             });
             // A member that waits for a response is alive, and cannot send heartbeats. If its request ends without success,
             // it needs a part of its session to come back.
             if is_joining || session.held.is_some() {
-                session.renew(Some(member), self.turn);
-                self.turn
-                    .wake_at(self.turn.after(u64::from(member.session_timeout_ms) / 2));
+                session.renew(Some(member), self.effects);
+                self.effects
+                    .wake_at(self.effects.after(u64::from(member.session_timeout_ms) / 2));
                 continue;
             }
             let timeout = member.rebalance_timeout_ms.into();
-            let overdue = session.overdue_at.unwrap_or(self.turn.after(timeout));
+            let overdue = session.overdue_at.unwrap_or(self.effects.after(timeout));
             let overdue = is_completing.then_some(overdue);
             session.overdue_at = overdue;
             if session.until <= now || overdue.is_some_and(|overdue| overdue <= now) {
                 gone.push(Arc::clone(id));
             } else {
-                self.turn.wake_at(session.until);
+                self.effects.wake_at(session.until);
                 if let Some(overdue) = overdue {
-                    self.turn.wake_at(overdue);
+                    self.effects.wake_at(overdue);
                 }
             }
         }
@@ -65,7 +65,7 @@ impl<'a> Classic<'a, '_> {
             self.remove(id, &unknown_member());
         }
         if let Some(until) = self.live.invited.values().min() {
-            self.turn.wake_at(*until);
+            self.effects.wake_at(*until);
         }
         self.complete_if_ready();
     }
@@ -98,10 +98,10 @@ impl<'a> Classic<'a, '_> {
 
     /// All members have to join the next generation.
     pub(super) fn prepare(&mut self, protocol_type: &str) {
-        let now = self.turn.at.now;
+        let now = self.effects.at.now;
         if let Some(rebalance) = &mut self.live.rebalance {
             if self.stored.members.is_empty() {
-                rebalance.ready_at = self.turn.after(FIRST_WAIT_MS).min(rebalance.ready_until);
+                rebalance.ready_at = self.effects.after(FIRST_WAIT_MS).min(rebalance.ready_until);
             }
             return;
         }
@@ -110,10 +110,10 @@ impl<'a> Classic<'a, '_> {
             if let Some(held) = session.held.take() {
                 session.renew(
                     self.stored.members.get(id).map(|member| &**member),
-                    self.turn,
+                    self.effects,
                 );
-                let refusal = GroupReply::Refused(rebalance_in_progress());
-                self.turn.answer(held.ticket, refusal);
+                let error = GroupReply::Refused(rebalance_in_progress());
+                self.effects.answer(held.ticket, error);
             }
         }
         let is_first = self.stored.members.is_empty();
@@ -123,29 +123,30 @@ impl<'a> Classic<'a, '_> {
             of: generation(self.stored),
             protocol_type: protocol_type.to_owned(),
             ready_at: if is_first {
-                self.turn.after(FIRST_WAIT_MS)
+                self.effects.after(FIRST_WAIT_MS)
             } else {
                 now
             },
-            ready_until: self.turn.after(FIRST_WAIT_MS_MAX),
-            until: self.turn.after(timeout.unwrap_or_default().into()),
+            ready_until: self.effects.after(FIRST_WAIT_MS_MAX),
+            until: self.effects.after(timeout.unwrap_or_default().into()),
             joined: BTreeMap::new(),
             left: BTreeSet::new(),
         });
     }
 
     /// Removes a member, which begins a rebalance.
-    pub(super) fn remove(&mut self, id: &MemberId, why: &ShardRefusal) {
+    pub(super) fn remove(&mut self, id: &MemberId, why: &ShardError) {
         let protocol_type = self.protocol_type().to_owned();
         self.live
-            .end_session(id, self.turn, GroupReply::Refused(why.clone()));
+            .end_session(id, self.effects, GroupReply::Refused(why.clone()));
         self.prepare(&protocol_type);
         let Some(rebalance) = &mut self.live.rebalance else {
             return;
         };
         let joining = rebalance.joined.remove(id);
         if let Some(ticket) = joining.and_then(|joining| joining.ticket) {
-            self.turn.answer(ticket, GroupReply::Refused(why.clone()));
+            self.effects
+                .answer(ticket, GroupReply::Refused(why.clone()));
         }
         if self.stored.members.contains_key(id) {
             rebalance.left.insert(Arc::clone(id));
@@ -154,7 +155,7 @@ impl<'a> Classic<'a, '_> {
 
     /// Begins the next generation when all members have joined, or when the time is over.
     pub(super) fn complete_if_ready(&mut self) {
-        let now = self.turn.at.now;
+        let now = self.effects.at.now;
         let Some(rebalance) = &mut self.live.rebalance else {
             return;
         };
@@ -175,7 +176,7 @@ impl<'a> Classic<'a, '_> {
             } else {
                 rebalance.until
             };
-            self.turn.wake_at(next.max(rebalance.ready_at));
+            self.effects.wake_at(next.max(rebalance.ready_at));
             return;
         }
         // Static members stay until their sessions end: they may be restarting.
@@ -183,8 +184,8 @@ impl<'a> Classic<'a, '_> {
             missing.into_iter().partition(|(_, is_static)| *is_static);
         if !rebalance.has_members() && !away.is_empty() {
             // Nobody could assign anything.
-            rebalance.until = self.turn.after(FIRST_WAIT_MS_MAX);
-            self.turn.wake_at(rebalance.until);
+            rebalance.until = self.effects.after(FIRST_WAIT_MS_MAX);
+            self.effects.wake_at(rebalance.until);
             return;
         }
         let mut removed: Vec<MemberId> = rebalance.left.iter().map(Arc::clone).collect();
@@ -211,7 +212,9 @@ impl<'a> Classic<'a, '_> {
         let timeouts = joined
             .iter()
             .map(|(.., member)| member.rebalance_timeout_ms);
-        rebalance.until = self.turn.after(timeouts.max().unwrap_or_default().into());
+        rebalance.until = self
+            .effects
+            .after(timeouts.max().unwrap_or_default().into());
         joined.sort_by_key(|(order, ..)| *order);
         for (_, id, _, member) in &joined {
             let mut member = (*member).clone();
@@ -231,7 +234,7 @@ impl<'a> Classic<'a, '_> {
         value.empty_since = None;
         if joined.is_empty() {
             value.target_epoch = value.epoch;
-            value.empty_since = Some(self.turn.at.wall);
+            value.empty_since = Some(self.effects.at.wall);
         } else {
             draft.rebalance = Some(match removed {
                 [] => RebalanceReason::Join,
@@ -242,14 +245,14 @@ impl<'a> Classic<'a, '_> {
 
         for (_, id, ticket, member) in joined {
             let session = self.live.sessions.entry(Arc::clone(&id));
-            let session = session.or_insert_with(|| Session::until(self.turn.at.now));
-            session.renew(Some(member), self.turn);
+            let session = session.or_insert_with(|| Session::until(self.effects.at.now));
+            session.renew(Some(member), self.effects);
             session.overdue_at = None;
             let joined = ClassicJoined::of(&draft, &id);
-            self.turn.answer(ticket, GroupReply::JoinClassic(joined));
+            self.effects.answer(ticket, GroupReply::JoinClassic(joined));
         }
-        self.turn.wake_at(self.turn.at.now);
-        draft.write(self.turn);
+        self.effects.wake_at(self.effects.at.now);
+        draft.write(self.effects);
     }
 }
 

@@ -14,12 +14,12 @@ use super::{
     rebalance_in_progress,
 };
 use crate::groups::draft::Draft;
+use crate::groups::effects::{Effects, MemberId, refusal};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{ASSIGNMENTS_BYTES_MAX, MEMBERS_MAX};
 use crate::groups::live::Held;
-use crate::groups::turn::{MemberId, Turn, refusal};
 use crate::groups::{GroupReply, Parts};
-use crate::shard::{ShardRefusal, Ticket};
+use crate::shard::{ShardError, Ticket};
 
 /// Checks the sender of a commit. Returns whether it may commit for any partition, because only members can read the
 /// assignments of a classic group.
@@ -31,8 +31,8 @@ pub(in crate::groups) fn may_commit(
     member: &GroupMember,
     instance_id: Option<&str>,
     in_transaction: bool,
-    turn: &mut Turn<'_>,
-) -> Result<bool, ShardRefusal> {
+    effects: &mut Effects<'_>,
+) -> Result<bool, ShardError> {
     super::check_instance(stored, live, &member.member_id, instance_id)?;
     if stored.engine() != Some(GroupEngine::Classic) {
         return Ok(false);
@@ -43,7 +43,7 @@ pub(in crate::groups) fn may_commit(
         member_id: member.member_id.clone(),
         instance_id: None,
     };
-    let mut group = Classic::new((group_id, stored, live), turn);
+    let mut group = Classic::new((group_id, stored, live), effects);
     group.sender(&sender)?;
     // Members commit when they have to join again, so that the next owner goes on where they have stopped. But until the
     // leader has assigned the partitions, nobody knows who owns them.
@@ -62,14 +62,14 @@ impl Classic<'_, '_> {
         mut self,
         ticket: Ticket,
         request: ClassicSync,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let member = self.sender(&request.sender)?;
         if self.is_mixed() {
             // Clients take `CoordinatorLoading` for fatal here.
-            super::migration::check_partitions(member, self.turn.at.cluster)
+            super::migration::check_partitions(member, self.effects.at.cluster)
                 .map_err(|_| rebalance_in_progress())?;
             let synced = self.sync_mixed(member, request.protocol);
-            self.turn.answer(ticket, GroupReply::SyncClassic(synced));
+            self.effects.answer(ticket, GroupReply::SyncClassic(synced));
             return Ok(());
         }
         // Before the downgrade, each member was told the protocol that it prefers.
@@ -90,7 +90,7 @@ impl Classic<'_, '_> {
             ClassicState::Empty | ClassicState::Preparing => Err(rebalance_in_progress()),
             ClassicState::Stable => {
                 let synced = self.synced(member.assignment.clone());
-                self.turn.answer(ticket, GroupReply::SyncClassic(synced));
+                self.effects.answer(ticket, GroupReply::SyncClassic(synced));
                 Ok(())
             }
             ClassicState::Completing => {
@@ -114,10 +114,10 @@ impl Classic<'_, '_> {
             is_join: false,
         };
         if let Some(earlier) = session.held.replace(held) {
-            let refusal = GroupReply::Refused(rebalance_in_progress());
-            self.turn.answer(earlier.ticket, refusal);
+            let error = GroupReply::Refused(rebalance_in_progress());
+            self.effects.answer(earlier.ticket, error);
         }
-        self.turn.held.push(ticket);
+        self.effects.held.push(ticket);
     }
 
     /// Writes the assignments of all members together, and answers whoever waits for one.
@@ -125,7 +125,7 @@ impl Classic<'_, '_> {
         &mut self,
         ticket: Ticket,
         assignments: Vec<(String, Bytes)>,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let bytes: usize = assignments.iter().map(|(_, bytes)| bytes.len()).sum();
         if bytes > ASSIGNMENTS_BYTES_MAX {
             let message =
@@ -134,7 +134,7 @@ impl Classic<'_, '_> {
         }
         let members = self.stored.members.values();
         let present: usize = members.map(|member| member.assignment.len()).sum();
-        self.turn.check_room(bytes.saturating_sub(present))?;
+        self.effects.check_room(bytes.saturating_sub(present))?;
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         let mut draft = Draft::new(self.group_id, self.stored);
         draft.value.target_epoch = draft.value.epoch;
@@ -145,13 +145,13 @@ impl Classic<'_, '_> {
                 session.overdue_at = None;
                 let held = session.held.take().map(|held| held.ticket);
                 for ticket in held.into_iter().chain(leads.then_some(ticket)) {
-                    session.renew(Some(member), self.turn);
+                    session.renew(Some(member), self.effects);
                     let synced = ClassicSynced {
                         protocol_type: draft.value.protocol_type.clone(),
                         protocol: draft.value.assignor.clone(),
                         assignment: assignment.clone(),
                     };
-                    self.turn.answer(ticket, GroupReply::SyncClassic(synced));
+                    self.effects.answer(ticket, GroupReply::SyncClassic(synced));
                 }
             }
             let next = MemberValue {
@@ -160,7 +160,7 @@ impl Classic<'_, '_> {
             };
             draft.put_member(id, Some(next));
         }
-        draft.write(self.turn);
+        draft.write(self.effects);
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl Classic<'_, '_> {
     pub(in crate::groups) fn heartbeat(
         mut self,
         sender: &ClassicSender,
-    ) -> Result<GroupReply, ShardRefusal> {
+    ) -> Result<GroupReply, ShardError> {
         let member = self.sender(sender)?;
         if self.is_mixed() {
             return self.heartbeat_mixed(&sender.member_id, member);
@@ -201,7 +201,7 @@ impl Classic<'_, '_> {
         }
         let results = request.members.iter().map(|(member_id, instance_id)| {
             // The invitation expires instead of going, so a group that has nothing else is empty for now, and not dead.
-            let now = self.turn.at.now;
+            let now = self.effects.at.now;
             let invitation = self.live.invited.get_mut(member_id.as_str());
             if let Some(until) = invitation.filter(|until| **until > now) {
                 *until = now;
@@ -225,7 +225,7 @@ impl Classic<'_, '_> {
         &self,
         member_id: &str,
         instance_id: Option<&str>,
-    ) -> Result<MemberId, ShardRefusal> {
+    ) -> Result<MemberId, ShardError> {
         if member_id.is_empty() {
             let holder = instance_id.and_then(|id| super::holder(self.stored, self.live, id));
             return holder.map(Arc::clone).ok_or_else(unknown_member);

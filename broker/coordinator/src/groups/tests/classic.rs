@@ -580,8 +580,8 @@ impl World {
                 client.assignment = Some(synced.assignment);
             }
             GroupReply::HeartbeatClassic => {}
-            GroupReply::Refused(refusal) => {
-                if refusal.code == ErrorCode::UnknownMember {
+            GroupReply::Refused(error) => {
+                if error.code == ErrorCode::UnknownMember {
                     client.id.clear();
                 }
                 client.generation = 0;

@@ -189,12 +189,12 @@ impl Host {
         if self.refuses && !records.is_empty() {
             let tickets: Vec<Ticket> = replies.iter().map(|(ticket, _)| *ticket).collect();
             self.on_machine(|groups, at| groups.refused(&tickets, at));
-            let refusal = ShardRefusal {
+            let error = ShardError {
                 code: ErrorCode::CoordinatorUnavailable,
                 message: "the append was refused".to_owned(),
             };
             for ticket in tickets {
-                let refused = GroupReply::Refused(refusal.clone());
+                let refused = GroupReply::Refused(error.clone());
                 self.answers.insert(ticket, refused);
             }
             return;
@@ -340,7 +340,7 @@ impl Host {
 /// The code of a refusal.
 pub(super) fn code(reply: &GroupReply) -> ErrorCode {
     match reply {
-        GroupReply::Refused(refusal) => refusal.code,
+        GroupReply::Refused(error) => error.code,
         _ => ErrorCode::None,
     }
 }

@@ -117,8 +117,8 @@ fn a_kafka_member_of_the_largest_group_commits_whole_topics_if_the_coordinator_h
                 verified_from: None,
             });
             assert_eq!(code(&reply), expected);
-            if let GroupReply::Refused(refusal) = reply {
-                assert!(refusal.message.contains("16777216 bytes"), "{refusal:?}");
+            if let GroupReply::Refused(error) = reply {
+                assert!(error.message.contains("16777216 bytes"), "{error:?}");
             }
             let stored = (expected == ErrorCode::None).then_some(5);
             assert_eq!(host.committed(GROUP, at(topic, half - 1)), stored);
@@ -144,9 +144,9 @@ fn each_of_the_most_members_can_name_25_topics_and_the_refusal_of_more_names_the
         check_profiles(MEMBERS_MAX * profile_bytes(&"m".repeat(36), &member))
     };
     assert_eq!(check(25), Ok(()));
-    let refusal = check(27).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::GroupFull);
-    assert!(refusal.message.contains("1048 to each of 5000 members"));
+    let error = check(27).unwrap_err();
+    assert_eq!(error.code, ErrorCode::GroupFull);
+    assert!(error.message.contains("1048 to each of 5000 members"));
 }
 
 /// A message as a broker decodes it.

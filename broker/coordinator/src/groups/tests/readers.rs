@@ -244,14 +244,14 @@ impl Reader {
                     self.owned.extend(assigned);
                 }
             }
-            GroupReply::Refused(refusal) => match refusal.code {
+            GroupReply::Refused(error) => match error.code {
                 ErrorCode::UnknownMember
                 | ErrorCode::FencedMemberEpoch
                 | ErrorCode::FencedInstance => self.drop_all(),
                 ErrorCode::CoordinatorUnavailable
                 | ErrorCode::InstanceInUse
                 | ErrorCode::RequestTimedOut => self.reported = None,
-                _ => panic!("{refusal:?}"),
+                _ => panic!("{error:?}"),
             },
             other => panic!("{other:?}"),
         }

@@ -56,7 +56,7 @@ fn shares(host: &Host, name: &str) -> [usize; 2] {
 /// Both may read `eu`, only Bob may read `hr`, and nobody `secret`.
 fn with_members() -> Host {
     let settings = GroupSettings {
-        enforces_rights: true,
+        enforces_permissions: true,
         ..GroupSettings::default()
     };
     let mut host = Host::with(settings, &[("eu", 2), ("hr", 6), ("secret", 3)]);

@@ -15,11 +15,11 @@ use highwater_protocol::queue_record::{QueuePageKey, QueueRecord, QueueTopic, Qu
 use highwater_protocol::queue_settings::{UNFINISHED_MAX, check_key};
 
 use super::{
-    PARTITION_BYTES, PARTITIONS_MAX, Queue, Queues, Turn, handled, is_remnant, not_found,
+    Effects, PARTITION_BYTES, PARTITIONS_MAX, Queue, Queues, handled, is_remnant, not_found,
     queue_weight, state, too_many_partitions, weight,
 };
 use crate::queues::{Time, page, refusal};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// Most topics of a queue.
 pub const TOPICS_MAX: usize = 1000;
@@ -33,10 +33,10 @@ impl Queues {
     pub(super) fn alter(
         &mut self,
         request: AlterQueueRequest,
-        turn: &mut Turn<'_>,
-    ) -> Result<AlterQueueResponse, ShardRefusal> {
-        let (name, cluster) = (&request.queue, turn.at.cluster);
-        let mut value = self.value_for(&request, turn.is_group)?;
+        effects: &mut Effects<'_>,
+    ) -> Result<AlterQueueResponse, ShardError> {
+        let (name, cluster) = (&request.queue, effects.at.cluster);
+        let mut value = self.value_for(&request, effects.is_group)?;
         handled::check(&request.handled, value.definition.kind, cluster)?;
         let none = Queue::default();
         let queue = self.queues.get(name).unwrap_or(&none);
@@ -54,12 +54,14 @@ impl Queues {
                     .topic_by_id(at.topic_id)
                     .is_some_and(|topic| removed.contains(&topic.name))
             {
-                turn.write(QueueRecord::Partition(name.clone(), *at, None));
+                effects.write(QueueRecord::Partition(name.clone(), *at, None));
             }
         }
         let has_handled = !queue.handled.is_empty();
         if is_deleted {
-            turn.records.extend(queue.member_tombstones(name, |_| true));
+            effects
+                .records
+                .extend(queue.member_tombstones(name, |_| true));
         } else {
             value.topics.retain(|topic| !removed.contains(&topic.name));
             add_topics(&mut value, &request, cluster)?;
@@ -70,7 +72,7 @@ impl Queues {
             value.definition.is_paused = request.is_paused.unwrap_or(value.definition.is_paused);
             note_redriven(&mut value, &request.redriven, cluster)?;
             let handled_pages =
-                queue.note_handled(name, &request.redriven, &request.handled, turn)?;
+                queue.note_handled(name, &request.redriven, &request.handled, effects)?;
             let known = request
                 .positions
                 .iter()
@@ -86,9 +88,9 @@ impl Queues {
                 + queue.handled.len() * handled::PAGE_WEIGHT;
             let mut needed = queue_weight(&value) + handled_pages * handled::PAGE_WEIGHT;
             for position in request.positions {
-                let first = turn.records.len();
-                self.reset(name, &value, position, turn)?;
-                needed += turn.records[first..].iter().map(weight).sum::<usize>();
+                let first = effects.records.len();
+                self.reset(name, &value, position, effects)?;
+                needed += effects.records[first..].iter().map(weight).sum::<usize>();
                 self.check_room(needed.saturating_sub(freed))?;
             }
             self.check_room(needed.saturating_sub(freed))?;
@@ -99,9 +101,9 @@ impl Queues {
             value.topics.clear();
         }
         let is_kept = !is_remnant(&value) || has_handled || !value.redriven.is_empty();
-        turn.write(QueueRecord::Queue(request.queue, is_kept.then_some(value)));
+        effects.write(QueueRecord::Queue(request.queue, is_kept.then_some(value)));
         if request.validate_only {
-            turn.records.clear();
+            effects.records.clear();
         }
         Ok(AlterQueueResponse {
             definition,
@@ -114,7 +116,7 @@ impl Queues {
         &self,
         request: &AlterQueueRequest,
         is_group: bool,
-    ) -> Result<QueueValue, ShardRefusal> {
+    ) -> Result<QueueValue, ShardError> {
         let stored = self.value(&request.queue).cloned();
         let kind = match request.action {
             QueueAction::Create if self.exists(&request.queue) => {
@@ -153,10 +155,10 @@ impl Queues {
         name: &str,
         queue: &QueueValue,
         position: QueuePosition,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), ShardRefusal> {
-        state::find_topic(queue, position.at, turn.at.cluster)?;
-        let generation = self.next_token(turn.at);
+        effects: &mut Effects<'_>,
+    ) -> Result<(), ShardError> {
+        state::find_topic(queue, position.at, effects.at.cluster)?;
+        let generation = self.next_token(effects.at);
         let mut value = state::starting_at(position.next, generation);
         if let Some(before) = self
             .queues
@@ -168,8 +170,8 @@ impl Queues {
                 (before.progress.dead_total, before.progress.expired_total);
         }
         let time = Time {
-            now: turn.at.now,
-            expiry: turn.at.expiry,
+            now: effects.at.now,
+            expiry: effects.at.expiry,
         };
         let is_sorted = position.pages.is_sorted_by(|a, b| a.number < b.number);
         let bytes: usize = position.pages.iter().map(|page| page.runs.len()).sum();
@@ -194,9 +196,9 @@ impl Queues {
                 generation,
                 number: stored.number,
             };
-            turn.write(QueueRecord::Page(key, Some(Bytes::copy_from_slice(&runs))));
+            effects.write(QueueRecord::Page(key, Some(Bytes::copy_from_slice(&runs))));
         }
-        turn.write(QueueRecord::Partition(
+        effects.write(QueueRecord::Partition(
             name.to_owned(),
             position.at,
             Some(value),
@@ -209,7 +211,7 @@ fn add_topics(
     value: &mut QueueValue,
     request: &AlterQueueRequest,
     cluster: &ClusterImage,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     if value.definition.kind == QueueKind::Shared {
         // Its members add them again if they come back.
         value.topics.retain(|topic| {
@@ -265,7 +267,7 @@ fn configure(
     changes: &[ConfigChange],
     queue: &Queue,
     cluster: &ClusterImage,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let before = value.definition.parse()?;
     let entries = &mut value.definition.settings;
     for ConfigChange { key, value } in changes.iter().cloned() {
@@ -323,7 +325,7 @@ fn note_redriven(
     value: &mut QueueValue,
     positions: &[RedrivePosition],
     cluster: &ClusterImage,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     let all = value
         .redriven
         .iter()

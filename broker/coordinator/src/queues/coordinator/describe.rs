@@ -15,7 +15,7 @@ use highwater_protocol::queue_settings::UNFINISHED_MAX;
 use super::{Queues, is_remnant, not_found, state};
 use crate::queues::entries::{Entries, State};
 use crate::queues::{Time, page, refusal};
-use crate::shard::{At, ShardRefusal};
+use crate::shard::{At, ShardError};
 
 /// Most bytes of pages in a response, which those of one partition never exceed.
 const PAGES_BYTES_MAX: usize = 8 << 20;
@@ -46,7 +46,7 @@ impl Queues {
         &self,
         request: &DescribeQueueRequest,
         at: &At<'_>,
-    ) -> Result<DescribeQueueResponse, ShardRefusal> {
+    ) -> Result<DescribeQueueResponse, ShardError> {
         let value = self.value(&request.queue).filter(|it| !is_remnant(it));
         let value = value.ok_or_else(not_found)?;
         let queue = &self.queues[&request.queue];

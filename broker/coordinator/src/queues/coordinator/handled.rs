@@ -10,9 +10,9 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{HandledLetters, QueueKind, RedrivePosition};
 use highwater_protocol::queue_record::{HandledLettersKey, QueueRecord};
 
-use super::{PAGE_BYTES, Queue, Turn, not_found};
+use super::{Effects, PAGE_BYTES, Queue, not_found};
 use crate::queues::refusal;
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// Most pages of a queue. They take about 4 MiB, so one response or decision has room for all of them.
 pub(super) const PAGES_MAX: usize = 4096;
@@ -57,8 +57,8 @@ impl Queue {
         name: &str,
         moves: &[RedrivePosition],
         letters: &[HandledLetters],
-        turn: &mut Turn<'_>,
-    ) -> Result<usize, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<usize, ShardError> {
         let (mut positions, mut cut) = (BTreeMap::<TopicPartition, Offset>::new(), BTreeSet::new());
         let stored = self.value.iter().flat_map(|value| &value.redriven);
         for one in stored.chain(moves) {
@@ -87,10 +87,10 @@ impl Queue {
             }
         }
         let dropped = self.handled_tombstones(name, |id| !pages.contains_key(&id));
-        turn.records.extend(dropped);
+        effects.records.extend(dropped);
         for (id, bits) in &pages {
             if self.handled.get(id) != Some(bits) {
-                turn.records.push(record(name, *id, Some(bits.clone())));
+                effects.records.push(record(name, *id, Some(bits.clone())));
             }
         }
         Ok(pages.len())
@@ -102,7 +102,7 @@ pub(super) fn check(
     letters: &[HandledLetters],
     kind: QueueKind,
     cluster: &ClusterImage,
-) -> Result<(), ShardRefusal> {
+) -> Result<(), ShardError> {
     if letters.is_empty() {
         return Ok(());
     }

@@ -18,10 +18,10 @@ use highwater_protocol::queue_record::{QueueMemberKey, QueueMemberValue, QueueRe
 use highwater_protocol::queue_settings::share_group_dead_letters;
 
 use super::alter::{TOPICS_MAX, is_compacted};
-use super::{Queue, Queues, TOPIC_BYTES, Turn, not_found};
+use super::{Effects, Queue, Queues, TOPIC_BYTES, not_found};
 use crate::groups::limits::{ID_BYTES_MAX, MEMBERS_MAX, check_name, shorten};
 use crate::queues::refusal;
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 const DEAD_LETTERS: &str = "dead.letters";
 
@@ -203,14 +203,14 @@ impl Queues {
         &mut self,
         request: QueueHeartbeatRequest,
         client: (String, String),
-        turn: &mut Turn<'_>,
-    ) -> Result<QueueHeartbeatResponse, ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<QueueHeartbeatResponse, ShardError> {
         let (name, id) = (request.queue.clone(), request.member_id.clone());
         check_name("member id", &id)?;
         if request.is_leaving {
             match self.queues.get_mut(&name) {
                 Some(queue) if queue.stored_members.contains_key(&id) => {
-                    turn.records.push(record(&name, &id, None));
+                    effects.records.push(record(&name, &id, None));
                 }
                 Some(queue) => queue.remove_member(&id),
                 None => {}
@@ -223,7 +223,7 @@ impl Queues {
             });
         }
         let mut member = self.member(request, client)?;
-        let cluster = turn.at.cluster;
+        let cluster = effects.at.cluster;
         let stored = self.value(&name).filter(|_| self.exists(&name));
         if member.serves_all {
             let topics = stored.ok_or_else(not_found)?.topics.iter();
@@ -254,12 +254,13 @@ impl Queues {
                     add_topics,
                     ..AlterQueueRequest::new(&name, QueueAction::Share)
                 };
-                self.alter(change, turn)?.definition.parse()?
+                self.alter(change, effects)?.definition.parse()?
             }
         };
         let queue = self.queues.entry(name.clone()).or_default();
         // A round lasts for at least two heartbeats, so that no worker skips it.
-        let round = turn.at.now.millis() / ROUND_MS_MIN.max(2 * u64::from(settings.heartbeat_ms));
+        let round =
+            effects.at.now.millis() / ROUND_MS_MIN.max(2 * u64::from(settings.heartbeat_ms));
         let assigned = assign(queue, &mut member, &topics, round as usize);
         if assigned != member.shown.assigned || member.shown.epoch == GroupEpoch::ZERO {
             member.shown.epoch = GroupEpoch::new(member.shown.epoch.get().saturating_add(1));
@@ -275,9 +276,9 @@ impl Queues {
             ));
         }
         self.member_bytes += growth;
-        member.until = turn.at.now.plus_millis(settings.session_ms.into());
+        member.until = effects.at.now.plus_millis(settings.session_ms.into());
         let epoch = member.shown.epoch;
-        turn.records.extend(queue.unstored(&name, &member));
+        effects.records.extend(queue.unstored(&name, &member));
         queue.insert_member(id, member);
         let topics = topics.iter().map(|topic| topic.name.clone()).collect();
         Ok(QueueHeartbeatResponse {
@@ -293,7 +294,7 @@ impl Queues {
         &self,
         request: QueueHeartbeatRequest,
         (client_name, client_host): (String, String),
-    ) -> Result<Member, ShardRefusal> {
+    ) -> Result<Member, ShardError> {
         let members = self.queues.get(&request.queue).map(|queue| &queue.members);
         let mut member = match members.and_then(|members| members.get(&request.member_id)) {
             Some(member) if member.is_restored || request.epoch <= member.shown.epoch => {

@@ -14,11 +14,11 @@ use highwater_protocol::queue_record::{
 use highwater_protocol::queue_settings::{QueueStart, UNFINISHED_MAX};
 
 use super::{
-    PARTITION_BYTES, PARTITIONS_MAX, Queues, RECORD_BYTES, Turn, not_found, too_many_partitions,
+    Effects, PARTITION_BYTES, PARTITIONS_MAX, Queues, RECORD_BYTES, not_found, too_many_partitions,
 };
 use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::refusal;
-use crate::shard::{At, ShardRefusal};
+use crate::shard::{At, ShardError};
 
 /// A leader that is silent for this time, in ms, has dropped the state.
 pub(super) const SILENT_MS: u64 = 5000;
@@ -30,14 +30,14 @@ impl Queues {
     pub(super) fn load(
         &mut self,
         request: LoadQueueRequest,
-        turn: &mut Turn<'_>,
-    ) -> Result<LoadQueueResponse, ShardRefusal> {
-        let (token, at) = (self.next_token(turn.at), request.at);
+        effects: &mut Effects<'_>,
+    ) -> Result<LoadQueueResponse, ShardError> {
+        let (token, at) = (self.next_token(effects.at), request.at);
         let value = self
             .value(&request.queue)
             .filter(|_| self.exists(&request.queue))
             .ok_or_else(not_found)?;
-        let topic = find_topic(value, at, turn.at.cluster)?;
+        let topic = find_topic(value, at, effects.at.cluster)?;
         let partitions = &self.queues[&request.queue].partitions;
         let mut start_time = None;
         let mut state = match partitions.get(&at) {
@@ -66,7 +66,8 @@ impl Queues {
                     QueueStart::Latest => request.latest,
                     QueueStart::Ago(age) => request.by_time.unwrap_or_else(|| {
                         start_time = Some(Timestamp::from_millis(
-                            turn.at
+                            effects
+                                .at
                                 .expiry
                                 .due()
                                 .millis()
@@ -88,7 +89,7 @@ impl Queues {
                 &request.queue,
                 at,
                 (state.progress.unfinished, None),
-                turn.at,
+                effects.at,
             ),
             progress: state.progress.clone(),
             pages: self.pages_of(state.generation).collect(),
@@ -96,7 +97,7 @@ impl Queues {
         if start_time.is_none() {
             (state.token, state.leader_epoch, state.serial) = (token, request.leader_epoch, 0);
             state.progress.is_idle = false;
-            turn.write(QueueRecord::Partition(request.queue, at, Some(state)));
+            effects.write(QueueRecord::Partition(request.queue, at, Some(state)));
         }
         Ok(response)
     }
@@ -105,8 +106,8 @@ impl Queues {
         &mut self,
         name: &str,
         write: QueueWrite,
-        turn: &mut Turn<'_>,
-    ) -> Result<(QueueDefinition, u32), ShardRefusal> {
+        effects: &mut Effects<'_>,
+    ) -> Result<(QueueDefinition, u32), ShardError> {
         let fenced = |message| refusal(ErrorCode::QueueFenced, message);
         let found = self.value(name).zip(
             self.queues
@@ -144,7 +145,7 @@ impl Queues {
                         number: page.number,
                     };
                     // A slice would keep the receive buffer.
-                    turn.write(QueueRecord::Page(
+                    effects.write(QueueRecord::Page(
                         key,
                         runs.map(|runs| Bytes::copy_from_slice(runs)),
                     ));
@@ -155,7 +156,7 @@ impl Queues {
                 progress,
                 ..*state
             };
-            turn.write(QueueRecord::Partition(
+            effects.write(QueueRecord::Partition(
                 name.to_owned(),
                 write.at,
                 Some(state),
@@ -167,7 +168,7 @@ impl Queues {
                 name,
                 write.at,
                 (unfinished, Some((write.token, write.report))),
-                turn.at,
+                effects.at,
             ),
         ))
     }
@@ -202,7 +203,7 @@ pub(super) fn find_topic<'a>(
     queue: &'a QueueValue,
     at: TopicPartition,
     cluster: &ClusterImage,
-) -> Result<&'a QueueTopic, ShardRefusal> {
+) -> Result<&'a QueueTopic, ShardError> {
     let topic = cluster
         .topic_by_id(at.topic_id)
         .filter(|topic| topic.partition(at.partition).is_some());

@@ -9,8 +9,8 @@ use highwater_protocol::messages::Isolation;
 use highwater_protocol::queue_settings::header;
 use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::Fetches;
-use highwater_replica::refusal::Refusal;
 
 use super::scan::{Stop, read, verify};
 use super::served::Served;
@@ -84,7 +84,7 @@ impl Served {
         fetches: &Fetches<'_>,
         bytes_max: usize,
         wall: Timestamp,
-    ) -> Result<DeadLetters, Refusal> {
+    ) -> Result<DeadLetters, ApiError> {
         let pending = |machine: &mut QueuePartition| {
             (
                 machine.settings().copies_dead,
@@ -119,7 +119,7 @@ impl Served {
                 true,
             ) {
                 Ok(found) => found.records,
-                Err(Stop::Refused(refusal)) if batch.count() == 0 => return Err(refusal),
+                Err(Stop::Refused(error)) if batch.count() == 0 => return Err(error),
                 Err(_) => break,
             };
             let Some(header) = BatchHeader::parse(&found)
@@ -130,7 +130,7 @@ impl Served {
             };
             match verify(self, first.offset, &found) {
                 Ok(()) => {}
-                Err(refusal) if batch.count() == 0 => return Err(refusal),
+                Err(error) if batch.count() == 0 => return Err(error),
                 Err(_) => break,
             }
             batch.codec = header.compression;
@@ -167,12 +167,12 @@ impl Served {
         })
     }
 
-    pub(super) fn on_dead_letters(&self, result: Result<DeadLetters, Refusal>, now: Moment) {
+    pub(super) fn on_dead_letters(&self, result: Result<DeadLetters, ApiError>, now: Moment) {
         let mut state = self.state.lock();
         let delivery = &mut state.delivery;
         delivery.is_in_flight = false;
         delivery.failures = delivery.failures.wrapping_add(result.is_err().into());
-        delivery.error = result.as_ref().err().map(|refusal| refusal.message.clone());
+        delivery.error = result.as_ref().err().map(|error| error.message.clone());
         let pause = if result.is_ok() {
             super::RETRY_MS
         } else {

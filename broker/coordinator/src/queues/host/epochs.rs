@@ -5,9 +5,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{EpochEnd, Isolation, LeasedRange, QueueProgress};
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::partition::Partition;
-use highwater_replica::refusal::Refusal;
 
 use super::scan::{Stop, read};
 use super::served::Served;
@@ -44,7 +44,7 @@ pub(super) fn common_end(
     fetches: &Fetches<'_>,
     served: &Served,
     progress: &QueueProgress,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, ApiError> {
     let partition = &served.partition;
     let Some(oldest) = progress.epochs.last() else {
         return Ok(partition.high_watermark());
@@ -83,7 +83,7 @@ fn tiered_epoch(
     fetches: &Fetches<'_>,
     served: &Served,
     end: Offset,
-) -> Result<Option<LeaderEpoch>, Refusal> {
+) -> Result<Option<LeaderEpoch>, ApiError> {
     if end <= served.partition.log_start() || end > served.partition.log().log_start() {
         return Ok(None);
     }
@@ -97,8 +97,8 @@ fn tiered_epoch(
             .ok()
             .filter(|batch| batch.base_offset < end && !batch.is_filler())
             .and_then(|batch| batch.leader_epoch)),
-        Err(Stop::Refused(refusal)) => Err(refusal),
-        Err(_) => Err(Refusal::new(
+        Err(Stop::Refused(error)) => Err(error),
+        Err(_) => Err(ApiError::new(
             ErrorCode::TierUnavailable,
             "its last record is being read from the tier",
         )),

@@ -10,10 +10,10 @@ use highwater_protocol::codec::Reserved;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::messages::{LeaseRequest, LeaseResponse, LeasedPartition};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 
 use super::scan::{Pass, Stop};
 use super::served::{Known, Phase, Served};
@@ -55,7 +55,7 @@ pub struct Poll {
     marks: Arc<DirtyKeys>,
     /// The partitions that know of this poll.
     joined: BTreeMap<Key, (Arc<Served>, Known)>,
-    errors: BTreeMap<Key, Refusal>,
+    errors: BTreeMap<Key, ApiError>,
     response: LeaseResponse,
     began: Moment,
     looked: Moment,
@@ -157,16 +157,16 @@ impl Poll {
                         pass.work = usize::MAX;
                     }
                 }
-                Err(Stop::Refused(refusal)) => {
+                Err(Stop::Refused(error)) => {
                     if !matches!(
-                        refusal.code,
+                        error.code,
                         ErrorCode::TierUnavailable
                             | ErrorCode::CoordinatorUnavailable
                             | ErrorCode::QueueFull
                     ) {
                         step = Step::Fail;
                     }
-                    self.errors.insert(key, refusal);
+                    self.errors.insert(key, error);
                 }
             }
         }
@@ -210,8 +210,8 @@ impl Poll {
                 return Err(Stop::Loading);
             }
             Phase::Loading(_, None) => return Err(Stop::Loading),
-            Phase::Loading(_, Some(refusal)) | Phase::Over(Some(refusal)) => {
-                return Err(refusal.clone().into());
+            Phase::Loading(_, Some(error)) | Phase::Over(Some(error)) => {
+                return Err(error.clone().into());
             }
             Phase::Over(None) => {
                 self.joined.remove(&key);
@@ -262,14 +262,14 @@ impl Poll {
             });
             self.response.lease_ms = known.unwrap_or(0);
         }
-        for (key, refusal) in std::mem::take(&mut self.errors) {
+        for (key, error) in std::mem::take(&mut self.errors) {
             // The failure of a load may have passed without a mark.
             let is_loaded = self
                 .joined
                 .get(&key)
                 .is_some_and(|(served, _)| served.state.lock().machine().is_some());
-            if !(is_loaded && refusal.code == ErrorCode::CoordinatorUnavailable) {
-                partitions.push(Self::refused(at(key), refusal));
+            if !(is_loaded && error.code == ErrorCode::CoordinatorUnavailable) {
+                partitions.push(Self::refused(at(key), error));
             }
         }
         let waited_ms = self.looked.millis_since(self.began).saturating_sub(1);
@@ -281,11 +281,11 @@ impl Poll {
     }
 
     /// The result for a partition with an error.
-    pub fn refused(at: TopicPartition, refusal: Refusal) -> LeasedPartition {
+    pub fn refused(at: TopicPartition, error: ApiError) -> LeasedPartition {
         LeasedPartition {
             at,
-            error: refusal.code,
-            message: Some(refusal.message),
+            error: error.code,
+            message: Some(error.message),
             token: 0,
             leases: Vec::new(),
             records: Bytes::new(),

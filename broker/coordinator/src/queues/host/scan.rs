@@ -20,9 +20,9 @@ use highwater_protocol::queue_settings::{
 };
 use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{BatchHeader, Batches, verify_batch};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{Fetches, JUMPS, NEVER_WAITS};
 use highwater_replica::partitions::not_leader;
-use highwater_replica::refusal::Refusal;
 
 use super::served::{Phase, Served};
 use crate::queues::{Grant, Holder, Loss, Seen, Time};
@@ -52,12 +52,12 @@ pub(super) enum Stop {
     Blocks,
     /// The worker has left.
     Left,
-    Refused(Refusal),
+    Refused(ApiError),
 }
 
-impl From<Refusal> for Stop {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+impl From<ApiError> for Stop {
+    fn from(error: ApiError) -> Self {
+        Self::Refused(error)
     }
 }
 
@@ -124,7 +124,7 @@ impl Scan<'_, '_> {
             let (mut aborted, mut end) = (Aborted::new(found.aborted), 0);
             for batch in Batches::new(&found.records) {
                 let (header, batch) =
-                    batch.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                    batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
                 let had_jobs = !aborted.contains(&header, batch)
                     && !header.is_control
                     && !self.is_padding(&header);
@@ -475,11 +475,11 @@ fn hash(key: &[u8]) -> NonZeroU32 {
 
 /// Verifies the batch with this offset before it is used. A thinned batch or a dead letter gets a new checksum, which would confirm
 /// changed bytes. A queue often uses only a small part of what it reads, so the log does not verify all of that.
-pub(super) fn verify(served: &Served, offset: Offset, batch: &[u8]) -> Result<(), Refusal> {
+pub(super) fn verify(served: &Served, offset: Offset, batch: &[u8]) -> Result<(), ApiError> {
     verify_batch(batch).map(drop).map_err(|error| {
         served.partition.log().distrust(offset);
         let message = format!("the batch with offset {offset} is damaged: {error}");
-        Refusal::new(ErrorCode::PartitionOffline, message)
+        ApiError::new(ErrorCode::PartitionOffline, message)
     })
 }
 
@@ -537,6 +537,6 @@ pub(super) fn read(
     match found.error {
         // Retention has overtaken the read. The next tick counts the records as expired.
         ErrorCode::None | ErrorCode::OffsetOutOfRange => Ok(found),
-        code => Err(Refusal::new(code, found.message.unwrap_or_default()).into()),
+        code => Err(ApiError::new(code, found.message.unwrap_or_default()).into()),
     }
 }

@@ -13,19 +13,19 @@ use highwater_protocol::messages::{
     QueuePeek, QueueWrite, SettlePartition, Verdict,
 };
 use highwater_protocol::queue_settings::QueueSettings;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::Fetches;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::progress::Watch;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::dead_letters::Delivery;
 use super::poll::at;
-use super::{Errand, LedQueue, RETRY_MS, Worker, epochs};
+use super::{LedQueue, PendingRpc, RETRY_MS, Worker, epochs};
 use crate::groups::limits::MEMBERS_MAX;
 use crate::queues::{Holder, QueuePartition, Serial, Time};
 
@@ -58,9 +58,9 @@ pub struct Settled {
 }
 
 /// Yields the result once it is committed. Before it is sent, the broker's lease must be checked.
-pub type Settling = oneshot::Receiver<Result<Settled, Refusal>>;
+pub type Settling = oneshot::Receiver<Result<Settled, ApiError>>;
 
-type Answer = oneshot::Sender<Result<Settled, Refusal>>;
+type Answer = oneshot::Sender<Result<Settled, ApiError>>;
 
 /// One queue in one partition.
 #[derive(Debug)]
@@ -77,10 +77,10 @@ pub struct Served {
 #[derive(Debug)]
 pub(super) enum Phase {
     /// The load may begin at this time; `None` while it is in flight. With the reason why the last one failed.
-    Loading(Option<Moment>, Option<Refusal>),
+    Loading(Option<Moment>, Option<ApiError>),
     Serving(Box<QueuePartition>),
     /// For this reason; `None` if it only has to be loaded again.
-    Over(Option<Refusal>),
+    Over(Option<ApiError>),
 }
 
 #[derive(Debug)]
@@ -214,9 +214,9 @@ impl Served {
         !matches!(state.phase, Phase::Over(_))
     }
 
-    fn end(&self, state: &mut State, reason: Option<Refusal>) {
+    fn end(&self, state: &mut State, reason: Option<ApiError>) {
         let unknown = || {
-            Refusal::new(
+            ApiError::new(
                 ErrorCode::NotLeader,
                 "the queue is being loaded again; the verdict may count all the same",
             )
@@ -284,7 +284,7 @@ impl Served {
     }
 
     /// Why its last load has failed.
-    pub(super) fn failure(&self) -> Option<Refusal> {
+    pub(super) fn failure(&self) -> Option<ApiError> {
         match &self.state.lock().phase {
             Phase::Loading(_, reason) | Phase::Over(reason) => reason.clone(),
             Phase::Serving(_) => None,
@@ -345,7 +345,7 @@ impl Served {
                         }
                         Ok(settled)
                     }
-                    Err(refusal) => Err(refusal.into()),
+                    Err(error) => Err(error.into()),
                 }
             }
         };
@@ -410,7 +410,7 @@ impl Served {
     }
 
     /// Lets time pass. Returns whether a write is due.
-    pub(super) fn upkeep(&self, now: Moment) -> bool {
+    pub(super) fn periodic_work(&self, now: Moment) -> bool {
         let state = &mut *self.state.lock();
         state.early.retain(|(.., to)| !to.is_closed());
         state.unconfirmed.retain(|(.., to)| !to.is_closed());
@@ -430,7 +430,7 @@ impl Served {
     }
 
     /// Begins the load, or an append of dead letters, if it is due.
-    pub(super) fn errand(self: &Arc<Self>, now: Moment) -> Option<Errand> {
+    pub(super) fn pending_rpc(self: &Arc<Self>, now: Moment) -> Option<PendingRpc> {
         let state = &mut *self.state.lock();
         match &mut state.phase {
             Phase::Loading(due, _) => {
@@ -450,9 +450,9 @@ impl Served {
                     latest: self.partition.last_stable(),
                     by_time: None,
                 };
-                Some(Errand::Load(Arc::clone(self), request))
+                Some(PendingRpc::Load(Arc::clone(self), request))
             }
-            Phase::Serving(machine) => Some(Errand::DeadLetters(
+            Phase::Serving(machine) => Some(PendingRpc::DeadLetters(
                 Arc::clone(self),
                 state.delivery.begin(machine, now)?,
             )),
@@ -463,7 +463,7 @@ impl Served {
     pub(super) fn on_loaded(
         &self,
         fetches: &Fetches<'_>,
-        result: Result<(Arc<QueueSettings>, LoadQueueResponse), Refusal>,
+        result: Result<(Arc<QueueSettings>, LoadQueueResponse), ApiError>,
         time: Time,
     ) {
         let machine = result.and_then(|(settings, loaded)| {
@@ -482,7 +482,7 @@ impl Served {
                 }
                 state.phase = Phase::Serving(Box::new(machine));
             }
-            Err(Refusal { code, message })
+            Err(ApiError { code, message })
                 if code.is_retriable()
                     && !matches!(
                         code,
@@ -494,11 +494,11 @@ impl Served {
                 } else {
                     ErrorCode::CoordinatorUnavailable
                 };
-                let reason = Refusal::new(code, format!("the queue cannot be loaded: {message}"));
+                let reason = ApiError::new(code, format!("the queue cannot be loaded: {message}"));
                 state.phase = Phase::Loading(Some(time.now.plus_millis(RETRY_MS)), Some(reason));
                 return;
             }
-            Err(refusal) => self.end(&mut state, Some(refusal)),
+            Err(error) => self.end(&mut state, Some(error)),
         }
         for early in std::mem::take(&mut state.early) {
             self.apply(&mut state, early, time.now);

@@ -13,7 +13,7 @@ use crate::queues::entries::{Entry, Holder, State, Suspicion};
 use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::page::shorten;
 use crate::queues::refusal;
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// Most bytes of the reasons that wait for their dead letters. Further ones are dropped.
 const REASONS_BYTES_MAX: usize = 1 << 20;
@@ -84,7 +84,7 @@ impl<'a> Failure<'a> {
 ///
 /// # Errors
 /// `InvalidRequest`
-pub fn check_settlements(settlements: &[Settlement]) -> Result<(), ShardRefusal> {
+pub fn check_settlements(settlements: &[Settlement]) -> Result<(), ShardError> {
     let is_redrive = |one: &Settlement| one.verdict == Verdict::Redrive;
     let message = if settlements
         .iter()
@@ -112,7 +112,7 @@ impl QueuePartition {
         token: Option<u64>,
         settlements: &[Settlement],
         now: Moment,
-    ) -> Result<Vec<LostRange>, ShardRefusal> {
+    ) -> Result<Vec<LostRange>, ShardError> {
         let has = |verdict| settlements.iter().any(|one| one.verdict == verdict);
         if has(Verdict::Redrive) {
             return self.redrive(settlements).map(|()| Vec::new());
@@ -188,11 +188,7 @@ impl QueuePartition {
 
     /// After a timeout, a Kafka client repeats its verdicts together with new ones, which must not fail because of that. So
     /// final verdicts before the first unfinished record are passed over, unless there are no others.
-    fn check_all_held(
-        &self,
-        holder: Holder,
-        settlements: &[Settlement],
-    ) -> Result<(), ShardRefusal> {
+    fn check_all_held(&self, holder: Holder, settlements: &[Settlement]) -> Result<(), ShardError> {
         let unfinished = self.entries.iter().find(|one| one.state != State::Done);
         let start = unfinished.map_or(self.next, |one| one.offset);
         let has_new = settlements.iter().any(|one| one.lease.last >= start);
@@ -212,7 +208,7 @@ impl QueuePartition {
         &self,
         holder: Holder,
         &LeasedRange { first, last, .. }: &LeasedRange,
-    ) -> Result<(), ShardRefusal> {
+    ) -> Result<(), ShardError> {
         let found = &self.entries[self.entries.between(first, last)];
         let is_held = |entry: &Entry| entry.state == State::Leased && entry.holder == Some(holder);
         if found.len() as u64 > last.get() - first.get() && found.iter().all(is_held) {
@@ -399,7 +395,7 @@ impl QueuePartition {
     }
 
     /// Lists done records again, out of their keys' order. Those that are to be delivered anyway stay as they are.
-    fn redrive(&mut self, settlements: &[Settlement]) -> Result<(), ShardRefusal> {
+    fn redrive(&mut self, settlements: &[Settlement]) -> Result<(), ShardError> {
         let (mut new, room) = (Vec::new(), self.room_left().min(super::DIRTY_PAGES_MAX));
         let ranges = settlements
             .iter()

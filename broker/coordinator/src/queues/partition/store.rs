@@ -19,7 +19,7 @@ use super::{QueuePartition, Time};
 use crate::queues::entries::{Entries, State};
 use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::{page, refusal};
-use crate::shard::ShardRefusal;
+use crate::shard::ShardError;
 
 /// Longest time between two writes, in ms. Their responses bring new settings, and reveal a reset.
 const WRITE_INTERVAL_MS: u64 = 1000;
@@ -59,7 +59,7 @@ impl QueuePartition {
         settings: Arc<QueueSettings>,
         log_end: Offset,
         time: Time,
-    ) -> Result<Self, ShardRefusal> {
+    ) -> Result<Self, ShardError> {
         let progress = &loaded.progress;
         let next = mutate!(progress.next.min(log_end), NextSurvivesTruncation => progress.next);
         // The wall clock may have been set back.

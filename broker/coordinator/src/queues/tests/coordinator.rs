@@ -316,7 +316,7 @@ fn pages_lose_their_failures_when_they_are_described_or_restored() {
 }
 
 #[test]
-fn upkeep_rests_only_while_nobody_uses_the_queues() {
+fn periodic_work_rests_only_while_nobody_uses_the_queues() {
     let mut coordinator = Coordinator::new("");
     coordinator.pass(1000);
     let settled = coordinator.queues.settled().unwrap();

@@ -8,10 +8,10 @@ use highwater_cluster::controller::internal_topics::internal_topic;
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId};
 use highwater_protocol::internal_topics::{InternalTopic, partition_of_id};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::progress::Watch;
-use highwater_replica::refusal::Refusal;
 use parking_lot::RwLock;
 
 use crate::shard::Machine;
@@ -107,7 +107,7 @@ impl<M: Machine> Shards<M> {
     ///
     /// # Errors
     /// `NotCoordinator` if this broker is not the coordinator.
-    pub fn of_id(&self, id: &str, image: &ClusterImage) -> Result<Arc<Shard<M>>, Refusal> {
+    pub fn of_id(&self, id: &str, image: &ClusterImage) -> Result<Arc<Shard<M>>, ApiError> {
         let topic = internal_topic(image, self.kind).ok_or_else(not_coordinator)?;
         // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
         self.get(partition_of_id(id, topic.partitions.len() as u32))
@@ -117,7 +117,7 @@ impl<M: Machine> Shards<M> {
     ///
     /// # Errors
     /// `NotCoordinator` if this broker is not the coordinator.
-    pub fn get(&self, index: PartitionId) -> Result<Arc<Shard<M>>, Refusal> {
+    pub fn get(&self, index: PartitionId) -> Result<Arc<Shard<M>>, ApiError> {
         let shards = self.shards.read();
         let shard = shards.get(&index).map(|hosted| Arc::clone(&hosted.shard));
         shard.ok_or_else(not_coordinator)
@@ -131,7 +131,7 @@ impl<M: Machine> Shards<M> {
         &self,
         index: PartitionId,
         epoch: Option<LeaderEpoch>,
-    ) -> Result<Arc<Shard<M>>, Refusal> {
+    ) -> Result<Arc<Shard<M>>, ApiError> {
         let shard = self.get(index)?;
         match epoch {
             Some(epoch) if epoch != shard.epoch() => Err(not_coordinator()),

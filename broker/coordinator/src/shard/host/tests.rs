@@ -60,7 +60,7 @@ fn ask(shard: &Shard<Counters>, request: CounterRequest) -> Result<Receiver, Err
     let accepted = shard.request(request, &at(0));
     accepted
         .map(|accepted| accepted.outcome)
-        .map_err(|refusal| refusal.code)
+        .map_err(|error| error.code)
 }
 
 fn add(shard: &Shard<Counters>, change: u64) -> Receiver {
@@ -94,7 +94,7 @@ fn count(receiver: &mut Receiver) -> Option<Result<u64, ErrorCode>> {
             assert_eq!(counter, twin);
             Ok(counter.count)
         }
-        Err(refusal) => Err(refusal.code),
+        Err(error) => Err(error.code),
     })
 }
 

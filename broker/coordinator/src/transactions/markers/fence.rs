@@ -14,8 +14,8 @@ use std::sync::Arc;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::messages::MarkerFence;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 
 use crate::shard::mutant::{Mutant, mutate};
@@ -58,15 +58,15 @@ impl Fence {
         newest: &mut Sent,
         coordinator_epoch: LeaderEpoch,
         key: Key,
-    ) -> Result<LeaderEpoch, Refusal> {
+    ) -> Result<LeaderEpoch, ApiError> {
         let Some(epoch) = self.epochs.get(&key) else {
             let message = "the fence names no leader epoch for the partition";
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         };
         let sent = (coordinator_epoch, self.sent_ms);
         if mutate!(sent < *newest, OvertakenMarkerWritten => false) {
             let message = "a later request of the coordinator has arrived";
-            return Err(Refusal::new(ErrorCode::CoordinatorFenced, message));
+            return Err(ApiError::new(ErrorCode::CoordinatorFenced, message));
         }
         *newest = sent;
         Ok(*epoch)

@@ -12,15 +12,15 @@ use highwater_protocol::messages::{
     TransactionMarkerResult, WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
-use highwater_replica::refusal::Refusal;
 
 use super::fence::{Arrivals, Fence};
 use crate::groups::TransactionEnd;
 use crate::shard::host::not_coordinator;
 
 /// Position of a result in the response: marker, topic, partition.
-pub type Place = (usize, usize, usize);
+pub type ResultIndex = (usize, usize, usize);
 
 /// What a marker is in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub fn write_all(
     request: &WriteMarkersRequest,
     image: &ClusterImage,
     arrivals: &Arrivals,
-    mut begin: impl FnMut(Place, Key, Option<LeaderEpoch>, MarkerWrite) -> Result<(), Refusal>,
+    mut begin: impl FnMut(ResultIndex, Key, Option<LeaderEpoch>, MarkerWrite) -> Result<(), ApiError>,
 ) -> WriteMarkersResponse {
     let offsets = image.topic(CoordinatorKind::Group.topic());
     let offsets = offsets.map(|topic| topic.id);
@@ -49,7 +49,7 @@ pub fn write_all(
     let newest = newest.map(|topic| arrivals.of((topic.id, request.coordinator)));
     let mut newest = newest.as_ref().map(|newest| newest.lock());
     let mut admit =
-        |marker: &TransactionMarker, key: Key| -> Result<Option<LeaderEpoch>, Refusal> {
+        |marker: &TransactionMarker, key: Key| -> Result<Option<LeaderEpoch>, ApiError> {
             check_epoch(marker.coordinator_epoch, present)?;
             match &fence {
                 Some(fence) if marker.version == TransactionVersion::One => {
@@ -98,7 +98,7 @@ pub fn write_all(
 /// A marker with an invented epoch would fence the coordinator for ever. If this broker's metadata lacks a new coordinator, the
 /// markers are sent again. Those of an earlier coordinator may have been on their way for long: with version 1 of the
 /// protocol, they would end the producer's next transaction.
-fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), Refusal> {
+fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), ApiError> {
     let epoch_max = present.unwrap_or(LeaderEpoch::new(i32::MAX as u32));
     if found > epoch_max {
         return Err(not_coordinator());
@@ -107,7 +107,7 @@ fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), R
         Some(present) if found < present => {
             let message =
                 format!("coordinator epoch {found} is outdated: the present one is {present}");
-            Err(Refusal::new(ErrorCode::CoordinatorFenced, message))
+            Err(ApiError::new(ErrorCode::CoordinatorFenced, message))
         }
         _ => Ok(()),
     }
@@ -136,21 +136,21 @@ fn end_of(marker: &TransactionMarker) -> TransactionEnd {
 /// A marker was not committed.
 pub fn fail(
     response: &mut WriteMarkersResponse,
-    (marker, topic, partition): Place,
-    refusal: Refusal,
+    (marker, topic, partition): ResultIndex,
+    error: ApiError,
 ) {
     let result = &mut response.markers[marker].topics[topic].partitions[partition];
-    result.error = refusal.code;
-    result.message = Some(refusal.message);
+    result.error = error.code;
+    result.message = Some(error.message);
 }
 
 /// The broker's lease is over: another one may already lead the partitions, and lack the markers.
-pub fn fail_all(response: &mut WriteMarkersResponse, refusal: &Refusal) {
+pub fn fail_all(response: &mut WriteMarkersResponse, error: &ApiError) {
     let topics = response.markers.iter_mut().flat_map(|one| &mut one.topics);
     let results = topics.flat_map(|topic| &mut topic.partitions);
     for result in results.filter(|result| result.error == ErrorCode::None) {
-        result.error = refusal.code;
-        result.message = Some(refusal.message.clone());
+        result.error = error.code;
+        result.message = Some(error.message.clone());
     }
 }
 

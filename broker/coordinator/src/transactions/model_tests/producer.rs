@@ -156,7 +156,7 @@ impl Producer {
         let (_, sent) = self.pending.take_if(|(pending, _)| *pending == number)?;
         let code = match received {
             Received::Refused(code) => Some(*code),
-            Received::Reply(Reply::Refused(refusal)) => Some(refusal.code),
+            Received::Reply(Reply::Refused(error)) => Some(error.code),
             _ => None,
         };
         if let Some(code) = code {

@@ -115,13 +115,13 @@ fn identity_named(name: &str, own: Identity, epoch_max: ProducerEpoch) -> Identi
 }
 
 /// The refusal of a request, which must have changed nothing. A request that is held counts as one to be repeated.
-fn refusal_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option<ErrorCode> {
+fn api_error_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option<ErrorCode> {
     let before = coordinator.machine.state("t").cloned();
     match coordinator.request(request) {
         None => Some(ErrorCode::ConcurrentTransactions),
-        Some(Reply::Refused(refusal)) => {
+        Some(Reply::Refused(error)) => {
             assert_eq!(coordinator.machine.state("t"), before.as_ref());
-            Some(refusal.code)
+            Some(error.code)
         }
         Some(_) => None,
     }
@@ -130,22 +130,22 @@ fn refusal_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option
 /// The error of a Kafka client, with the steps that its broker takes.
 fn error_of(coordinator: &mut Coordinator, asked: Identity, column: Column) -> Option<ErrorCode> {
     match column {
-        Column::Init => refusal_of(coordinator, initialize(60_000, Some(asked))),
-        Column::Add => refusal_of(coordinator, add(asked, ONE, 1, 0)),
+        Column::Init => api_error_of(coordinator, initialize(60_000, Some(asked))),
+        Column::Add => api_error_of(coordinator, add(asked, ONE, 1, 0)),
         Column::Write(version, number) => {
             let request = match version {
                 TransactionVersion::One => verify(asked, number),
                 TransactionVersion::Two => add(asked, TWO, number, 0),
             };
-            let refused = refusal_of(coordinator, request)?;
+            let refused = api_error_of(coordinator, request)?;
             let looked_up = match kafka_errors::needs_look_up(version, refused) {
-                true => refusal_of(coordinator, verify(asked, number)),
+                true => api_error_of(coordinator, verify(asked, number)),
                 false => None,
             };
             Some(kafka_errors::of_write(refused, looked_up))
         }
         Column::End(version, result) => {
-            let Some(refused) = refusal_of(coordinator, end(asked, version, result)) else {
+            let Some(refused) = api_error_of(coordinator, end(asked, version, result)) else {
                 assert_eq!(coordinator.state().result(), Some(result), "it was told so");
                 return None;
             };
@@ -219,6 +219,10 @@ fn init_producer_id_gets_concurrent_transactions_only_if_a_transaction_is_unfini
         let (mut coordinator, _) = reach(state);
         let waits = state.starts_with("open") || state.contains("ing ");
         let expected = waits.then_some(ErrorCode::ConcurrentTransactions);
-        assert_eq!(refusal_of(&mut coordinator, start(1)), expected, "{state}");
+        assert_eq!(
+            api_error_of(&mut coordinator, start(1)),
+            expected,
+            "{state}"
+        );
     }
 }

@@ -9,7 +9,7 @@ use highwater_storage::Durability;
 
 use super::Pair;
 use crate::fetcher::{Next, Situation};
-use crate::following::Lane::{CatchUp, InSync};
+use crate::following::FetcherKind::{CatchUp, InSync};
 use crate::following::Standing;
 use crate::partition::Partition;
 use crate::test_replica::{batch, key};

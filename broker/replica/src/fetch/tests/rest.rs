@@ -29,7 +29,7 @@ fn tick(pair: &Pair, step: u64) {
 /// The follower fetches and the leader ticks in each of these steps.
 fn run(pair: &mut Pair, steps: RangeInclusive<u64>) {
     for step in steps {
-        let (request, sent) = pair.plan_in(pair.lane());
+        let (request, sent) = pair.plan_in(pair.fetcher_kind());
         let response = pair.answer_at(at(step), request).unwrap();
         let received = pair.fetcher().on_answer(sent, response).unwrap();
         let applied: Vec<_> = received.iter().map(|one| one.apply(STAMP)).collect();

@@ -2,8 +2,8 @@
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Judge;
-use super::problem::{Problem, Verdict};
+use super::judge::Prover;
+use super::problem::{Problem, Proof};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Items {
@@ -27,7 +27,7 @@ pub(super) struct Contains {
     pub(super) most: Option<u64>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     /// The reader must accept the writer's items at each position that an array can reach. All positions after the longest
     /// prefix have the same schemas, so the first of them stands for the rest.
     pub(super) fn prove_items(
@@ -35,7 +35,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         items: &Items,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         let promises = Vec::from_iter(writer.rules().filter_map(|(owner, rule)| match rule {
             Rule::Items(promise) => Some((owner, promise)),
             _ => None,
@@ -78,7 +78,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         contains: &Contains,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         let demanded = reader.child(contains.schema);
         let mut has_enough = contains.least == 0;
         let mut has_few_enough = contains.most.is_none();
@@ -105,7 +105,7 @@ impl<'a> Judge<'a> {
 }
 
 /// `uniqueItems` can be added only if no array has two items that could be equal.
-pub(super) fn prove_unique(writer: &Facts<'_>) -> Verdict {
+pub(super) fn prove_unique(writer: &Facts<'_>) -> Proof {
     if writer.may_have_items(2) {
         return Err(Problem::unproven("uniqueItems"));
     }

@@ -7,7 +7,7 @@ use serde_json::{Number, Value};
 use super::facts::Facts;
 use super::graph::Rule;
 use super::kinds::{Kind, Kinds};
-use super::problem::{Problem, Verdict};
+use super::problem::{Problem, Proof};
 
 /// Up to this magnitude, a float holds every integer.
 const EXACT_FLOAT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
@@ -109,7 +109,7 @@ impl Bound {
     }
 
     /// A bound may be loosened or dropped. If it is tightened, it refuses the values between the two limits.
-    pub(super) fn prove(&self, writer: &Facts<'_>) -> Verdict {
+    pub(super) fn prove(&self, writer: &Facts<'_>) -> Proof {
         match writer.tightest(self.measure, self.end) {
             Some(promise) if self.follows_from(&promise) => Ok(()),
             _ => Err(Problem::unproven(self.keyword())),
@@ -221,7 +221,7 @@ fn compare(left: &Number, right: &Number) -> Ordering {
 }
 
 /// A divisor may be replaced by one of its factors: each multiple of 6 is a multiple of 2. Integers are multiples of 1.
-pub(super) fn prove_multiple(divisor: &Number, writer: &Facts<'_>) -> Verdict {
+pub(super) fn prove_multiple(divisor: &Number, writer: &Facts<'_>) -> Proof {
     let divides = |step: &Number| is_multiple(step, divisor) == Some(true);
     let is_promised = writer
         .rules()

@@ -32,7 +32,7 @@ pub(super) enum Dialect {
 
 /// A subschema as it is read under one draft.
 #[derive(PartialEq, Eq, Hash)]
-struct Place {
+struct DraftSubschema {
     address: *const Value,
     draft: Draft,
 }
@@ -43,7 +43,7 @@ struct Builder<'d, 'a> {
     documents: &'d Documents<'a>,
     dialect: Dialect,
     reading: Reading,
-    ids: HashMap<Place, NodeId>,
+    ids: HashMap<DraftSubschema, NodeId>,
     anchor_sets: HashMap<*const Anchors<'a>, usize>,
     /// The nodes that have an id, but no rules yet. A chain of references can be too long for recursion.
     pending: Vec<(NodeId, Subschema<'a>)>,
@@ -109,7 +109,7 @@ impl<'a> Builder<'_, 'a> {
         if self.dialect == Dialect::Python {
             schema.draft = drafts::declared(schema.value).unwrap_or(self.schema.draft);
         }
-        let place = Place {
+        let place = DraftSubschema {
             address: schema.address(),
             draft: schema.draft,
         };

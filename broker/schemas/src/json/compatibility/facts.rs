@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::graph::{NodeKey, Rule, Subschema};
-use super::judge::Judge;
+use super::judge::Prover;
 use super::kinds::Kinds;
 use super::logic::Choice;
-use super::problem::Verdict;
+use super::problem::Proof;
 
 /// Describes a set of values. Dropping a fact makes the set larger, which can lose a proof, but cannot make a wrong one.
 #[derive(Clone)]
@@ -75,13 +75,13 @@ impl<'a> Facts<'a> {
     }
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     /// Those of the values that are also valid under all of `schemas`.
     pub(super) fn narrow(
         &mut self,
         mut facts: Facts<'a>,
         schemas: &[Subschema<'a>],
-    ) -> Verdict<Facts<'a>> {
+    ) -> Proof<Facts<'a>> {
         self.spend(facts.cost())?;
         let mut pending = schemas.to_vec();
         while let Some(owner) = pending.pop() {
@@ -113,7 +113,7 @@ impl<'a> Judge<'a> {
         facts: &Facts<'a>,
         open: OpenChoice<'a>,
         option: Subschema<'a>,
-    ) -> Verdict<Facts<'a>> {
+    ) -> Proof<Facts<'a>> {
         let mut case = facts.without_choices();
         if open.choice.is_exclusive {
             let others = open.options().filter(|other| other.key != option.key);

@@ -6,7 +6,7 @@ use super::facts::{Facts, OpenChoice};
 use super::graph::{NodeKey, Rule, Subschema};
 use super::kinds::{Kind, Kinds};
 use super::patterns::CompiledPatterns;
-use super::problem::{Attempts, Problem, Remedy, Verdict};
+use super::problem::{Attempts, Problem, Proof, Remedy};
 use super::unchanged::Pair;
 use super::values::Validity;
 use super::{arrays, bounds};
@@ -30,11 +30,11 @@ struct Claim {
 
 /// The state of one comparison. Once its budget is spent, every step fails, and the schemas count as incompatible.
 #[derive(Default)]
-pub(super) struct Judge<'a> {
+pub(super) struct Prover<'a> {
     budget: Findings,
     depth: usize,
     /// A claim that is still being proven counts as true.
-    verdicts: HashMap<Claim, Verdict>,
+    verdicts: HashMap<Claim, Proof>,
     /// The true claims, in the order in which they were made. Each may rest on earlier ones, and falls with them.
     trail: Vec<Claim>,
     /// Whether two nodes are the same, with all that they reach.
@@ -42,12 +42,12 @@ pub(super) struct Judge<'a> {
     pub(super) patterns: CompiledPatterns<'a>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     pub(super) fn steps(&self) -> usize {
         self.budget.steps
     }
 
-    pub(super) fn spend(&mut self, steps: usize) -> Verdict {
+    pub(super) fn spend(&mut self, steps: usize) -> Proof {
         self.budget.steps = (self.budget.steps + steps).min(STEPS_EXHAUSTED);
         // `Findings::step` knows the limit, but counts a step of its own.
         let is_within_budget = self.budget.step();
@@ -58,12 +58,12 @@ impl<'a> Judge<'a> {
         Err(Problem::new("the comparison ends here", Remedy::Simplify))
     }
 
-    pub(super) fn spend_on_bytes(&mut self, bytes: usize) -> Verdict {
+    pub(super) fn spend_on_bytes(&mut self, bytes: usize) -> Proof {
         self.spend(1 + bytes / BYTES_PER_STEP)
     }
 
     /// Every recursion without a limit of its own passes through here. Going too deep spends the whole budget.
-    pub(super) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Verdict<T>) -> Verdict<T> {
+    pub(super) fn nested<T>(&mut self, work: impl FnOnce(&mut Self) -> Proof<T>) -> Proof<T> {
         let is_too_deep = self.depth == NESTING_MAX;
         self.spend(if is_too_deep { STEPS_EXHAUSTED } else { 1 })?;
         self.depth += 1;
@@ -80,7 +80,7 @@ impl<'a> Judge<'a> {
         &mut self,
         reader: Subschema<'a>,
         writers: &[Subschema<'a>],
-    ) -> Verdict {
+    ) -> Proof {
         self.spend(STEPS_PER_CLAIM + writers.len())?;
         let claim = Claim {
             reader: reader.key,
@@ -109,7 +109,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Proves that `reader` accepts all of the writer's values.
-    pub(super) fn covers(&mut self, reader: Subschema<'a>, writer: &Facts<'a>) -> Verdict {
+    pub(super) fn covers(&mut self, reader: Subschema<'a>, writer: &Facts<'a>) -> Proof {
         self.spend(1)?;
         for rule in reader.rules() {
             self.prove(reader, rule, writer)?;
@@ -118,7 +118,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Proves one rule of `reader`: for all of the writer's values at once, or else for each option of one of its choices.
-    fn prove(&mut self, reader: Subschema<'a>, rule: &'a Rule, writer: &Facts<'a>) -> Verdict {
+    fn prove(&mut self, reader: Subschema<'a>, rule: &'a Rule, writer: &Facts<'a>) -> Proof {
         if !writer.kinds.overlaps(rule.scope()) {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl<'a> Judge<'a> {
         rule: &'a Rule,
         writer: &Facts<'a>,
         open: OpenChoice<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         for option in open.options() {
             let case = self.case(writer, open, option)?;
             self.prove(reader, rule, &case)?;
@@ -162,7 +162,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         rule: &'a Rule,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         if self.is_unchanged(reader, rule, writer)? {
             return Ok(());
         }
@@ -178,7 +178,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         rule: &'a Rule,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         match rule {
             // Only kinds that the type refuses are left.
             Rule::Type(_) => Err(wrong_type(writer.kinds)),

@@ -2,9 +2,9 @@
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Judge;
+use super::judge::Prover;
 use super::kinds::Kinds;
-use super::problem::{Attempts, Problem, Remedy, Verdict};
+use super::problem::{Attempts, Problem, Proof, Remedy};
 
 /// `anyOf`, or if it is exclusive, `oneOf`.
 #[derive(Debug, PartialEq)]
@@ -21,14 +21,14 @@ pub(super) struct Conditional {
     pub(super) otherwise: NodeId,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     /// Each part is a demand of its own, so parts can be reordered, widened and dropped.
     pub(super) fn prove_all(
         &mut self,
         reader: Subschema<'a>,
         parts: &[NodeId],
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         for id in parts {
             self.covers(reader.child(*id), writer)?;
         }
@@ -41,7 +41,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         choice: &Choice,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         self.spend_on_bytes(choice.options.len())?;
         let options = Vec::from_iter(choice.options.iter().map(|id| reader.child(*id)));
         for kind in writer.kinds.iter() {
@@ -59,7 +59,7 @@ impl<'a> Judge<'a> {
         &mut self,
         options: &[Subschema<'a>],
         writer: &Facts<'a>,
-    ) -> Verdict<Subschema<'a>> {
+    ) -> Proof<Subschema<'a>> {
         // An option with another type or tag is quickly ruled out, and its problem would mislead. It is reported only if there
         // is no other.
         let mut attempts = Attempts::default();
@@ -84,7 +84,7 @@ impl<'a> Judge<'a> {
         chosen: Subschema<'a>,
         options: &[Subschema<'a>],
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         for rival in options {
             if rival.key != chosen.key && !self.refuses_all(*rival, writer)? {
                 let is_object = writer.kinds == Kinds::OBJECTS;
@@ -100,7 +100,7 @@ impl<'a> Judge<'a> {
     }
 
     /// `not` turns the direction around: its schema may be narrowed, since it then forbids less.
-    pub(super) fn prove_not(&mut self, forbidden: Subschema<'a>, writer: &Facts<'a>) -> Verdict {
+    pub(super) fn prove_not(&mut self, forbidden: Subschema<'a>, writer: &Facts<'a>) -> Proof {
         if self.refuses_all(forbidden, writer)? {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         conditional: &Conditional,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         let condition = reader.child(conditional.condition);
         let mut if_met = vec![condition];
         let mut if_unmet = Vec::new();

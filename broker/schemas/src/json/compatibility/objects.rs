@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Judge;
+use super::judge::Prover;
 use super::kinds::Kinds;
-use super::problem::{Attempts, Problem, Remedy, Verdict};
+use super::problem::{Attempts, Problem, Proof, Remedy};
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Properties {
@@ -55,13 +55,13 @@ impl<'a> Facts<'a> {
     }
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     pub(super) fn applicable(
         &mut self,
         owner: Subschema<'a>,
         properties: &'a Properties,
         name: &str,
-    ) -> Verdict<Applicable<'a>> {
+    ) -> Proof<Applicable<'a>> {
         self.spend_on_bytes(name.len())?;
         let mut found = Applicable::default();
         found
@@ -87,7 +87,7 @@ impl<'a> Judge<'a> {
         &mut self,
         facts: &Facts<'a>,
         name: &str,
-    ) -> Verdict<Vec<Subschema<'a>>> {
+    ) -> Proof<Vec<Subschema<'a>>> {
         self.spend(1 + facts.cost())?;
         let mut schemas = Vec::new();
         for (owner, properties) in facts.properties() {
@@ -101,7 +101,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         properties: &'a Properties,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         for (name, id) in &properties.named {
             self.prove_named(reader.child(*id), name, writer)?;
         }
@@ -116,7 +116,7 @@ impl<'a> Judge<'a> {
 
     /// The reader must accept all that the writer allows under a name. So a property can be added to a closed object, where
     /// nothing was allowed, but not to an open one, whose documents may have it already with any value.
-    fn prove_named(&mut self, demand: Subschema<'a>, name: &str, writer: &Facts<'a>) -> Verdict {
+    fn prove_named(&mut self, demand: Subschema<'a>, name: &str, writer: &Facts<'a>) -> Proof {
         let promised = self.promised_for(writer, name)?;
         self.covers_member(demand, &promised).map_err(|problem| {
             if writer
@@ -136,7 +136,7 @@ impl<'a> Judge<'a> {
         demand: Subschema<'a>,
         pattern: &'a str,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         self.spend(writer.cost())?;
         let mut promised = Vec::new();
         for (owner, properties) in writer.properties() {
@@ -164,7 +164,7 @@ impl<'a> Judge<'a> {
         demand: Subschema<'a>,
         properties: &'a Properties,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         let explain = |problem: Problem, name: &str| {
             if demand.is_false() {
                 return Problem::forbidden("additionalProperties").within(name);
@@ -182,7 +182,7 @@ impl<'a> Judge<'a> {
             .map_err(|problem| explain(problem, "*"))
     }
 
-    fn surely_declares(&mut self, properties: &'a Properties, name: &str) -> Verdict<bool> {
+    fn surely_declares(&mut self, properties: &'a Properties, name: &str) -> Proof<bool> {
         self.spend_on_bytes(name.len())?;
         if properties.named.contains_key(name) {
             return Ok(true);
@@ -202,7 +202,7 @@ impl<'a> Judge<'a> {
         demand: Subschema<'a>,
         exempt: &BTreeMap<String, NodeId>,
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         if writer.properties().next().is_none() {
             return self.covers_member(demand, &[]);
         }
@@ -225,7 +225,7 @@ impl<'a> Judge<'a> {
     }
 
     /// `propertyNames` may be widened. Names are strings, so what it says of other kinds does not matter.
-    pub(super) fn prove_names(&mut self, demand: Subschema<'a>, writer: &Facts<'a>) -> Verdict {
+    pub(super) fn prove_names(&mut self, demand: Subschema<'a>, writer: &Facts<'a>) -> Proof {
         let promised = Vec::from_iter(writer.rules().filter_map(|(owner, rule)| match rule {
             Rule::PropertyNames(id) => Some(owner.child(*id)),
             _ => None,
@@ -236,11 +236,7 @@ impl<'a> Judge<'a> {
 
     /// The reader may require only what the writer requires. Confluent's registry exempts a property with a `default`, but
     /// that is an annotation: a validator refuses the documents that lack the property all the same.
-    pub(super) fn prove_required(
-        &mut self,
-        names: &BTreeSet<String>,
-        writer: &Facts<'a>,
-    ) -> Verdict {
+    pub(super) fn prove_required(&mut self, names: &BTreeSet<String>, writer: &Facts<'a>) -> Proof {
         for name in names {
             self.spend(writer.cost())?;
             self.spend_on_bytes(name.len())?;
@@ -259,7 +255,7 @@ impl<'a> Judge<'a> {
         reader: Subschema<'a>,
         dependencies: &[Dependency],
         writer: &Facts<'a>,
-    ) -> Verdict {
+    ) -> Proof {
         for demand in dependencies {
             let trigger = self.promised_for(writer, &demand.trigger)?;
             if !trigger.iter().any(|schema| schema.is_false()) {
@@ -271,7 +267,7 @@ impl<'a> Judge<'a> {
     }
 
     /// The writer's objects that have the trigger of `demand`.
-    fn triggered(&mut self, writer: &Facts<'a>, demand: &Dependency) -> Verdict<Facts<'a>> {
+    fn triggered(&mut self, writer: &Facts<'a>, demand: &Dependency) -> Proof<Facts<'a>> {
         let mut promised = Vec::new();
         for (owner, rule) in writer.rules() {
             let Rule::Dependencies(promises) = rule else {

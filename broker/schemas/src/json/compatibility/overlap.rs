@@ -3,19 +3,15 @@
 use super::bounds::Measure;
 use super::facts::{Facts, OpenChoice};
 use super::graph::{Rule, Subschema};
-use super::judge::Judge;
+use super::judge::Prover;
 use super::kinds::Kinds;
-use super::problem::Verdict;
+use super::problem::Proof;
 
 /// How many levels of properties and choices are searched for a contradiction. It ends the search in recursive schemas.
 const SEARCH_LEVELS: usize = 4;
 
-impl<'a> Judge<'a> {
-    pub(super) fn refuses_all(
-        &mut self,
-        schema: Subschema<'a>,
-        writer: &Facts<'a>,
-    ) -> Verdict<bool> {
+impl<'a> Prover<'a> {
+    pub(super) fn refuses_all(&mut self, schema: Subschema<'a>, writer: &Facts<'a>) -> Proof<bool> {
         if self.contradicts(schema, writer)? {
             return Ok(true);
         }
@@ -31,17 +27,13 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether types, bounds, listed values or required properties show it.
-    pub(super) fn contradicts(
-        &mut self,
-        schema: Subschema<'a>,
-        writer: &Facts<'a>,
-    ) -> Verdict<bool> {
+    pub(super) fn contradicts(&mut self, schema: Subschema<'a>, writer: &Facts<'a>) -> Proof<bool> {
         // If the proof fails, the judge splits the writer by its choices, and comes back with each case.
         let both = self.narrow(writer.without_choices(), &[schema])?;
         self.is_impossible(&both, SEARCH_LEVELS)
     }
 
-    fn is_impossible(&mut self, facts: &Facts<'a>, levels: usize) -> Verdict<bool> {
+    fn is_impossible(&mut self, facts: &Facts<'a>, levels: usize) -> Proof<bool> {
         let mut kinds = facts.kinds;
         for measure in Measure::ALL {
             if kinds.overlaps(measure.scope()) && facts.has_empty_range(measure) {
@@ -66,7 +58,7 @@ impl<'a> Judge<'a> {
     }
 
     /// This is how a tag tells objects apart. It must be required, since an object without it matches every option.
-    fn requires_impossible_property(&mut self, facts: &Facts<'a>, levels: usize) -> Verdict<bool> {
+    fn requires_impossible_property(&mut self, facts: &Facts<'a>, levels: usize) -> Proof<bool> {
         // A property that lists its values is likely the tag. The others wait, since they can be whole trees.
         let mut others = Vec::new();
         for name in facts.required().flatten() {
@@ -95,7 +87,7 @@ impl<'a> Judge<'a> {
         Ok(false)
     }
 
-    fn share_no_value(&mut self, schemas: &[Subschema<'a>], levels: usize) -> Verdict<bool> {
+    fn share_no_value(&mut self, schemas: &[Subschema<'a>], levels: usize) -> Proof<bool> {
         let values = self.narrow(Facts::any(Kinds::ALL), schemas)?;
         self.is_impossible(&values, levels)
     }
@@ -105,7 +97,7 @@ impl<'a> Judge<'a> {
         facts: &Facts<'a>,
         open: OpenChoice<'a>,
         levels: usize,
-    ) -> Verdict<bool> {
+    ) -> Proof<bool> {
         for option in open.options() {
             let case = self.case(facts, open, option)?;
             if !self.is_impossible(&case, levels)? {

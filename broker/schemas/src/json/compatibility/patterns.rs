@@ -9,8 +9,8 @@ use regex_automata::hybrid::dfa::DFA;
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 
-use super::judge::Judge;
-use super::problem::Verdict;
+use super::judge::Prover;
+use super::problem::Proof;
 
 const PATTERN_BYTES_MAX: usize = 1000;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
@@ -24,9 +24,9 @@ const SEARCHED_BYTES_PER_STEP: usize = 4096;
 /// `None` stands for a pattern that is too large, or that the engines read differently.
 pub(super) type CompiledPatterns<'a> = HashMap<&'a str, Option<Box<DFA>>>;
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     /// `None` if it is not known.
-    pub(super) fn is_match(&mut self, pattern: &'a str, text: &str) -> Verdict<Option<bool>> {
+    pub(super) fn is_match(&mut self, pattern: &'a str, text: &str) -> Proof<Option<bool>> {
         self.spend_on_bytes(pattern.len() + text.len())?;
         // The engines differ on line ends, and on whether `\w`, `\d` and `\s` go beyond ASCII.
         if !is_printable_ascii(text) {

@@ -3,7 +3,7 @@
 use crate::Findings;
 
 /// `Ok` is a proof. An error only says that none was found, so nothing may be concluded from it.
-pub(super) type Verdict<T = ()> = Result<T, Problem>;
+pub(super) type Proof<T = ()> = Result<T, Problem>;
 
 #[derive(Debug, Clone)]
 pub(super) struct Problem {

@@ -6,8 +6,8 @@ use std::mem::discriminant;
 
 use super::facts::Facts;
 use super::graph::{NodeId, NodeKey, Rule, Subschema};
-use super::judge::Judge;
-use super::problem::Verdict;
+use super::judge::Prover;
+use super::problem::Proof;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Pair {
@@ -24,13 +24,13 @@ impl Pair {
     }
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     pub(super) fn is_unchanged(
         &mut self,
         reader: Subschema<'a>,
         rule: &Rule,
         writer: &Facts<'a>,
-    ) -> Verdict<bool> {
+    ) -> Proof<bool> {
         for (owner, promise) in writer.rules() {
             if !self.are_same_rules(reader, rule, owner, promise)? {
                 continue;
@@ -43,7 +43,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether two nodes leave the same members unevaluated. Rules that evaluate none may differ.
-    fn evaluate_alike(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Verdict<bool> {
+    fn evaluate_alike(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Proof<bool> {
         let may_evaluate = |rule: &&Rule| {
             rule.evaluates_indirectly() || matches!(rule, Rule::Items(_) | Rule::Properties(_))
         };
@@ -63,7 +63,7 @@ impl<'a> Judge<'a> {
         left_rule: &Rule,
         right: Subschema<'a>,
         right_rule: &Rule,
-    ) -> Verdict<bool> {
+    ) -> Proof<bool> {
         if !self.are_alike(left_rule, right_rule)? {
             return Ok(false);
         }
@@ -79,7 +79,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Walks both graphs side by side. It does not recurse, so unchanged parts can be of any depth.
-    pub(super) fn are_same(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Verdict<bool> {
+    pub(super) fn are_same(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Proof<bool> {
         // Each pair that has been reached, with the pair that has led to it.
         let mut parents: HashMap<Pair, Option<Pair>> =
             HashMap::from([(Pair::of(left, right), None)]);
@@ -113,7 +113,7 @@ impl<'a> Judge<'a> {
         Ok(true)
     }
 
-    fn have_alike_rules(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Verdict<bool> {
+    fn have_alike_rules(&mut self, left: Subschema<'a>, right: Subschema<'a>) -> Proof<bool> {
         for (left_rule, right_rule) in left.rules().iter().zip(right.rules()) {
             if !self.are_alike(left_rule, right_rule)? {
                 return Ok(false);
@@ -123,7 +123,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether two rules differ in nothing but the content of their subschemas.
-    fn are_alike(&mut self, left: &Rule, right: &Rule) -> Verdict<bool> {
+    fn are_alike(&mut self, left: &Rule, right: &Rule) -> Proof<bool> {
         if discriminant(left) != discriminant(right) {
             return Ok(false);
         }

@@ -11,11 +11,11 @@ use super::arrays::Items;
 use super::bounds::{self, Bound};
 use super::facts::Facts;
 use super::graph::{Rule, Subschema};
-use super::judge::{Judge, wrong_type};
+use super::judge::{Prover, wrong_type};
 use super::kinds::{Kind, Kinds};
 use super::logic::{Choice, Conditional};
 use super::objects::Properties;
-use super::problem::{Attempts, Problem, Remedy, Verdict};
+use super::problem::{Attempts, Problem, Proof, Remedy};
 
 /// Parsing or printing JSON takes about so many times as long as going through its text.
 const JSON_COST: usize = 4;
@@ -104,7 +104,7 @@ impl Validity {
     }
 
     /// Valid if all are, and invalid as soon as one is.
-    fn all(checks: impl Iterator<Item = Verdict<Self>>) -> Verdict<Self> {
+    fn all(checks: impl Iterator<Item = Proof<Self>>) -> Proof<Self> {
         let mut validity = Self::Valid;
         for check in checks {
             match check? {
@@ -137,14 +137,14 @@ impl<'a> Facts<'a> {
     }
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Prover<'a> {
     /// Tries a rule on each value that the writer lists. So an `enum` can grow, or give way to any schema that takes its values.
     pub(super) fn check_listed(
         &mut self,
         reader: Subschema<'a>,
         rule: &'a Rule,
         writer: &Facts<'a>,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         let Some(candidates) = writer.candidates() else {
             return Ok(Validity::Unknown);
         };
@@ -164,7 +164,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether the values are listed, and the other facts refuse each of them.
-    pub(super) fn lists_no_possible_value(&mut self, facts: &Facts<'a>) -> Verdict<bool> {
+    pub(super) fn lists_no_possible_value(&mut self, facts: &Facts<'a>) -> Proof<bool> {
         let Some(candidates) = facts.candidates() else {
             return Ok(false);
         };
@@ -177,12 +177,12 @@ impl<'a> Judge<'a> {
         Ok(true)
     }
 
-    fn parse_listed(&mut self, text: &str) -> Verdict<Value> {
+    fn parse_listed(&mut self, text: &str) -> Proof<Value> {
         self.spend_on_bytes(JSON_COST * text.len())?;
         crate::json::read_value(text).map_err(|_| Problem::unproven("enum"))
     }
 
-    fn is_described_by(&mut self, facts: &Facts<'a>, value: &Value) -> Verdict<Option<bool>> {
+    fn is_described_by(&mut self, facts: &Facts<'a>, value: &Value) -> Proof<Option<bool>> {
         if !facts.kinds.overlaps(Kinds::equal_to(value)) {
             return Ok(Some(false));
         }
@@ -200,7 +200,7 @@ impl<'a> Judge<'a> {
         Ok(Validity::all(checks)?.is_valid())
     }
 
-    fn check(&mut self, schema: Subschema<'a>, value: &Value) -> Verdict<Validity> {
+    fn check(&mut self, schema: Subschema<'a>, value: &Value) -> Proof<Validity> {
         self.nested(|judge| {
             Validity::all(
                 schema
@@ -216,7 +216,7 @@ impl<'a> Judge<'a> {
         owner: Subschema<'a>,
         rule: &'a Rule,
         value: &Value,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         let kinds = Kinds::equal_to(value);
         if !kinds.overlaps(rule.scope()) {
             return Ok(Validity::Valid);
@@ -258,7 +258,7 @@ impl<'a> Judge<'a> {
     }
 
     /// `value` comes from a [`Listed`], so it is canonical already.
-    fn check_membership(&mut self, listed: &Listed, value: &Value) -> Verdict<Validity> {
+    fn check_membership(&mut self, listed: &Listed, value: &Value) -> Proof<Validity> {
         let text = value.to_string();
         self.spend_on_bytes(JSON_COST * text.len())?;
         if listed.texts.contains(&text) {
@@ -268,7 +268,7 @@ impl<'a> Judge<'a> {
         Ok(Validity::invalid(&reason))
     }
 
-    fn check_bound(&mut self, bound: &Bound, value: &Value) -> Verdict<Validity> {
+    fn check_bound(&mut self, bound: &Bound, value: &Value) -> Proof<Validity> {
         self.spend_on_bytes(value.as_str().map_or(0, str::len))?;
         Ok(match bounds::size(value) {
             Some(size) if !bound.admits(&size) => {
@@ -284,7 +284,7 @@ impl<'a> Judge<'a> {
         owner: Subschema<'a>,
         items: &Items,
         array: &[Value],
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         Validity::all(array.iter().enumerate().map_while(|(position, item)| {
             let checked = self.check(owner.child(items.at(position)?), item);
             Some(checked.map(|validity| validity.within(&position.to_string())))
@@ -296,7 +296,7 @@ impl<'a> Judge<'a> {
         owner: Subschema<'a>,
         properties: &'a Properties,
         object: &Map<String, Value>,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         Validity::all(object.iter().map(|(name, member)| {
             let schemas = self.applicable(owner, properties, name)?;
             let checks = schemas
@@ -315,7 +315,7 @@ impl<'a> Judge<'a> {
         &mut self,
         names: &BTreeSet<String>,
         object: &Map<String, Value>,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         for name in names {
             self.spend_on_bytes(name.len())?;
             if !object.contains_key(name) {
@@ -330,7 +330,7 @@ impl<'a> Judge<'a> {
         owner: Subschema<'a>,
         choice: &Choice,
         value: &Value,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         let mut attempts = Attempts::default();
         let mut has_match = false;
         let mut has_unknown = false;
@@ -361,7 +361,7 @@ impl<'a> Judge<'a> {
         owner: Subschema<'a>,
         conditional: &Conditional,
         value: &Value,
-    ) -> Verdict<Validity> {
+    ) -> Proof<Validity> {
         match self.check(owner.child(conditional.condition), value)? {
             Validity::Valid => self.check(owner.child(conditional.then), value),
             Validity::Invalid(_) => self.check(owner.child(conditional.otherwise), value),

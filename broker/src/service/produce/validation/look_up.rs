@@ -14,14 +14,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use uuid::Uuid;
 
-use super::judge::Part;
+use super::validator::Part;
 use crate::resources::spawn;
 use crate::service::own_registry::OwnRegistry;
 use crate::shared::Shared;
 use crate::shared::demanded_schemas::{DemandingTopic, Knowledge, Subjects, Versions};
 
 /// How long a request waits for the registry. Its connection stands still meanwhile.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(2);
 /// The age at which versions are looked up again in the background.
 const REFRESH_AGE: Duration = Duration::from_secs(5);
 /// The age at which batches wait for that look-up. It bounds the time for which a deleted version passes.
@@ -36,7 +36,7 @@ pub(super) fn usable(shared: &Arc<Shared>, topic: &Arc<DemandingTopic>) -> Optio
     if age >= REFRESH_AGE && known.looking_since.is_none() {
         begin(shared, topic);
     }
-    let is_overdue = |since: Instant| since.elapsed() >= PATIENCE;
+    let is_overdue = |since: Instant| since.elapsed() >= TIME_LIMIT;
     let is_away = known.has_failed || known.looking_since.is_some_and(is_overdue);
     (age < AGE_MAX || is_away).then_some(known.subjects)
 }
@@ -51,7 +51,7 @@ pub(super) async fn catch_up(
     let mut changes = topic.knowledge.subscribe();
     while topic.known().as_of < Some(time) {
         // Nobody waits for a look-up that is overdue, or every retry would hold up its connection again.
-        let deadline = deadline.min(begin(shared, topic) + PATIENCE);
+        let deadline = deadline.min(begin(shared, topic) + TIME_LIMIT);
         if timeout_at(deadline, changes.changed()).await.is_err() {
             return false;
         }

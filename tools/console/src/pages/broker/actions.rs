@@ -13,7 +13,7 @@ pub(crate) async fn drain(visit: Visit) -> Answer {
     let cluster = visit.admin().describe_cluster().await?;
     let broker = find(&visit, &cluster)?;
     let node = broker.node_id;
-    let lack = visit.survey(Scope::BASIC).await.obstacle_to_drain(node);
+    let lack = visit.snapshot(Scope::BASIC).await.obstacle_to_drain(node);
     let effect = html! {
         @if let Some(lack) = lack {
             @let remedy = if broker.fenced { "bring it back, or add one" } else { "add one, or give the topics fewer replicas" };
@@ -55,7 +55,7 @@ pub(crate) async fn remove(visit: Visit) -> Answer {
     let broker = find(&visit, &cluster)?;
     let (node, force) = (broker.node_id, visit.fields.has("force"));
     let (id, replicas) = (node.to_string(), look::count(broker.replicas, "replica"));
-    let runs = broker.fenced && visit.survey_loads().await.shows_life(node);
+    let runs = broker.fenced && visit.snapshot_loads().await.shows_life(node);
     let effect = html! {
         @if runs {
             (look::notice(Tone::Warning, "The broker was running a few seconds ago. If a link or its disk is at fault, repair that instead: it then comes back by itself."))

@@ -94,11 +94,13 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         }
     }
     let topic = visit.admin().describe_topic(name).await?;
-    let survey = visit.survey_readers(GroupScope::Lag, GroupScope::All).await;
+    let snapshot = visit
+        .snapshot_readers(GroupScope::Lag, GroupScope::All)
+        .await;
     let query = LoadQuery::new().replicas().only([name]);
-    let loads = load::ask(&visit, &survey, format!("replicas {name}"), query).await;
-    let for_queues = queues::on_deletion(&visit, &survey, name).await;
-    let readers = readers(&survey, &topic);
+    let loads = load::ask(&visit, &snapshot, format!("replicas {name}"), query).await;
+    let for_queues = queues::on_deletion(&visit, &snapshot, name).await;
+    let readers = readers(&snapshot, &topic);
     let totals = sum_topics(loads.iter());
     let total = totals.get(name);
     let effect = html! {
@@ -113,13 +115,13 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         @for (group, lag) in readers.iter().take(READERS_SHOWN) {
             (look::notice(Tone::Warning, html! {
                 "Group " a href=(address::group(&group.name)) { (group.name) } " reads it"
-                @if let Some(at) = lag.last_commit { "; its last commit was " (groups::ago(at, survey.at)) } "."
+                @if let Some(at) = lag.last_commit { "; its last commit was " (groups::ago(at, snapshot.at)) } "."
             }))
         }
         @if readers.len() > READERS_SHOWN {
             (look::notice(Tone::Warning, format!("The list leaves out {}.", look::count(readers.len() - READERS_SHOWN, "more group"))))
         }
-        (groups::unexamined(&survey))
+        (groups::unexamined(&snapshot))
         (for_queues)
     };
     let plan = Plan::new(effect, visit.command(&["topic", "delete", name]), async {

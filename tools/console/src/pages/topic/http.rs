@@ -13,9 +13,9 @@ use crate::pages::{brokers, settings, topics};
 use crate::visit::{Answer, Visit};
 
 pub(crate) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey(Scope::BASIC).await;
-    let topic = find(&visit, &survey).await?;
-    let content = match &survey.cluster {
+    let snapshot = visit.snapshot(Scope::BASIC).await;
+    let topic = find(&visit, &snapshot).await?;
+    let content = match &snapshot.cluster {
         _ if topics::is_internal(&topic.name) => {
             html! { p.empty { "Only the brokers write to an internal topic." } }
         }

@@ -4,7 +4,7 @@ use highwater_client::{
     BrokerLoad, Election, LoadQuery, NodeId, OffsetSpec, PartitionDescription, PartitionId,
     PartitionName, ReplicaLoad, ReplicaMove, sum_topics,
 };
-use highwater_diagnosis::{Scope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, Scope};
 use maud::{Html, html};
 use tokio::time::timeout;
 
@@ -16,17 +16,17 @@ use crate::pages::load;
 use crate::visit::{Answer, PART_TIMEOUT, Problem, Visit};
 
 pub(crate) async fn page(visit: Visit) -> Answer {
-    let survey = visit.survey(Scope::BASIC).await;
-    let topic = find(&visit, &survey).await?;
+    let snapshot = visit.snapshot(Scope::BASIC).await;
+    let topic = find(&visit, &snapshot).await?;
     let name = topic.name.as_str();
     let query = LoadQuery::new().replicas().only([name]);
     let (shown, pager) = Listing::new(&visit).page(&topic.partitions);
     let (loads, tier) = tokio::join!(
-        load::ask(&visit, &survey, format!("replicas {name}"), query),
-        tier::section(&visit, &survey, &topic, shown),
+        load::ask(&visit, &snapshot, format!("replicas {name}"), query),
+        tier::section(&visit, &snapshot, &topic, shown),
     );
     // The load needs Describe on Cluster. Offsets need only Describe on the topic.
-    let offsets = match survey.cluster {
+    let offsets = match snapshot.cluster {
         Ok(_) => Vec::new(),
         Err(_) => offsets(&visit, name, shown).await,
     };
@@ -38,12 +38,12 @@ pub(crate) async fn page(visit: Visit) -> Answer {
             tr data-key=(partition.partition) {
                 td.n.narrow { (partition.partition) }
                 td { @match partition.leader { Some(node) => a href=(address::broker(node)) { "Broker " (node) }, None => (look::NONE) } }
-                td { (chips(&survey, partition, leader)) }
+                td { (chips(&snapshot, partition, leader)) }
                 (look::cell(bounds.map(|(start, _)| look::number(start))))
                 (look::cell(bounds.map(|(_, end)| look::number(end))))
                 (look::cell(leader.map(|one| look::bytes(one.size_bytes))))
                 (load::rate_cell(leader.map(|one| one.written_bytes_per_second as f64)))
-                td { (condition(survey.condition(name, partition))) }
+                td { (condition(snapshot.condition(name, partition))) }
                 td.acts { (look::link(&visit, &action("elect"), "Elect")) (look::link(&visit, &action("move"), "Move")) }
             }
         }
@@ -97,11 +97,11 @@ async fn offsets(
 
 /// The replicas. Those that are not simply in sync say in words what they are.
 pub(crate) fn chips(
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     partition: &PartitionDescription,
     leader: Option<&ReplicaLoad>,
 ) -> Html {
-    let brokers = || survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+    let brokers = || snapshot.cluster.iter().flat_map(|cluster| &cluster.brokers);
     // A follower that has not fetched from this leader is reported to lack the whole log.
     let whole = leader.map_or(0, |one| one.high_watermark.records_since(one.log_start));
     html! {

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use highwater_diagnosis::trim_losses::{
     FirstKept, pending_letters, unfinished_jobs, unread_records,
 };
-use highwater_diagnosis::{GroupScope, Survey};
+use highwater_diagnosis::{ClusterSnapshot, GroupScope};
 use highwater_protocol::views::{QueuePartitionView, QueueView};
 use maud::{Html, html};
 
@@ -14,8 +14,8 @@ use crate::pages::groups;
 use crate::pages::queues::{all, dead_letters, gaps, state};
 use crate::visit::Visit;
 
-fn readers<'a>(survey: &'a Survey, topic: &str) -> Vec<&'a QueueView> {
-    all(survey)
+fn readers<'a>(snapshot: &'a ClusterSnapshot, topic: &str) -> Vec<&'a QueueView> {
+    all(snapshot)
         .filter(|queue| queue.topics.iter().any(|name| name.as_str() == topic))
         .collect()
 }
@@ -39,8 +39,8 @@ fn link(queue: &QueueView) -> Html {
 }
 
 /// `None` if no queue reads the topic.
-pub(super) fn table(survey: &Survey, topic: &str) -> Option<Html> {
-    let readers = readers(survey, topic);
+pub(super) fn table(snapshot: &ClusterSnapshot, topic: &str) -> Option<Html> {
+    let readers = readers(snapshot, topic);
     let rows = html! {
         @for queue in &readers {
             @let (at_least, records) = backlog(queue, topic);
@@ -57,24 +57,26 @@ pub(super) fn table(survey: &Survey, topic: &str) -> Option<Html> {
 }
 
 /// What the deletion of a topic means for queues.
-pub(super) async fn on_deletion(visit: &Visit, survey: &Survey, topic: &str) -> Html {
-    let letters = dead_letter_notices(visit, survey, topic, None).await;
+pub(super) async fn on_deletion(visit: &Visit, snapshot: &ClusterSnapshot, topic: &str) -> Html {
+    let letters = dead_letter_notices(visit, snapshot, topic, None).await;
     html! {
-        @for queue in readers(survey, topic) {
+        @for queue in readers(snapshot, topic) {
             @let (at_least, records) = backlog(queue, topic);
             (look::notice(Tone::Warning, html! {
                 "Queue " (link(queue)) " reads it, and has " (at_least) (look::count(records, "unfinished record")) " in it."
             }))
         }
         (letters)
-        (gaps(survey))
+        (gaps(snapshot))
     }
 }
 
 /// What groups and queues lose with the first records of a topic.
 pub(super) async fn on_trim(visit: &Visit, topic: &str, kept: &FirstKept) -> Html {
-    let survey = visit.survey_readers(GroupScope::All, GroupScope::All).await;
-    let letters = dead_letter_notices(visit, &survey, topic, Some(kept)).await;
+    let snapshot = visit
+        .snapshot_readers(GroupScope::All, GroupScope::All)
+        .await;
+    let letters = dead_letter_notices(visit, &snapshot, topic, Some(kept)).await;
     let of_queue = |queue: &QueueView| {
         let own = partitions(queue, topic).into_iter();
         let cut = own.filter_map(|at| Some((at, *kept.get(&at.partition)?)));
@@ -86,26 +88,26 @@ pub(super) async fn on_trim(visit: &Visit, topic: &str, kept: &FirstKept) -> Htm
         look::notice(tone, text)
     };
     html! {
-        @for group in survey.all_groups() {
+        @for group in snapshot.all_groups() {
             @if let Some(loss) = unread_records(group, topic, kept) {
                 (look::notice(Tone::Warning, html! { "Group " a href=(address::group(&group.name)) { (group.name) } " " (loss) "." }))
             }
         }
-        (groups::gaps(&survey))
-        @for queue in readers(&survey, topic) { (of_queue(queue)) }
+        (groups::gaps(&snapshot))
+        @for queue in readers(&snapshot, topic) { (of_queue(queue)) }
         (letters)
-        (gaps(&survey))
+        (gaps(&snapshot))
     }
 }
 
 /// Without `kept`, the topic loses all records.
 async fn dead_letter_notices(
     visit: &Visit,
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     topic: &str,
     kept: Option<&FirstKept>,
 ) -> Html {
-    let writers: Vec<_> = all(survey)
+    let writers: Vec<_> = all(snapshot)
         .filter(|queue| dead_letters(queue) == Some(topic))
         .collect();
     let (admin, mut counts) = (visit.admin(), Vec::new());

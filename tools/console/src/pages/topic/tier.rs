@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt as _;
 use highwater_client::{PartitionDescription, TierReplica, TopicDescription};
-use highwater_diagnosis::{Survey, TierPartition, Tiers};
+use highwater_diagnosis::{ClusterSnapshot, TierPartition, Tiers};
 use maud::{Html, html};
 
 use crate::look::{self, Tone};
@@ -12,11 +12,11 @@ use crate::visit::{PART_TIMEOUT, Visit, lifetime};
 /// Empty if the topic has nothing stored or pending, or the viewer may not describe the cluster.
 pub(super) async fn section(
     visit: &Visit,
-    survey: &Survey,
+    snapshot: &ClusterSnapshot,
     topic: &TopicDescription,
     shown: &[PartitionDescription],
 ) -> Html {
-    let brokers = survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+    let brokers = snapshot.cluster.iter().flat_map(|cluster| &cluster.brokers);
     let nodes: Vec<_> = brokers
         .filter(|one| !one.fenced)
         .map(|one| one.node_id)
@@ -52,7 +52,7 @@ pub(super) async fn section(
                 (look::cell(leader.map(|one| look::number(one.stored_end.get()))))
                 (look::cell(leader.map(|one| look::bytes(one.stored_bytes))))
                 (look::cell(leader.map(|one| look::bytes(one.pending_bytes))))
-                (look::cell(leader.and_then(|one| one.pending_since).map(|at| ago(at, survey.at))))
+                (look::cell(leader.and_then(|one| one.pending_since).map(|at| ago(at, snapshot.at))))
                 td { (look::state(tone, found.state())) }
             }
         }

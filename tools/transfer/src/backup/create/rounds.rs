@@ -14,14 +14,14 @@ use crate::backup::capture::{Capture, Next};
 use crate::backup::cut::{Ended, Ledger, torn, unmarked};
 use crate::backup::ends::{self, Range};
 use crate::backup::late_offsets::{LogEnds, Window};
-use crate::backup::manifest::Place;
+use crate::backup::manifest::PartitionIndex;
 use crate::backup::{AT_ONCE, groups, queues};
 use crate::exit::Failure;
 
 /// After this many rounds, the reasons for another one become warnings.
 const ROUNDS_MAX: u32 = 20;
 
-pub(super) type Parts = BTreeMap<Place, Part>;
+pub(super) type Parts = BTreeMap<PartitionIndex, Part>;
 
 impl Readers<'_> {
     /// `have_ended`: whether the transactions that were open at the start have ended. `log_start` is from before the wait
@@ -272,7 +272,7 @@ pub(super) fn ended(parts: &Parts) -> Vec<Ended<'_>> {
     ledgers.collect()
 }
 
-fn last_markers(parts: &Parts) -> Vec<(Place, u64)> {
+fn last_markers(parts: &Parts) -> Vec<(PartitionIndex, u64)> {
     let parts = parts.iter();
     let markers =
         parts.filter_map(|(place, part)| Some((*place, part.capture.ledger.last_marker?)));

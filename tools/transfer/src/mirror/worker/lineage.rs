@@ -12,10 +12,10 @@ use std::ops::Range;
 use highwater_client::{Offset, OffsetSpec, PartitionName};
 use highwater_protocol::record::{RecordError, RecordLimits, RecordRef, UnpackedBatch};
 
-use super::{Lane, formats, truncated, unreadable};
+use super::{PartitionCopy, formats, truncated, unreadable};
 use crate::mirror::cursor::{Doubt, hash_of};
 use crate::mirror::job::Job;
-use crate::mirror::link::{Asked, Link};
+use crate::mirror::link::{Link, PartitionRequest};
 use crate::mirror::target;
 use crate::source::{FETCH_WAIT, Problem};
 
@@ -74,15 +74,15 @@ impl Unexplained {
 pub(super) async fn check(
     job: &Job<'_>,
     link: &mut Link<'_>,
-    lane: &Lane,
+    partition_copy: &PartitionCopy,
     doubt: Doubt,
 ) -> Result<(), Problem> {
-    let (asked, name) = (&lane.asked, &lane.asked.name);
+    let (asked, name) = (&partition_copy.asked, &partition_copy.asked.name);
     let starts = job.admin.list_offsets(&name.topic, OffsetSpec::Earliest);
     let mut starts = starts.await?.into_iter();
     let own_start = starts.find(|one| one.partition == name.partition);
     let own_start = own_start.and_then(|one| one.offset).map_or(0, Offset::get);
-    let start = own_start.max(lane.partition.standing.borrow().source_start);
+    let start = own_start.max(partition_copy.partition.standing.borrow().source_start);
 
     let (mut newest, mut before, mut step) = (None::<Summary>, doubt.end, FIRST_STEP);
     while newest.is_none() && before > start {
@@ -112,7 +112,7 @@ pub(super) async fn check(
     // Records that cannot be read show nothing.
     let visit = |batch: &[u8]| any_record(batch, &offsets, &mut differs).unwrap_or(false);
     let (copy, range) = (
-        &lane.partition.topic.target,
+        &partition_copy.partition.topic.target,
         Offset::new(offsets.start)..Offset::new(offsets.end),
     );
     if target::any_batch(&job.admin, copy, name.partition, range, visit).await? {
@@ -140,7 +140,7 @@ pub(super) async fn check(
 /// Visits the committed records of the source at these offsets, until one is the last that is wanted.
 async fn read_source(
     link: &mut Link<'_>,
-    asked: &Asked,
+    asked: &PartitionRequest,
     doubt: Doubt,
     mut offsets: Range<u64>,
     mut is_last: impl FnMut(Summary) -> bool,

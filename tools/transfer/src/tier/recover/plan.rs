@@ -125,7 +125,7 @@ impl Plan {
     }
 
     /// Finds the pointers, and the offsets of groups.
-    pub(super) async fn survey(
+    pub(super) async fn list_store(
         &mut self,
         remote: &Remote,
         args: &RecoverArgs,

@@ -66,7 +66,7 @@ impl Plan {
         Ok(())
     }
 
-    /// A topic whose id the survey does not know gets no pointers.
+    /// A topic whose id the listing does not know gets no pointers.
     pub(super) async fn create(
         &self,
         remote: &Remote,

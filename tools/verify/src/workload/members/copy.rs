@@ -12,7 +12,7 @@ use highwater_client::{
 };
 use tokio::time::timeout;
 
-use super::{COMMIT_EVERY, End, Member, MemberError, PAUSE, Turn, next_batch};
+use super::{COMMIT_EVERY, End, Member, MemberError, MemberEvent, PAUSE, next_batch};
 use crate::event::Moment;
 
 /// The coordinator aborts a transaction that is open for longer.
@@ -60,7 +60,7 @@ impl Member {
         consumer: &mut Consumer,
         copier: &mut Copier,
         first: (Moment, ReadBatch),
-        interruption: Option<Turn>,
+        interruption: Option<MemberEvent>,
     ) -> Result<Option<End>, MemberError> {
         match self.transact(consumer, copier, first, interruption).await {
             Ok(Ended::Committed) => return Ok(None),
@@ -87,7 +87,7 @@ impl Member {
         consumer: &mut Consumer,
         copier: &mut Copier,
         first: (Moment, ReadBatch),
-        interruption: Option<Turn>,
+        interruption: Option<MemberEvent>,
     ) -> Result<Ended, MemberError> {
         let transaction = copier.producer.begin().await?;
         let until = Instant::now() + COMMIT_EVERY;
@@ -112,7 +112,7 @@ impl Member {
         }
         match interruption {
             // Suspends also the client's tasks, which run on this thread.
-            Some(Turn::Suspend(time)) => thread::sleep(time),
+            Some(MemberEvent::Suspend(time)) => thread::sleep(time),
             Some(_) => return Ok(Ended::Killed),
             None => {}
         }

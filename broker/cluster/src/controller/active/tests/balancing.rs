@@ -21,7 +21,7 @@ fn planned() -> (Bed, Shares) {
 }
 
 #[test]
-fn the_upkeep_carries_out_a_plan_for_new_brokers_but_makes_none() {
+fn the_periodic_work_carries_out_a_plan_for_new_brokers_but_makes_none() {
     let (mut bed, shares) = planned();
     bed.now_ms += TICK;
     let decision = bed.decide(bed.begin_tick());

@@ -10,7 +10,7 @@ impl Bed {
         self.ask(|policy, now| policy.presence(now, node(id)))
     }
 
-    /// The presence of broker 2 after a time with neither heartbeats nor upkeep.
+    /// The presence of broker 2 after a time with neither heartbeats nor periodic work.
     fn presence_after(&mut self, ms: u64) -> BrokerPresence {
         self.now_ms += ms;
         self.presence_of(2)
@@ -85,7 +85,7 @@ fn a_broker_is_settled_when_it_has_been_active_for_a_session() {
 }
 
 #[test]
-fn an_absent_broker_is_lost_only_with_healing_and_until_the_upkeep_sees_it_back() {
+fn an_absent_broker_is_lost_only_with_healing_and_until_the_periodic_work_sees_it_back() {
     let mut healing = settings();
     healing.healing.after_ms = Some(2 * SESSION);
     for (settings, expected) in [

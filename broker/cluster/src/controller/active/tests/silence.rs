@@ -257,7 +257,7 @@ fn a_broker_id_fenced_by_fast_failover_cannot_register_again_until_its_session_e
     let suspicion = bed.suspicion();
     assert!(bed.fences(&suspicion));
     let copy = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
-    let refusal = |bed: &mut Bed| {
+    let error = |bed: &mut Bed| {
         bed.ask(|policy, now| policy.decide_registration(now, &copy, &is_synced).err())
     };
     let duplicate = ControllerError::DuplicateBroker { node_id: node(2) };

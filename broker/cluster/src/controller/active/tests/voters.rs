@@ -16,7 +16,7 @@ impl Bed {
         Members { voters, learners }
     }
 
-    /// The change that the upkeep makes to these voters.
+    /// The change that the periodic work makes to these voters.
     fn next_voters(&mut self, voters: &[u32]) -> Option<BTreeSet<NodeId>> {
         let members = self.members(voters);
         self.ask(|policy, now| {
