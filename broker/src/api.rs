@@ -6,7 +6,7 @@
 //! instead of a handler, and an API that coordinators answer a `CoordinatorRequest`.
 //!
 //! The task that has read a request also handles it, if it need not wait: passing it to another
-//! thread costs more than the work itself. [`offload`] are the exception.
+//! thread costs more than the work itself. [Offloaded requests](offload) are the exception.
 
 mod abort_hanging;
 mod acls;

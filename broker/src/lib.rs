@@ -5,9 +5,9 @@
 //! The API of this crate is the broker for tests: [`EmbeddedBroker`] and [`EmbeddedCluster`]. What the documentation hides is for
 //! Highwater's own tools and tests, and can change in any release.
 //!
-//! The modules are rooms. Each imports only from those above it in this table.
+//! The modules are layers. Each imports only from those above it in this table.
 //!
-//! | room | has |
+//! | layer | has |
 //! |---|---|
 //! | `resources` | the clock, threads, and the limits of memory, disk and callers |
 //! | `telemetry` | metrics, the load of the last hour, the last log lines |

@@ -231,7 +231,7 @@ impl Patient {
         producer.close(DEADLINE).await.unwrap();
     }
 
-    /// Takes surveys until one has the wanted property.
+    /// Takes snapshots until one has the wanted property.
     async fn until(&self, what: &str, holds: impl Fn(&ClusterSnapshot) -> bool) -> ClusterSnapshot {
         let began = Instant::now();
         loop {

@@ -1,6 +1,6 @@
 //! Consumer groups: their members, the partitions that members own, and committed offsets. `docs/internals/GROUPS.md` has the rules.
 //!
-//! [`Groups`] has the groups of one shard of `__offsets`. A decision about a group begins with a [`Effects`], which collects
+//! [`Groups`] has the groups of one shard of `__offsets`. A decision about a group begins with an [`Effects`], which collects
 //! its records and responses, and usually a [`Draft`](draft::Draft), the next state of the group.
 //!
 //! | | |

@@ -5,7 +5,7 @@
 //! changes only after its records were appended. So nothing is ever rolled back: an append that is refused has changed
 //! nothing, and a broker that loses the leadership drops the map.
 //!
-//! The host (the crate `highwater-replica`) keeps these promises, on which machines rely:
+//! The host (the module `host`) keeps these promises, on which machines rely:
 //! - all records of a decision are in one batch, so that a crash keeps all of them or none;
 //! - a response, also to a request that only reads, is sent when the high watermark has passed the log end that the
 //!   machine had seen. So whatever must rest on committed state alone, such as the markers of a transaction, is the

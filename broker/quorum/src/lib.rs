@@ -6,7 +6,7 @@
 //!   entries
 //! - `snapshot_transfer`: the parts in which a snapshot travels
 //! - `preflight`: refuses unreadable files before a start has changed anything
-//! - `time_limit`: waits for disk space instead of stopping
+//! - `io_retry`: waits for disk space instead of stopping
 //! - `peers`: what the quorum needs of the broker's connections
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
 //! - `divergence`: reports a leader whose log contradicts a committed entry; `impostors`: keeps such a leader out

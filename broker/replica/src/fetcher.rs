@@ -9,7 +9,7 @@
 //! ```
 //! The caller sends the requests and waits. It has one fetcher for each [`FetcherKind`].
 //!
-//! - `request` one fetch for many partitions; `session` in the kind of fetcher of replicas in sync, a fetch only has
+//! - `request` one fetch for many partitions; `session` in the fetcher of replicas in sync, a fetch only has
 //!   those that changed
 //! - `pacing` how much the replicas that are not in sync may fetch
 //! - `spread` how many threads append an answer
@@ -45,10 +45,10 @@ use session::Session;
 const BACKOFF_MIN_MS: u64 = 20;
 const BACKOFF_MAX_MS: u64 = 1000;
 
-/// After a partition has entered or left the kind of fetcher, more such changes are expected for this time.
+/// After a partition has entered or left the fetcher, more such changes are expected for this time.
 const AMENDMENTS_EXPECTED_MS: u64 = 1000;
 
-/// The pause of a kind of fetcher without partitions. The first one ends it.
+/// The pause of a fetcher without partitions. The first one ends it.
 const EMPTY_FETCHER_KIND_MS: u64 = 60_000;
 
 /// Plans the fetches of one kind of fetcher from one leader.
@@ -62,7 +62,7 @@ pub struct Fetcher {
     pauses: BTreeMap<Key, Pause>,
     /// Only [`FetcherKind::InSync`] has one, because a leader keeps one for each follower.
     session: Option<Session>,
-    /// When a partition has last entered or left the kind of fetcher.
+    /// When a partition has last entered or left the fetcher.
     amended: Option<Moment>,
     /// Number of consecutive failed requests.
     failures: u32,
@@ -225,7 +225,7 @@ impl Fetcher {
             return Next::Pause(later.unwrap_or(BACKOFF_MAX_MS));
         }
         if self.fetcher_kind == FetcherKind::CatchUp {
-            // A replica that lacks nothing must leave this kind of fetcher before the next record comes.
+            // A replica that lacks nothing must leave this fetcher before the next record comes.
             draft.wait_at_most(0);
         }
         let has_session = self.fetcher_kind == FetcherKind::InSync

@@ -63,7 +63,7 @@ impl FetcherKind {
     pub const ALL: [Self; 2] = [Self::InSync, Self::CatchUp];
 }
 
-/// Counts the changes of the set of partitions in a kind of fetcher.
+/// Counts the changes of the set of partitions of one kind of fetcher.
 #[derive(Debug, Default)]
 struct Changes {
     count: AtomicUsize,
@@ -93,7 +93,7 @@ impl Followed {
         }
     }
 
-    /// The kind of fetcher in which it is fetched.
+    /// The kind of fetcher that fetches it.
     pub const fn fetcher_kind(&self) -> FetcherKind {
         match self.standing() {
             Standing::InSync | Standing::CaughtUp => FetcherKind::InSync,
@@ -253,7 +253,7 @@ impl Source {
             .collect()
     }
 
-    /// Those of these partitions that are in a kind of fetcher, sorted.
+    /// Those of these partitions that belong to one kind of fetcher, sorted.
     pub(crate) fn partitions_among(
         &self,
         fetcher_kind: FetcherKind,
@@ -287,7 +287,7 @@ impl Source {
             .map(|followed| Arc::clone(&followed.partition))
     }
 
-    /// Number of changes of the set of partitions in a kind of fetcher.
+    /// Number of changes of the set of partitions of one kind of fetcher.
     pub fn changes(&self, fetcher_kind: FetcherKind) -> usize {
         self.fetcher_kinds[fetcher_kind as usize]
             .count
@@ -299,7 +299,7 @@ impl Source {
         self.amendments.take()
     }
 
-    /// Waits until the number of changes in a kind of fetcher differs from `seen`.
+    /// Waits until the number of changes for one kind of fetcher differs from `seen`.
     ///
     /// Cancel safety: a change is not missed.
     pub async fn changed(&self, fetcher_kind: FetcherKind, seen: usize) {
@@ -311,8 +311,8 @@ impl Source {
         }
     }
 
-    /// Notes whether a replica that is not in sync has reached the high watermark of an answer in this kind of fetcher. If that
-    /// moves it to the other kind of fetcher, only that one is woken: the caller is about to plan its next request. The writes of a
+    /// Notes whether a replica that is not in sync has reached the high watermark of an answer to this kind of fetcher. If that
+    /// moves it to the other kind, only that one is woken: the caller is about to plan its next request. The writes of a
     /// replica that is still behind give way to commits, unless it `is_urgent`.
     pub(crate) fn on_progress(
         &self,

@@ -12,7 +12,7 @@
 //! - `fetch` how a leader answers fetches, `leaders` how requests find the partitions that it leads
 //! - `following` the followed partitions, by leader; `fetcher` how a follower fetches from one of them
 //! - `by_topic` groups partitions by topic, as messages have them
-//! - `refusal` why a request is refused; `storage_error` the codes of failures
+//! - `api_error` why a request is refused; `storage_error` the codes of failures
 //! - `progress`, `dirty_keys` wake the tasks that wait for a partition; `volume` counts the readable bytes
 //! - `mutant` rules broken on purpose; `test_replica` replicas for tests, without a network
 //!

@@ -1,8 +1,9 @@
-//! Offloaded requests: requests that list or describe a part of the cluster, and so cost more as it grows. Other requests about
+//! Offloaded requests list or describe a part of the cluster, and so cost more as it grows. Other requests about
 //! thousands of partitions are handled in the same way.
 //!
 //! Whatever the protocol, an offloaded request passes the checks of its connection on the network thread. Everything after that runs
-//! [aside](crate::resources::spawn::WorkerPool): decoding, the rules of access, the handler, and the encoding of the response.
+//! on a [worker pool](crate::resources::spawn::WorkerPool): decoding, the rules of access, the handler, and the encoding of the
+//! response.
 //!
 //! Where the frame does not show the cost, the service decides: see [`Eventual`].
 

@@ -70,7 +70,7 @@ pub(super) fn is_offloaded(shared: &Shared, api: ApiKey, version: i16, rest: &By
     }
 }
 
-/// Long names alone make no offloaded request. Nor does a long header: a small body may share a poll, which must stay on its
+/// Long names alone do not get a request offloaded. Nor does a long header: a small body may share a poll, which must stay on its
 /// network thread.
 fn fetches_many(version: i16, rest: &Bytes) -> bool {
     let body = skip_client(ApiKey::Fetch, version, rest.clone(), SMALL_FETCH_ELEMENTS);

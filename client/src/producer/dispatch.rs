@@ -1,6 +1,6 @@
 //! Turns batches into requests, and responses into acknowledgements.
 //!
-//! One broker queue per broker limits the requests in flight to it. Every task that queues a batch or
+//! One queue per broker limits the requests in flight to it. Every task that queues a batch or
 //! receives a response also sends the requests that are due. Only one task at a time does so for a
 //! broker queue, so that the batches of a partition are written in order; other tasks set a flag and
 //! return.

@@ -169,7 +169,7 @@ async fn fill_with_keys(client: &Client, partition: u32, count: u64) {
     assert!(sent.iter().all(Result::is_ok));
 }
 
-/// Checks that in each of `lanes` lanes of a partition, a record starts after the one before has finished.
+/// Checks that in each of `lanes` key queues of a partition, a record starts after the one before has finished.
 fn assert_in_order(service: &Service, lanes: u64) {
     let mut by_lane = BTreeMap::<Place, Vec<(Event, u64)>>::new();
     for (event, (partition, offset)) in service.events() {

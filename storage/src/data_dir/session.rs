@@ -34,7 +34,7 @@
 //!   crash at the second attempt.
 //! - If recovery finds evidence against a clean end of the last incarnation, it records this durably in `dir-died`,
 //!   before it removes the evidence.
-//! - The marker of an orderly close is kept (`last_close`), and so are the marks of incomplete logs (`doubts`).
+//! - The marker of an orderly close is kept (`last_close`), and so are the marks of incomplete logs (`log/suspicion.rs`).
 //! - Once everything that the last incarnation wrote is known to be on disk, the record says so, and the boot no longer
 //!   matters.
 //! - The record names the sessions that went on to register. The controller may know the registration of any of them as

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `hw-prepare` | disk space, present pages and the next segment ahead of need | an append that got near the end of them |
 //! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush` |
-//! | `hw-burst-N` | the same, while many logs wait or the disk is distant | `request_flush` |
+//! | `hw-rush-N` | the same, while many logs wait or the disk is distant | `request_flush` |
 //! | `hw-write-back` | syncs that nobody waits for | a log's timer, its unsynced bytes, or the journal |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |

@@ -1,14 +1,14 @@
 //! Orders the work of the disk, so that a commit does not wait behind anything else.
 //!
 //! A network volume serves its requests in the order of their arrival, and priorities of the kernel do not reach into it. So the
-//! only way to put a commit first is to keep the queue short. *Urgent* work goes to the disk at once. All other work waits for a
-//! [`IoPermit`], and the turns in flight together have at most a *window* of bytes.
+//! only way to put a commit first is to keep the queue short. *Urgent* work goes to the disk at once. All other work waits for an
+//! [`IoPermit`], and the permits in flight together have at most a *window* of bytes.
 //!
 //! - `pace`: how large the window is, and whether commits overlap, from the latencies of the disk
-//! - `shares`: whose turn is next
-//! - `paced_file`: a file whose reads and writes take turns
+//! - `shares`: who gets the next permit
+//! - `paced_file`: a file whose reads and writes wait for permits
 //!
-//! The first two are pure. The holder of a turn must not wait for anything but the disk, because a thread may wait for its turn
+//! The first two are pure. The holder of a permit must not wait for anything but the disk, because a thread may wait for its permit
 //! while it holds the locks of a log.
 
 mod pace;
@@ -36,7 +36,7 @@ const SYNC_BYTES: u64 = PIECE_BYTES / 2;
 /// Commits with so many bytes in flight wait for the rate of the disk, and not for its latency.
 const LARGE_BYTES: u64 = 2 * PIECE_BYTES;
 
-/// If no turn ends for this long, the next one begins all the same. So one file that hangs does not stop all others.
+/// If no permit is released for this long, the next one is granted all the same. So one file that hangs does not stop all others.
 const STALL: Duration = Duration::from_secs(1);
 
 /// See the module.
@@ -73,7 +73,7 @@ impl State {
     }
 }
 
-/// What the duration of a turn says about the disk.
+/// What the time for which a permit is held says about the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Measure {
     /// It is one write, for which an acknowledgement waits.
@@ -119,18 +119,18 @@ impl Scheduler {
         }
     }
 
-    /// A turn for one block of the journal. It does not wait.
+    /// A permit for one block of the journal. It does not wait.
     pub(crate) fn commit(&self, bytes: u64) -> IoPermit<'_> {
         self.begin(Work::Commit, Measure::JournalCommit, bytes, &|| false)
     }
 
-    /// Waits for a turn to read or write the first of these bytes. [`IoPermit::bytes`] is all of them, or a multiple of
+    /// Waits for a permit to read or write the first of these bytes. [`IoPermit::bytes`] is all of them, or a multiple of
     /// [`PIECE_BYTES`].
     pub(crate) fn transfer(&self, work: Work, bytes: u64) -> IoPermit<'_> {
         self.begin(work, Measure::Transfer, bytes, &|| false)
     }
 
-    /// Waits for a turn to sync a file that has so many bytes left to write, or to change its metadata.
+    /// Waits for a permit to sync a file that has so many bytes left to write, or to change its metadata.
     pub(crate) fn sync(&self, work: Work, bytes: u64) -> IoPermit<'_> {
         self.begin(work, Measure::Sync, bytes, &|| false)
     }
@@ -145,7 +145,7 @@ impl Scheduler {
         }
     }
 
-    /// Waits for a turn. Once `is_awaited` holds, that is the turn of a commit, for all bytes. See [`Self::hurry`].
+    /// Waits for a permit. Once `is_awaited` holds, that is the permit of a commit, for all bytes. See [`Self::hurry`].
     pub(crate) fn begin(
         &self,
         work: Work,
@@ -241,7 +241,7 @@ impl Scheduler {
 }
 
 impl IoPermit<'_> {
-    /// Ends a turn that did not need the disk after all.
+    /// Releases a permit whose work did not need the disk after all.
     pub(crate) fn give_back(mut self) {
         self.measure = Measure::Nothing;
     }

@@ -100,7 +100,7 @@ impl Deleted {
             let began = Instant::now();
             if self.step() {
                 drop(turn);
-                // The file system discards the blocks later, outside of any turn.
+                // The file system discards the blocks later, without an I/O permit.
                 let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
                 std::thread::sleep(slack.pause_after(began.elapsed()));
                 continue;

@@ -2,7 +2,7 @@
 //!
 //! Pure: no files, no clock. The state is a function of the batches in the log, in their order, so it is the same on
 //! every replica and after every restart. The only exception: producers are forgotten after a day of silence, or
-//! sooner if room is short (`producer_budget.rs`), which makes a broker accept more, never less.
+//! sooner if room is short (`budget.rs`), which makes a broker accept more, never less.
 //!
 //! This module is in this crate, and not with the other decision logic in `highwater-cluster`, because a verdict is valid
 //! only in the critical section of the append that follows it, because truncation reverts the state together with the
@@ -27,7 +27,7 @@
 //!
 //! A transactional batch that would be appended begins a transaction here, unless the producer has an open one of the same
 //! epoch. So does one with an epoch `e < E`, if the producer has no open transaction. The rules of transactions are in
-//! `producer_state/transactions.rs`.
+//! `state/transactions.rs`.
 //!
 //! Producer ids and epochs are not secret either: another client can write plain batches with those of a transactional
 //! producer. Its transactional batches are not compared with them, or they would be taken for duplicates, and lost.

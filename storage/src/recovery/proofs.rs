@@ -1,4 +1,5 @@
-//! Compares a recovered log with what else is known of it, and marks it if the disk must have been wrong. See `doubts`.
+//! Compares a recovered log with what else is known of it, and marks it if the disk must have been wrong. See
+//! `log/suspicion.rs`.
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 

@@ -1,4 +1,4 @@
-//! The coordinators on the brokers: the host of `highwater-replica` with one machine or another, on an internal topic with
+//! The coordinators on the brokers: the host of `highwater-coordinator` with one machine or another, on an internal topic with
 //! all faults. The steps are those of `broker/src/tasks/coordinators.rs` and `broker/src/api/coordinated.rs`.
 
 use std::fmt;

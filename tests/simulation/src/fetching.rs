@@ -41,7 +41,7 @@ struct Task {
     waiting: Option<Waiting>,
     /// Time of the next fetch.
     due: Option<u64>,
-    /// Change counter of the kind of fetcher's partitions at the last check.
+    /// Change counter of the fetcher's partitions at the last check.
     changes: Option<usize>,
     /// The partitions whose last answer was a refusal or a failure, and which may therefore pause.
     failed: BTreeSet<Key>,
@@ -91,8 +91,8 @@ impl Link {
         }
     }
 
-    /// Whether the set of partitions in a kind of fetcher has changed since the last check. If so, gives up the kind of fetcher's
-    /// fetch, unless its answer has been applied. With `is_patient`, the kind of fetcher that has a session waits for the answer
+    /// Whether the set of partitions of a fetcher has changed since the last check. If so, gives up the fetcher's
+    /// fetch, unless its answer has been applied. With `is_patient`, the fetcher that has a session waits for the answer
     /// instead.
     pub(crate) fn has_changed(&mut self, fetcher_kind: FetcherKind, is_patient: bool) -> bool {
         let changes = Some(self.source.changes(fetcher_kind));
@@ -135,7 +135,7 @@ impl Cluster {
         &mut self.link(node, leader).tasks[fetcher_kind as usize]
     }
 
-    /// Schedules the next fetch of a kind of fetcher, instead of one that was scheduled before.
+    /// Schedules the next fetch of a fetcher, instead of one that was scheduled before.
     pub(crate) fn plan_fetch(
         &mut self,
         node: usize,
@@ -165,7 +165,7 @@ impl Cluster {
         })
     }
 
-    /// Sends the next fetch of a kind of fetcher, if it is due.
+    /// Sends the next fetch of a fetcher, if it is due.
     pub(crate) fn fetch(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) {
         let Some(situation) = self.situation(node) else {
             return;
@@ -311,7 +311,7 @@ impl Cluster {
         self.finish_round(node, leader, fetcher_kind, applied);
     }
 
-    /// Completes the write-back of a kind of fetcher. What has waited for it goes on in a step of its own, after the oracle has
+    /// Completes the write-back of a fetcher. What has waited for it goes on in a step of its own, after the oracle has
     /// seen the durable ends.
     pub(crate) fn write_back(&mut self, node: usize, leader: usize, fetcher_kind: FetcherKind) {
         let task = self.task(node, leader, fetcher_kind);
@@ -366,7 +366,7 @@ impl Cluster {
             3 + self.dice.below(10)
         };
         self.plan_fetch(node, leader, fetcher_kind, again);
-        // A replica may have moved to the other kind of fetcher.
+        // A replica may have moved to the other fetcher.
         self.note_sources(node);
     }
 

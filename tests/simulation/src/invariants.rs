@@ -189,7 +189,7 @@ pub(crate) struct Oracle {
     pub(crate) arrivals: BTreeMap<(Key, Offset, LeaderEpoch), i64>,
     /// Number of decisions to fence a broker early.
     pub(crate) fenced_early: usize,
-    /// Number of times that the controller replaced a leader which lacked a team.
+    /// Number of times that the controller replaced a leader which lacked a healthy set.
     pub(crate) replaced: usize,
     /// When a leader last acknowledged a write with `acks=all` in each partition.
     pub(crate) acknowledged_at: BTreeMap<Key, u64>,

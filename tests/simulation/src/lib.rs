@@ -113,7 +113,7 @@ pub struct Outcome {
     pub compacted: u64,
     /// Number of brokers that were fenced because their witnesses gave them up.
     pub fenced_early: usize,
-    /// Number of times that the controller replaced a leader which lacked a team.
+    /// Number of times that the controller replaced a leader which lacked a healthy set.
     pub replaced: usize,
     /// For how long writes were demanded while faults lasted, in ms.
     pub promised_ms: u64,

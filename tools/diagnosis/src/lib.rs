@@ -9,9 +9,9 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let broker = highwater_broker::EmbeddedBroker::start().await?;
 //! # let client = highwater_client::Client::connect(broker.address().to_string()).await?;
-//! use highwater_diagnosis::{Scope, Surveyor, findings};
+//! use highwater_diagnosis::{Scope, SnapshotTaker, findings};
 //!
-//! let snapshot = Surveyor::new(client.admin()).survey(&Scope::OVERVIEW).await;
+//! let snapshot = SnapshotTaker::new(client.admin()).snapshot(&Scope::OVERVIEW).await;
 //! for finding in findings(&snapshot) {
 //!     println!("{}: {} {}", finding.check.code, finding.evidence, finding.remedy);
 //! }

@@ -428,7 +428,7 @@ pub struct SnapshotTaker {
 }
 
 impl SnapshotTaker {
-    /// A surveyor with the rights of this client.
+    /// Takes snapshots with the permissions of this client.
     #[must_use]
     pub fn new(admin: Admin) -> Self {
         Self {

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! Monitor: probes every link and the disk -> HealthView: the verdicts of all brokers -> Outlook
-//!   Outlook::followers  a leader drops followers that it cannot work with   (partition_leader/team.rs)
-//!   Outlook::view       the controller replaces a leader without a team     (active_controller/teams.rs)
-//!   Outlook::fitness    a controller without a majority stands aside        (the quorum)
+//!   Outlook::followers  a leader drops followers that it cannot work with      (replication/leader/healthy_set.rs)
+//!   Outlook::view       the controller replaces a leader without a healthy set (controller/active/healthy_sets.rs)
+//!   Outlook::fitness    a controller without a majority stands aside           (the quorum)
 //!   Presence            a broker that is behind or cut off falls silent, and is fenced as a dead one is
 //! ```
 //!

@@ -125,15 +125,15 @@ impl Timers {
     }
 }
 
-/// The controller replaces leaders that lack a team.
+/// The controller replaces leaders that lack a healthy set.
 impl Timers {
-    /// A leader is replaced when it has lacked its team for this long. The verdicts about one fault come from several brokers
+    /// A leader is replaced when it has lacked its healthy set for this long. The verdicts about one fault come from several brokers
     /// within a round or two, and the first of them may point at the wrong end of a link.
     pub(crate) fn settle_ms(self) -> u64 {
         self.time_limit_ms() / 3
     }
 
-    /// The same if the successor's team is not sound either. The links of a controller that loses packets fail in turn, and it
+    /// The same if the successor's healthy set is not sound either. The links of a controller that loses packets fail in turn, and it
     /// must not move the leaders back and forth.
     pub(crate) fn settle_in_doubt_ms(self) -> u64 {
         self.time_limit_ms()

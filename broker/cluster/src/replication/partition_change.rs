@@ -11,7 +11,7 @@
 //! - Only a complete replica (one that has all committed records) is elected. The one exception is an unclean
 //!   election, which an operator must ask for.
 //! - One disk may be wrong, so a member of the ELR is elected only after its log was compared with the others, or if it is
-//!   the only one (`active_controller/comparisons.rs`).
+//!   the only one (`controller/active/comparisons.rs`).
 //! - A running broker may have led the partition a moment ago, and may not know yet that it was replaced. While it is in
 //!   the ISR, its successor commits nothing without it. So a move hands the leadership over first, and removes in-sync
 //!   replicas only when the leader has confirmed that they follow it.
@@ -100,7 +100,7 @@ pub enum Election {
     /// As `Keep`; but a leader that is alone in the ISR is replaced by the first active member of the ELR, and stays in sync.
     /// Where logs are compared this is `Keep`, and the successor has to join the ISR first.
     Successor,
-    /// No leader, although replicas are in sync: they make way for the ELR (`active_controller/teams.rs`).
+    /// No leader, although replicas are in sync: they make way for the ELR (`controller/active/healthy_sets.rs`).
     Nobody,
     /// With an empty ISR: this member of the ELR, which a comparison of the logs has chosen.
     Compared(NodeId),

@@ -143,7 +143,7 @@ pub struct Queues {
     /// Number of partitions that leaders have loaded, which share the free part of the budget.
     loaded: usize,
     periodic_work_at: Moment,
-    /// The index of the metadata and the hash of its topics, if the last periodic work has found no member, leader or tombstone. Then
+    /// The index of the metadata and the hash of its topics, if the last periodic run has found no member, leader or tombstone. Then
     /// nothing becomes due by time alone. Whatever changes the queues must clear this.
     settled_at: Option<(u64, u64)>,
     /// The number of periodic runs that have looked at the queues.

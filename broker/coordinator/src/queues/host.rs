@@ -1,8 +1,8 @@
-//! The queues of the partitions that this broker leads: the host of `QueuePartition` (`highwater-cluster`).
+//! The queues of the partitions that this broker leads: the host of `QueuePartition`.
 //!
 //! ```text
 //! Lease  ─▶ Poll::look ─ reads the log ─┐
-//! Settle ─▶ LedQueue::settle ───────────┴▶ Served ─▶ LedQueue::due ─▶ Pending RPC: LoadQueue, StoreQueue, AppendDeadLetters
+//! Settle ─▶ LedQueue::settle ───────────┴▶ Served ─▶ LedQueue::due ─▶ PendingRpc: LoadQueue, StoreQueue, AppendDeadLetters
 //! ```
 //!
 //! The caller runs the pending RPCs of each queue and reports their results. Locks are taken in the order queue, served partition,

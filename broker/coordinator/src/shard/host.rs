@@ -1,4 +1,4 @@
-//! The host of a coordinator: a machine (`highwater-cluster`, `shard`) on a partition that this broker leads.
+//! The host of a coordinator: a machine (see [`crate::shard`]) on a partition that this broker leads.
 //!
 //! ```text
 //! request -> decide -> append one batch -> apply -> park the response -> high watermark -> lease -> response

@@ -158,7 +158,7 @@ async fn a_follower_still_gets_heartbeats_while_its_append_response_is_overdue()
     cluster.join(2).await;
     cluster.replicate([2], 0).await;
     cluster.withhold_acknowledgements(2);
-    // The time limit of this entry is longer than the time limit of the test.
+    // The time limit of this entry is longer than the test waits.
     let index = propose_large(&cluster, 1, 1100).await;
     let follower = cluster.quorum(2);
     let is_stored = || follower.log.last_id().is_some_and(|id| id.index == index);

@@ -60,7 +60,7 @@ impl Pair {
         }
     }
 
-    /// The kind of fetcher in which the follower's replica is now.
+    /// The kind of fetcher that has the follower's replica now.
     fn fetcher_kind(&self) -> FetcherKind {
         let mut followed = self.source.partitions().into_iter();
         followed
@@ -70,7 +70,7 @@ impl Pair {
             .fetcher_kind()
     }
 
-    /// The fetcher of that kind of fetcher.
+    /// The fetcher of that kind.
     fn fetcher(&mut self) -> &mut Fetcher {
         self.fetcher_of(self.fetcher_kind())
     }

@@ -2,7 +2,7 @@
 //! has those that changed.
 //!
 //! After each request, the session has exactly the partitions that a full fetch would have. So it outlasts whatever happens to
-//! single partitions: one that leaves the kind of fetcher or pauses is forgotten, and one that comes is named. Otherwise each move
+//! single partitions: one that leaves the fetcher or pauses is forgotten, and one that comes is named. Otherwise each move
 //! and each refusal would cost a fetch of all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Begins a session with the partitions in `draft`, which is a fetch of all that are `followed` in the kind of fetcher. No other
+    /// Begins a session with the partitions in `draft`, which is a fetch of all that are `followed` by the fetcher. No other
     /// session may have the same `id`.
     pub(super) fn begin(draft: &mut Draft, followed: &[(Key, Followed)], id: u64) -> Self {
         let mut session = Self {
@@ -76,7 +76,7 @@ impl Session {
         std::mem::take(&mut self.due)
     }
 
-    /// Continues the session. `followed` are those of the `due` partitions that are in the kind of fetcher, and `draft` has those
+    /// Continues the session. `followed` are those of the `due` partitions that are in the fetcher, and `draft` has those
     /// of them that can be requested. `None`: the session is over.
     pub(super) fn go_on(
         mut self,

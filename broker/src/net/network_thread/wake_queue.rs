@@ -1,7 +1,7 @@
 //! Wakes the connections of one thread: many with one system call, and consumers after all others.
 //!
 //! The runtime writes to its eventfd for every task that another thread wakes. A sync that covers the requests of 50
-//! connections would make 50 such calls. Here the first wake-up rings, and the thread wakes the tasks itself.
+//! connections would make 50 such calls. Here the first wake-up notifies the thread, which wakes the tasks itself.
 //!
 //! The runtime also runs tasks in the order of their wake-ups, and one record can wake hundreds of consumers. So consumers are
 //! passed on in small groups, and the thread polls its sockets in between. A producer waits for one group at most.

@@ -156,7 +156,7 @@ impl Task<'_> {
         if !backlog.is_empty() {
             self.writing_back = Some(tokio::task::spawn_blocking(move || write_back(&backlog)));
         }
-        // In the other kind of fetcher, the first commit of a replica would write all that is left at once.
+        // In the other fetcher, the first commit of a replica would write all that is left at once.
         if applied.iter().any(|one| one.is_caught_up) {
             self.finish_write_back().await;
         }

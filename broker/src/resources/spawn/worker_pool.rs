@@ -71,7 +71,7 @@ impl WorkerPool {
         Self::new(THREADS * Machine::take().scale_within_memory(machine_scale()))
     }
 
-    /// The most threads that one worker pool of [`Self::for_requests`] takes.
+    /// The most threads that one pool from [`Self::for_requests`] takes.
     pub(crate) fn threads_max() -> usize {
         THREADS * machine_scale()
     }

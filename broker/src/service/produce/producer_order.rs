@@ -1,7 +1,7 @@
-//! Turns of transactional producers. If a batch has to wait for the coordinator, the later requests of its producer on the
-//! same connection wait, too, in their order.
+//! The order of transactional producers' requests. If a batch has to wait for the coordinator, the later requests of its
+//! producer on the same connection wait, too, in their order.
 //!
-//! The turn also carries the transactional id that the coordinator has confirmed for the producer id.
+//! An [`OrderTicket`] also carries the transactional id that the coordinator has confirmed for the producer id.
 
 use std::collections::HashMap;
 use std::fmt;

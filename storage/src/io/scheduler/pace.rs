@@ -68,11 +68,11 @@ struct Least {
     sync: Option<Duration>,
 }
 
-/// The turns that have ended in one period.
+/// The permits that were released in one period.
 #[derive(Debug, Clone)]
 struct Period {
     began: Instant,
-    /// The sum of the bytes of each turn times its duration, in µs.
+    /// The sum of the bytes of each permit times the time for which it was held, in µs.
     byte_micros: u128,
     transfers: Durations,
     syncs: Durations,
@@ -139,7 +139,7 @@ impl Pace {
         whole_pieces(own.max(urgent_bytes / URGENT_PART))
     }
 
-    /// A turn of work that is not urgent has ended: a transfer, or else a sync.
+    /// A permit for work that is not urgent was released: for a transfer, or else for a sync.
     pub(super) fn on_turn(&mut self, bytes: u64, took: Duration, is_transfer: bool, now: Instant) {
         self.period.byte_micros += u128::from(bytes) * took.as_micros();
         if !is_transfer {

@@ -1,4 +1,4 @@
-//! A file whose reads, writes and syncs wait for their turns.
+//! A file whose reads, writes and syncs wait for I/O permits.
 
 use std::io;
 use std::ops::Range;
@@ -18,7 +18,7 @@ struct PacedFile {
 
 impl Scheduler {
     /// The same file for one kind of work. The kernel reads nothing ahead for it, and a write returns only when the disk has taken
-    /// it, so all its traffic is within the turns. An error of a write may be the only notice that a sync would fail.
+    /// it, so all its traffic is covered by the permits. An error of a write may be the only notice that a sync would fail.
     pub(crate) fn paced(
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,

@@ -1,4 +1,4 @@
-//! Decides whose turn at the disk is next. It is pure.
+//! Decides who gets the next I/O permit. It is pure.
 //!
 //! The kinds of work that wait share the bytes by their weights, however many threads each has. Within a kind, the first to come
 //! is served first. A kind that does not wait saves nothing up.
@@ -14,7 +14,7 @@ const KEEPING_PACE_WEIGHT: u64 = 4;
 #[derive(Debug)]
 pub(super) struct Shares<T> {
     kinds: [Kind<T>; Work::ALL.len()],
-    /// The value of [`Kind::served`] at which the latest turn began.
+    /// The value of [`Kind::served`] at which the latest permit was granted.
     served: u64,
 }
 
@@ -58,7 +58,7 @@ impl<T> Shares<T> {
         waiting.min_by_key(|kind| kind.served)?.waiters.front()
     }
 
-    /// A waiter begins a turn of so many bytes.
+    /// A waiter gets a permit for so many bytes.
     pub(super) fn leave(&mut self, work: Work, is_it: impl Fn(&T) -> bool, bytes: u64) {
         let kind = &mut self.kinds[work as usize];
         if let Some(place) = kind.waiters.iter().position(is_it) {
@@ -78,7 +78,7 @@ impl<T> Shares<T> {
 mod tests {
     use super::*;
 
-    /// Serves turns of these sizes to waiters that always come back. Returns the bytes of each kind.
+    /// Grants permits of these sizes to waiters that always come back. Returns the bytes of each kind.
     fn served(shares: &mut Shares<(Work, u64)>, turns: usize) -> [u64; Work::ALL.len()] {
         let mut bytes = [0; Work::ALL.len()];
         for _ in 0..turns {

@@ -356,7 +356,7 @@ fn commits_stop_overlapping_when_the_disk_reaches_its_limit_of_operations() {
 
 // ---- the scheduler ----
 
-/// Fills the window of a new scheduler with a turn that does not count as stalled, however long the test takes.
+/// Fills the window of a new scheduler with a permit that does not count as stalled, however long the test takes.
 fn fill_window(scheduler: &Scheduler) -> IoPermit<'_> {
     let turn = scheduler.transfer(Work::History, PIECE_BYTES);
     scheduler.state.lock().last_turn_at += Duration::from_hours(1);
@@ -374,7 +374,7 @@ fn finish(thread: JoinHandle<()>) {
     thread.join().unwrap();
 }
 
-/// Returns when threads of three kinds of work wait for their turns.
+/// Returns when threads of three kinds of work wait for their permits.
 fn waiters(scheduler: &Arc<Scheduler>) -> [JoinHandle<()>; 3] {
     let threads = [
         on_thread(scheduler, |one| drop(one.transfer(Work::Scrub, 1))),

@@ -56,7 +56,7 @@ impl Work {
         }
     }
 
-    /// Whether it goes to the disk without waiting for a turn.
+    /// Whether it goes to the disk without waiting for a permit.
     #[must_use]
     pub const fn is_urgent(self) -> bool {
         matches!(self, Self::Commit | Self::UrgentRead)

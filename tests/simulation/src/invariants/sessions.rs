@@ -2,8 +2,8 @@
 //!
 //! - R25: a fetch session omits nothing that a full fetch would contain. A request has every partition whose log end or
 //!   durable end has changed since the follower last reported it. A response has every partition with records that the
-//!   follower lacks, unless it is full. Nor does a session keep a partition that has left its kind of fetcher.
-//!   Only the in-sync kind of fetcher has a session, because a leader keeps one for each follower.
+//!   follower lacks, unless it is full. Nor does a session keep a partition that has left its fetcher.
+//!   Only the in-sync fetcher has a session, because a leader keeps one for each follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) struct Session {
 }
 
 impl Oracle {
-    /// A follower sends a fetch in its catch-up kind of fetcher.
+    /// A follower sends a fetch of its catch-up fetcher.
     pub(crate) fn on_catch_up_fetch(&mut self, node: usize, leader: usize, request: &FetchRequest) {
         if session_of(request).is_some() {
             let what = format!("broker {node} has a session with {leader} in its catch-up lane");
@@ -35,7 +35,7 @@ impl Oracle {
         }
     }
 
-    /// A follower sends a fetch in its in-sync kind of fetcher. `followed`: the state of all partitions in that kind of fetcher.
+    /// A follower sends a fetch of its in-sync fetcher. `followed`: the state of all partitions of that fetcher.
     /// `failed`: those that may be missing from the session. `has_reported`: no report about durable ends is pending.
     pub(crate) fn on_fetch(
         &mut self,
@@ -85,7 +85,7 @@ impl Oracle {
         }
     }
 
-    /// After [`Self::on_fetch`]. `fetcher_kind` has all partitions of the in-sync kind of fetcher, also those whose replicas are
+    /// After [`Self::on_fetch`]. `fetcher_kind` has all partitions of the in-sync fetcher, also those whose replicas are
     /// offline.
     pub(crate) fn on_fetcher_kind(
         &mut self,

@@ -64,7 +64,7 @@ impl Default for Budget {
 struct PartitionSearch {
     partition: PartitionId,
     unread: Range<u64>,
-    /// Takes the place of `unread` when all partition searchs have read theirs.
+    /// Takes the place of `unread` when all partition searches have read theirs.
     later: Option<Range<u64>>,
     window: Window,
     /// Number of offsets in the next window.
@@ -189,7 +189,7 @@ impl Search {
             let step = if has_hit {
                 self.send_hit(at).await
             } else if self.progress.bytes >= self.budget.response_bytes || is_slow {
-                // The hits of the other partition searchs are still sent: every response makes progress.
+                // The hits of the other partition searches are still sent: every response makes progress.
                 end = End::Budget;
                 continue;
             } else {

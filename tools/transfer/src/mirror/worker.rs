@@ -205,7 +205,7 @@ impl Worker<'_> {
         }
     }
 
-    /// Gives cursors to the partition copys that have none.
+    /// Gives cursors to the partition copies that have none.
     async fn open(&mut self) -> Result<(), Problem> {
         let (job, now) = (self.job, Instant::now());
         let partition_copys = self.partition_copys.values_mut();

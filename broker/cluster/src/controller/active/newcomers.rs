@@ -11,7 +11,7 @@ use super::{ActiveController, Event, Situation};
 use crate::controller::nodes::NEWCOMERS_MAX;
 use crate::controller::{ControllerError, Decision, newcomers, remove_newcomer};
 
-/// A node that has not registered for this long after joining is removed, in ms. The next periodic work of the
+/// A node that has not registered for this long after joining is removed, in ms. The next round of periodic work of the
 /// members removes it from the metadata quorum.
 const REMOVED_AFTER_MS: u64 = 10 * 60 * 1000;
 

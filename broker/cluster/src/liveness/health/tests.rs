@@ -29,7 +29,7 @@ struct World {
     /// The round trip of a call from one broker to another with this many bytes.
     link_ms: fn(u32, u32, usize) -> u64,
     disk_ms: fn(u32) -> u64,
-    /// The bytes and the turns that the disk of broker 1 completes in the millisecond with this number.
+    /// The bytes and the operations that the disk of broker 1 completes in the millisecond with this number.
     work: fn(u64) -> (u64, u64),
     completed: Completed,
     paused: BTreeSet<u32>,

@@ -87,7 +87,7 @@ impl HealthView {
     }
 }
 
-/// The condition of a team of `needed` members, if the best are chosen: that of the worst among them. A team that has too few
+/// The condition of a healthy set of `needed` members, if the best are chosen: that of the worst among them. A set that has too few
 /// members is down.
 pub(crate) fn worst_of_best(members: impl Iterator<Item = Condition>, needed: usize) -> Condition {
     let mut members: Vec<Condition> = members.collect();

@@ -1,4 +1,4 @@
-//! The two kinds of fetcher in which a follower fetches from one leader.
+//! The two kinds of fetcher with which a follower fetches from one leader.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn durable_end(pair: &Pair) -> u64 {
     pair.follower.log().durable_end().get()
 }
 
-/// Takes a step. Returns the replica's kind of fetcher after it, and the kinds of fetcher that it has woken.
+/// Takes a step. Returns the replica's kind of fetcher after it, and the kinds that it has woken.
 fn after(pair: &mut Pair, step: impl FnOnce(&mut Pair)) -> (FetcherKind, Vec<FetcherKind>) {
     let seen = FetcherKind::ALL.map(|fetcher_kind| pair.source.changes(fetcher_kind));
     step(pair);
