@@ -18,6 +18,8 @@
 //!
 //! Nothing here waits or has a pace: the caller makes the steps.
 
+use crate::log::sealed_sum::SealedFold;
+use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,8 +50,8 @@ mod swap;
 
 pub(crate) use cleaned::Cleaned;
 pub use range::Dirt;
-pub(crate) use range::Tally;
-pub(crate) use reclaim::Remnants;
+use range::Tally;
+use reclaim::Remnants;
 
 use batch_reader::{BatchReader, ReadBatch, Trouble};
 use copy::Copying;
@@ -109,7 +111,7 @@ pub struct Compaction {
     log: Arc<Log>,
     tombstone_retention_ms: i64,
     /// The log's count of truncations and restarts when the pass began.
-    history: u64,
+    truncations: u64,
     /// The tombstones before this offset had expired when the pass began.
     tombstones_end: Offset,
     /// The markers of all transactions with records before the end of the pass are before this offset.
@@ -141,6 +143,30 @@ impl From<StorageError> for Stop {
     }
 }
 
+/// What a log remembers about its compaction.
+pub(crate) struct CompactionState {
+    /// How far the log was compacted. Changed under the lock `sync`; held only for a moment.
+    pub(crate) cleaned: Mutex<Cleaned>,
+    /// The segments that may be compacted.
+    tally: SealedFold<Tally>,
+    remnants: Remnants,
+}
+
+impl CompactionState {
+    pub(crate) fn new(cleaned: Cleaned) -> Self {
+        Self {
+            cleaned: Mutex::new(cleaned),
+            tally: SealedFold::default(),
+            remnants: Remnants::default(),
+        }
+    }
+
+    /// Must be called after the time of a sealed segment has changed.
+    pub(crate) fn forget_ages(&self) {
+        self.tally.forget();
+    }
+}
+
 impl Log {
     /// How much the log would gain from compaction; `None` if it is not compacted or offline. Reads no file.
     #[must_use]
@@ -150,7 +176,7 @@ impl Log {
         let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
         let (eligible, _) = self.eligible(&list, &options, now, stable_end, clean_end);
         let since = dirty_since_ms(&list, clean_end);
-        self.cleaned.lock().date_settled(now.stamp());
+        self.compaction.cleaned.lock().date_settled(now.stamp());
         let mut dirt = eligible.dirt(&options, now.stamp(), since);
         dirt.is_due |= self.has_only_tombstones_to_remove(eligible.end, &options, now);
         Some(dirt)
@@ -167,7 +193,7 @@ impl Log {
         let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
         let (_, next) = self.eligible(&list, &options, now, stable_end, clean_end);
         let active_since = list.last().and_then(|last| last.first_append());
-        let last_change = self.cleaned.lock().last_change();
+        let last_change = self.compaction.cleaned.lock().last_change();
         let waits = [
             next.map(|next| (next.written_ms, options.lag_min_ms)),
             dirty_since_ms(&list, clean_end).zip(options.lag_max_ms),
@@ -204,7 +230,7 @@ impl Log {
             may_go.then(|| tally.with(&info, clean_end))
         };
         let holds = |tally: Tally| tally.holds(options, now, stable_end, clean_end);
-        let (mut tally, rest) = self.tally.fold(list, holds, add);
+        let (mut tally, rest) = self.compaction.tally.fold(list, holds, add);
         for segment in rest {
             let Some(more) = add(tally, segment) else {
                 return (tally, Some(SegmentInfo::of(segment)));
@@ -225,7 +251,7 @@ impl Log {
             return false;
         }
         let range = self.log_start()..eligible_end;
-        let cleaned = self.cleaned.lock();
+        let cleaned = self.compaction.cleaned.lock();
         mutate!(
             cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms),
             TombstonesAwaitRecords => false
@@ -260,7 +286,7 @@ impl Log {
         if self.shared.format() < COMPACTION_FORMAT {
             return Ok(None);
         }
-        let history = self.history.load(Ordering::Acquire);
+        let truncations = self.offsets.truncations();
         let list = self.dated_segments(input.now.stamp());
         let (eligible, _) = self.eligible(
             &list,
@@ -274,9 +300,9 @@ impl Log {
             return Ok(None);
         }
         let retention_ms = options.tombstone_retention_ms;
-        self.cleaned.lock().date_settled(input.now.stamp());
+        self.compaction.cleaned.lock().date_settled(input.now.stamp());
         // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
-        let tombstones_end = self.cleaned.lock().tombstones_end(input.now, retention_ms);
+        let tombstones_end = self.compaction.cleaned.lock().tombstones_end(input.now, retention_ms);
         let from = self.clean_end();
         if from >= end && !self.has_only_tombstones_to_remove(end, &options, input.now) {
             return Ok(None);
@@ -287,11 +313,11 @@ impl Log {
         } else {
             (Offset::ZERO, Offset::ZERO)
         };
-        let horizons_end = self.cleaned.lock().settled_at();
+        let horizons_end = self.compaction.cleaned.lock().settled_at();
         Ok(Some(Compaction {
             log,
             tombstone_retention_ms: retention_ms,
-            history,
+            truncations,
             tombstones_end,
             markers_known_to,
             rules: Rules {
@@ -343,7 +369,7 @@ impl Compaction {
 
     /// Returns whether the pass is complete.
     fn work(&mut self, bytes_max: u64, now: Timestamp) -> Result<bool, Stop> {
-        let is_same = self.log.history.load(Ordering::Acquire) == self.history;
+        let is_same = self.log.offsets.truncations() == self.truncations;
         if self.log.check_online().is_err() || !is_same {
             return Err(Stop::Gone);
         }
@@ -414,7 +440,7 @@ impl Compaction {
 
     /// Opens the sealed segment that contains an offset, at its batch; `None` if it was replaced since.
     fn open_at(&self, at: Offset) -> Result<Option<BatchReader>, Stop> {
-        let list = self.log.segment_list();
+        let list = self.log.segments.list();
         let Some(source) = segment_of(&list, at).and_then(Source::of) else {
             return Err(Stop::Gone);
         };
@@ -495,10 +521,10 @@ impl Compaction {
     /// Changes the file `cleaned`, unless the log was truncated or restarted since the pass began.
     fn note(&self, now: Timestamp, change: impl FnOnce(&mut Cleaned)) -> Result<(), Stop> {
         let _sync = self.log.lock_sync();
-        if self.log.history.load(Ordering::Acquire) != self.history {
+        if self.log.offsets.truncations() != self.truncations {
             return Err(Stop::Gone);
         }
-        let mut cleaned = self.log.cleaned.lock().clone();
+        let mut cleaned = self.log.compaction.cleaned.lock().clone();
         change(&mut cleaned);
         // A start takes the passes below the file's settled end for dated.
         cleaned.date_settled(now);

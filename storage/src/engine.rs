@@ -461,7 +461,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
         let job = crate::engine::background::Maintenance::Verify(Arc::clone(log));
         log.shared.maintain.push(job);
     }
-    let segments = log.segment_list();
+    let segments = log.segments.list();
     for segment in segments.iter() {
         log.repair_if_needed(segment);
     }
@@ -509,7 +509,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
 impl Log {
     /// Closes the log in order. `None`: the log is offline, or its state is not known.
     fn close(&self) -> Result<Option<ClosedLog>, StorageError> {
-        if self.offline.get().is_some() {
+        if !self.health.is_online() {
             return Ok(None);
         }
         let mut sync = self.lock_sync();
@@ -522,7 +522,7 @@ impl Log {
             self.write_checkpoint(&mut sync, point)?;
         }
         let mut writer = self.writer.lock();
-        let list = self.segment_list();
+        let list = self.segments.list();
         if let Some(active) = writer.active.take() {
             let path = active.segment.path(layout::SegmentFileKind::Log);
             active.tail.close(&path, active.position)?;

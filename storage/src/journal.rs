@@ -372,7 +372,7 @@ impl Log {
     pub fn postpone_callbacks(&self) -> bool {
         let is_committing = IS_COMMITTING.get();
         if is_committing {
-            self.owes_callbacks.store(true, Ordering::Release);
+            self.jobs.callbacks.request();
             self.request_flush();
         }
         is_committing
@@ -404,7 +404,7 @@ impl Log {
             JournalSkipsGap => wrong::last_append(writer, &active.undurable())
         );
         let has_room = mutate!(room > 0 && range.end <= room, JournalBeyondSyncedRoom => true);
-        let is_online = self.offline.get().is_none();
+        let is_online = self.health.is_online();
         (is_online && has_room && self.shared.journal.fits_entry(&range)).then_some(range)
     }
 }

@@ -61,7 +61,8 @@ pub use log::read::{LOOKUP_BYTES_MAX, ReadSlice, newest_time_from, record_at_tim
 pub use log::read_damage::Recheck;
 pub use log::transactions::AbortedTransaction;
 pub use log::trim::RetentionOutcome;
-pub use log::{Log, LogHealth, Position};
+pub use log::health::LogHealth;
+pub use log::{Log, Position};
 pub use producer::guards::Guard;
 pub use producer::state::{MarkerError, OpenTransaction, SequenceError};
 pub use producer::tracking::{IdempotentAppend, Permission, ProducersAt};

@@ -4,8 +4,8 @@
 //! batches at a time) and `writer` (appends: never waits for the disk as long as the background threads keep ahead).
 //! Readers take none of them. The journal's `flights` and `ring` come between `data` and `writer`.
 //!
-//! Invariants (`check` asserts them in debug builds): `start <= end`, `synced <= durable <= end`, segments are
-//! contiguous, and the last one ends at `end`.
+//! A log is made of parts with one job each. [`offsets`] and [`segments`] state their invariants, which `check` asserts in debug
+//! builds.
 
 pub(crate) mod aborted_index;
 pub(crate) mod append;
@@ -14,13 +14,17 @@ pub(crate) mod cold_read;
 pub(crate) mod epoch_checkpoint;
 pub(crate) mod flush;
 pub(crate) mod header_checks;
+pub(crate) mod health;
+mod jobs;
 pub(crate) mod known_damage;
+mod offsets;
 pub(crate) mod partition_meta;
 pub(crate) mod read;
 pub(crate) mod read_damage;
 pub(crate) mod restart;
 pub mod retention;
 pub(crate) mod sealed_sum;
+pub(crate) mod segments;
 pub(crate) mod space;
 pub(crate) mod suspicion;
 pub(crate) mod transactions;
@@ -29,7 +33,7 @@ pub(crate) mod trimmed;
 pub(crate) mod write_back;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol::control_batch::{Control, ControlError, Marker};
@@ -42,11 +46,14 @@ use self::checkpoint::{Checkpoint, RecoveryPoint};
 use self::epoch_checkpoint::{EpochCache, EpochEnd};
 use self::known_damage::KnownDamage;
 use self::partition_meta::PartitionMeta;
-use self::sealed_sum::{SealedFold, SealedSum};
+use self::health::{Health, LogHealth};
+use self::jobs::Jobs;
+use self::offsets::Offsets;
+use self::segments::{Segments, index_of};
 use self::suspicion::SuspectMarks;
 use self::transactions::Transactions;
 use self::trimmed::Trimmed;
-use crate::compaction::{Cleaned, Remnants, Tally};
+use crate::compaction::{Cleaned, CompactionState};
 use crate::engine::allowance::KeptZeros;
 use crate::engine::background::{DurableCallback, Shared};
 use crate::engine::options::LogOptions;
@@ -55,7 +62,6 @@ use crate::io::map::MapWriter;
 use crate::io::pages::BLOCK_BYTES;
 use crate::io::small_file;
 use crate::producer::tracking::{Earlier, ProducerTracking, Rebuilt};
-use crate::segment::seal::Seal;
 use crate::segment::tail::{Prepared, Tail};
 use crate::segment::time_index::IndexBuilder;
 use crate::segment::{BatchPlace, KnownTimes, Segment};
@@ -69,17 +75,6 @@ pub struct Position {
     pub end: Offset,
     /// The latest leader epoch; `None` if the log has none.
     pub latest_epoch: Option<LeaderEpoch>,
-}
-
-/// Whether a log is usable.
-#[derive(Debug, Clone)]
-pub enum LogHealth {
-    /// The log is usable.
-    Online,
-    /// The last append found no disk space. Reads succeed; appends succeed again when there is space.
-    DiskFull,
-    /// The log is unusable until it is opened again.
-    Offline(Arc<OfflineReason>),
 }
 
 /// The active segment, which receives appends.
@@ -157,16 +152,6 @@ impl Writer {
     }
 }
 
-/// The place of the segment with this base and this address, if it is in the list.
-pub(crate) fn index_of(
-    list: &[Arc<Segment>],
-    base: Offset,
-    address: *const Segment,
-) -> Option<usize> {
-    let index = list.binary_search_by_key(&base, |one| one.base).ok()?;
-    std::ptr::eq(Arc::as_ptr(&list[index]), address).then_some(index)
-}
-
 /// State for syncs of the batches.
 #[derive(Debug, Default)]
 pub(crate) struct DataState {
@@ -232,49 +217,24 @@ pub struct Log {
     pub(crate) shared: Arc<Shared>,
     meta: PartitionMeta,
     pub(crate) dir: Arc<Path>,
-    pub(crate) start: AtomicU64,
-    pub(crate) end: AtomicU64,
-    pub(crate) durable: AtomicU64,
-    pub(crate) synced: AtomicU64,
-    /// The number of the newest sync that has succeeded; see [`Writer::syncs_begun`].
-    pub(crate) syncs_done: AtomicU64,
-    pub(crate) high_watermark: AtomicU64,
-    pub(crate) segments: RwLock<Arc<Vec<Arc<Segment>>>>,
-    size_sum: SealedSum,
-    disk_sum: SealedSum,
-    pub(crate) known_times: KnownTimes,
-    /// The segments that may be compacted.
-    pub(crate) tally: SealedFold<Tally>,
-    pub(crate) aborted_places: Mutex<AbortedPlaces>,
+    pub(crate) offsets: Offsets,
+    pub(crate) segments: Segments,
     pub(crate) epochs: RwLock<EpochCache>,
+    pub(crate) health: Health,
+    pub(crate) jobs: Jobs,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) sync: Mutex<SyncState>,
     pub(crate) data: Mutex<DataState>,
+    /// The number of the newest sync that has succeeded; see [`Writer::syncs_begun`].
+    syncs_done: AtomicU64,
+    pub(crate) known_times: KnownTimes,
     pub(crate) transactions: Transactions,
+    aborted_places: Mutex<AbortedPlaces>,
     pub(crate) earlier: Earlier,
-    /// How far the log was compacted. Changed under `sync`; held only for a moment.
-    pub(crate) cleaned: Mutex<Cleaned>,
-    /// Counts truncations and restarts, so that a pass of compaction notices them.
-    pub(crate) history: AtomicU64,
-    pub(crate) remnants: Remnants,
+    pub(crate) compaction: CompactionState,
     pub(crate) suspect_marks: SuspectMarks,
     pub(crate) known_damage: KnownDamage,
-    pub(crate) offline: OnceLock<Arc<OfflineReason>>,
-    pub(crate) disk_full: AtomicBool,
-    pub(crate) flush_queued: AtomicBool,
-    pub(crate) write_back_queued: AtomicBool,
-    /// See [`Log::await_syncs`].
-    pub(crate) waiters: AtomicUsize,
-    /// See [`Log::set_catching_up`].
-    pub(crate) is_catching_up: AtomicBool,
-    pub(crate) journal_queued: AtomicBool,
-    /// See [`Log::postpone_callbacks`].
-    pub(crate) owes_callbacks: AtomicBool,
-    pub(crate) timer_armed: AtomicBool,
-    pub(crate) prepare_queued: AtomicBool,
-    pub(crate) seal_queued: AtomicBool,
     on_durable: OnceLock<DurableCallback>,
-    on_offline: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl std::fmt::Debug for Log {
@@ -326,17 +286,12 @@ impl Log {
             shared: Arc::clone(shared),
             meta,
             dir: Arc::from(dir),
-            start: AtomicU64::new(parts.checkpoint.log_start.get()),
-            end: AtomicU64::new(parts.end.get()),
-            durable: AtomicU64::new(parts.checkpoint.recovery_point.offset.get()),
-            synced: AtomicU64::new(parts.checkpoint.recovery_point.offset.get()),
+            offsets: Offsets::new(&parts.checkpoint, parts.end),
+            segments: Segments::new(parts.segments),
+            health: Health::default(),
+            jobs: Jobs::default(),
             syncs_done: AtomicU64::new(0),
-            high_watermark: AtomicU64::new(parts.checkpoint.high_watermark.get()),
-            segments: RwLock::new(Arc::new(parts.segments)),
-            size_sum: SealedSum::default(),
-            disk_sum: SealedSum::default(),
             known_times: KnownTimes::default(),
-            tally: SealedFold::default(),
             aborted_places: Mutex::default(),
             writer: Mutex::new(Writer {
                 options: parts.options,
@@ -363,24 +318,10 @@ impl Log {
             data: Mutex::default(),
             transactions,
             earlier: Earlier::default(),
-            cleaned: Mutex::new(parts.cleaned),
-            history: AtomicU64::new(0),
-            remnants: Remnants::default(),
+            compaction: CompactionState::new(parts.cleaned),
             suspect_marks: SuspectMarks::default(),
             known_damage: KnownDamage::default(),
-            offline: OnceLock::new(),
-            disk_full: AtomicBool::new(false),
-            flush_queued: AtomicBool::new(false),
-            write_back_queued: AtomicBool::new(false),
-            waiters: AtomicUsize::new(0),
-            is_catching_up: AtomicBool::new(false),
-            journal_queued: AtomicBool::new(false),
-            owes_callbacks: AtomicBool::new(false),
-            timer_armed: AtomicBool::new(false),
-            prepare_queued: AtomicBool::new(false),
-            seal_queued: AtomicBool::new(false),
             on_durable: OnceLock::new(),
-            on_offline: OnceLock::new(),
         });
         shared.allowance.register(&log);
         log
@@ -403,58 +344,43 @@ impl Log {
     /// Log start: the first offset.
     #[must_use]
     pub fn log_start(&self) -> Offset {
-        Offset::new(self.start.load(Ordering::Acquire))
+        self.offsets.start()
     }
 
     /// Log end: the offset of the next record.
     #[must_use]
     pub fn end(&self) -> Offset {
-        Offset::new(self.end.load(Ordering::Acquire))
+        self.offsets.end()
     }
 
     /// Durable end: everything before it survives a power loss.
     #[must_use]
     pub fn durable_end(&self) -> Offset {
-        Offset::new(self.durable.load(Ordering::Acquire))
-    }
-
-    /// Synced end: everything before it is durable in the segments, without the journal.
-    pub(crate) fn synced_end(&self) -> Offset {
-        Offset::new(self.synced.load(Ordering::Acquire))
+        self.offsets.durable()
     }
 
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.bytes_of(&self.segment_list())
-    }
-
-    /// The same according to a list of this log's segments.
-    pub(crate) fn bytes_of(&self, list: &Arc<Vec<Arc<Segment>>>) -> u64 {
-        self.size_sum.of(list, Segment::log_bytes)
+        self.segments.log_bytes(&self.segments.list())
     }
 
     /// The disk space that a copy of the log needs, in whole blocks and without space ahead. Asks no file for its size.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        let list = self.segment_list();
-        Self::OWN_DISK_BYTES + self.disk_sum.of(&list, Segment::disk_bytes)
+        Self::OWN_DISK_BYTES + self.segments.disk_bytes()
     }
 
     /// The number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
-        self.segments.read().len()
+        self.segments.len()
     }
 
     /// Whether the log is usable.
     #[must_use]
     pub fn health(&self) -> LogHealth {
-        match self.offline.get() {
-            Some(reason) => LogHealth::Offline(Arc::clone(reason)),
-            None if self.disk_full.load(Ordering::Relaxed) => LogHealth::DiskFull,
-            None => LogHealth::Online,
-        }
+        self.health.get()
     }
 
     /// Changes the options, starting with the next append.
@@ -464,7 +390,7 @@ impl Log {
         writer.options = options;
         let after_ms = self.sync_limits(&writer).after_ms;
         // Appends would rely on the timer that runs with the longer delay.
-        if after_ms < before && self.timer_armed.swap(false, Ordering::AcqRel) {
+        if after_ms < before && self.jobs.timer.take() {
             self.arm_timer(after_ms);
         }
     }
@@ -480,14 +406,13 @@ impl Log {
     pub fn checkpoint_high_watermark(&self, high_watermark: Offset) {
         // Without readers, the transactions that have ended would fill the memory.
         self.transactions.last_stable(high_watermark);
-        self.high_watermark
-            .store(high_watermark.get(), Ordering::Release);
+        self.offsets.set_high_watermark(high_watermark);
     }
 
     /// The stored high watermark, never past the log end.
     #[must_use]
     pub fn high_watermark_checkpoint(&self) -> Offset {
-        Offset::new(self.high_watermark.load(Ordering::Acquire)).min(self.end())
+        self.offsets.high_watermark()
     }
 
     /// Sets the callback that is called after the durable end has advanced and after the log has gone offline, on the
@@ -501,8 +426,7 @@ impl Log {
     /// wait for a flush thread, which a failing disk may block. It runs under the log's locks, so it must not use the
     /// log. Only the first callback is used.
     pub fn on_offline(&self, callback: impl Fn() + Send + Sync + 'static) {
-        let _ = self.on_offline.set(Box::new(callback));
-        fence(Ordering::SeqCst);
+        self.health.on_offline(Box::new(callback));
     }
 
     pub(crate) fn notify_durable(&self) {
@@ -512,20 +436,6 @@ impl Log {
         if let Some(callback) = self.shared.on_durable.get() {
             callback(self);
         }
-    }
-
-    pub(crate) fn segment_list(&self) -> Arc<Vec<Arc<Segment>>> {
-        Arc::clone(&self.segments.read())
-    }
-
-    /// Whether a segment is still part of the log, with this seal.
-    pub(crate) fn has_sealed(&self, segment: &Arc<Segment>, seal: &Seal) -> bool {
-        self.has_segment(segment) && segment.seal() == Some(*seal)
-    }
-
-    /// Whether a segment is still part of the log.
-    pub(crate) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
-        index_of(&self.segment_list(), segment.base, Arc::as_ptr(segment)).is_some()
     }
 
     /// Takes the log offline and notifies the waiters; the first reason is kept.
@@ -540,7 +450,7 @@ impl Log {
 
     /// Records for the next start that the disk failed, if that is why the log is offline.
     pub(crate) fn note_io_failure(&self) {
-        let Some(reason) = self.offline.get() else {
+        let Some(reason) = self.health.offline_reason() else {
             return;
         };
         let failed = match &**reason {
@@ -559,18 +469,10 @@ impl Log {
 
     /// Takes the log offline. Returns whether it was online before.
     pub(crate) fn set_offline(&self, reason: OfflineReason) -> (Arc<OfflineReason>, bool) {
-        let mut is_first = false;
-        let reason = Arc::clone(self.offline.get_or_init(|| {
-            is_first = true;
-            Arc::new(reason)
-        }));
+        let (reason, is_first) = self.health.set_offline(reason);
         if is_first {
             self.changes().note();
-            // With the fence in `on_offline`: either the callback is found, or its owner finds the log offline.
-            fence(Ordering::SeqCst);
-            if let Some(callback) = self.on_offline.get() {
-                callback();
-            }
+            self.health.notify_offline();
             match &*reason {
                 OfflineReason::Deleted | OfflineReason::SetAside | OfflineReason::Closed => {}
                 reason => tracing::error!(log = %self.dir.display(), %reason, "log goes offline"),
@@ -580,7 +482,7 @@ impl Log {
     }
 
     pub(crate) fn check_online(&self) -> Result<(), Arc<OfflineReason>> {
-        let reason = self.offline.get();
+        let reason = self.health.offline_reason();
         reason.map_or(Ok(()), |reason| Err(Arc::clone(reason)))
     }
 
@@ -593,22 +495,11 @@ impl Log {
         }
     }
 
-    /// Checks the invariants in the module documentation. The caller holds the writer lock.
+    /// Checks the invariants of the parts. The caller holds the writer lock.
     pub(crate) fn check(&self) {
         if cfg!(debug_assertions) {
-            let segments = self.segment_list();
-            // Read first, because a concurrent sync advances it last.
-            let synced = self.synced_end();
-            let (start, end, durable) = (self.log_start(), self.end(), self.durable_end());
-            assert!(start <= end, "start {start} <= end {end}");
-            assert!(synced <= durable, "synced {synced} <= durable {durable}");
-            assert!(durable <= end, "durable {durable} <= end {end}");
-            for pair in segments.windows(2) {
-                assert_eq!(pair[0].end(), pair[1].base, "segments without gap");
-            }
-            if let Some(last) = segments.last() {
-                assert_eq!(last.end(), end, "the last segment ends at the end");
-            }
+            self.offsets.check();
+            self.segments.check(self.end());
         }
     }
 
@@ -698,7 +589,7 @@ impl Log {
             // Another leader may have ended transactions in the meantime.
             writer.producers.guards.clear();
             // In a log without records there is nothing about which two replicas could disagree.
-            if writer.epochs_dirty && !self.segments.read().is_empty() {
+            if writer.epochs_dirty && !self.segments.is_empty() {
                 self.arm_timer(writer.options.timer_ms());
             }
         }
@@ -710,7 +601,7 @@ impl Log {
         let mut writer = self.writer.lock();
         if std::mem::take(&mut writer.has_unused_epoch) {
             writer.epochs_dirty = true;
-            if !self.segments.read().is_empty() {
+            if !self.segments.is_empty() {
                 self.arm_timer(writer.options.timer_ms());
             }
         }
@@ -720,7 +611,7 @@ impl Log {
     /// together. An offset with the position of another moment would hide records from recovery, or make it look for
     /// records where there are none.
     pub(crate) fn present_point(&self, _writer: &Writer) -> RecoveryPoint {
-        match self.segments.read().last() {
+        match self.segments.last() {
             Some(last) if !last.is_sealed() => {
                 let (index_entries, time_entries) = last.index_counts();
                 RecoveryPoint {

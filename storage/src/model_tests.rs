@@ -552,18 +552,18 @@ impl Harness {
     fn check_synced(&self, context: &str) {
         let log = self.log();
         let point = log.sync.lock().checkpoint.recovery_point.offset;
-        let segments = log.segment_list();
+        let segments = log.segments.list();
         let sealed = segments.iter().filter(|segment| segment.is_sealed());
         let ends = sealed.map(|segment| segment.end());
         for trusted in ends.chain([point, log.log_start()]) {
-            assert!(trusted <= log.synced_end(), "{context}: J3 {trusted}");
+            assert!(trusted <= log.offsets.synced(), "{context}: J3 {trusted}");
         }
     }
 
     /// S3: compares indexes with rebuilt ones.
     fn check_indexes(&self, context: &str) {
         let log = self.log();
-        for segment in log.segment_list().iter() {
+        for segment in log.segments.list().iter() {
             let map = log.map_of(segment).unwrap();
             let bytes = segment.log_bytes();
             let rebuilt = segment.rebuild_index(&map, bytes, INTERVAL).unwrap();

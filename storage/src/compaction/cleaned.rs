@@ -230,25 +230,25 @@ impl Log {
     #[must_use]
     pub fn clean_end(&self) -> Offset {
         // There is nothing before the log start.
-        self.cleaned.lock().clean_end().max(self.log_start())
+        self.compaction.cleaned.lock().clean_end().max(self.log_start())
     }
 
     /// Compaction has relied on the records below this offset. So they were committed, even if a crash has set the high
     /// watermark back.
     #[must_use]
     pub fn relied_end(&self) -> Offset {
-        self.cleaned.lock().cut_min()
+        self.compaction.cleaned.lock().cut_min()
     }
 
     /// The settled end: below it, no replica has records any more that a newer one below it replaces.
     #[must_use]
     pub fn settled_end(&self) -> Offset {
-        self.cleaned.lock().settled()
+        self.compaction.cleaned.lock().settled()
     }
 
     /// Moves the settled end forward. It is durable before a pass removes any tombstone because of it.
     pub fn settle(&self, to: Offset) {
-        if self.cleaned.lock().settle(to) {
+        if self.compaction.cleaned.lock().settle(to) {
             self.changes().note();
         }
     }
@@ -276,11 +276,11 @@ impl Log {
 
     /// The caller holds the lock of syncs.
     fn write_settled(&self, to: Offset) -> Result<(), StorageError> {
-        let mut cleaned = self.cleaned.lock().clone();
+        let mut cleaned = self.compaction.cleaned.lock().clone();
         if cleaned.settled != to {
             cleaned.settled = to;
             cleaned.write(self)?;
-            self.cleaned.lock().settled = to;
+            self.compaction.cleaned.lock().settled = to;
         }
         Ok(())
     }
@@ -288,7 +288,7 @@ impl Log {
     /// Replaces the file `cleaned`. The caller holds the lock of syncs.
     pub(super) fn write_cleaned(&self, cleaned: Cleaned) -> Result<(), StorageError> {
         cleaned.write(self)?;
-        let mut current = self.cleaned.lock();
+        let mut current = self.compaction.cleaned.lock();
         let settled = current.settled();
         *current = cleaned;
         current.is_unsaved = false;
@@ -300,12 +300,12 @@ impl Log {
     /// Stores the times at which passes were settled, so that a start does not begin them anew. Nothing fails for lack of space:
     /// the next check tries again.
     pub(crate) fn save_settled(&self, now: Timestamp) -> Result<(), StorageError> {
-        if !self.cleaned.lock().is_unsaved {
+        if !self.compaction.cleaned.lock().is_unsaved {
             return Ok(());
         }
         let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
-        let mut cleaned = self.cleaned.lock().clone();
+        let mut cleaned = self.compaction.cleaned.lock().clone();
         cleaned.date_settled(now);
         match self.write_cleaned(cleaned) {
             Err(error) if error.is_transient() => Ok(()),
@@ -316,7 +316,7 @@ impl Log {
     /// When the last pass was completed; `None`: never, or too long ago to be known.
     #[must_use]
     pub fn last_compacted(&self) -> Option<Timestamp> {
-        self.cleaned.lock().last_pass()
+        self.compaction.cleaned.lock().last_pass()
     }
 }
 

@@ -64,7 +64,7 @@ impl Compaction {
 
     /// The next segments to copy into one; `None` if there are no more.
     fn next_copy(&self, from: Offset) -> Option<Box<Copying>> {
-        let list = self.log.segment_list();
+        let list = self.log.segments.list();
         let first = list.partition_point(|segment| segment.base < from);
         let segments = list[first..].iter();
         let segments = segments.take_while(|segment| segment.base < self.rules.end);

@@ -52,7 +52,7 @@ impl KnownBatches {
     ) -> Result<bool, ReadError> {
         while self.bytes < bytes_max {
             let Some(headers) = &mut self.headers else {
-                let list = log.segment_list();
+                let list = log.segments.list();
                 let next = list.iter().find(|segment| segment.end() > self.at);
                 let Some(segment) = next.filter(|segment| segment.base < end) else {
                     return Ok(true);

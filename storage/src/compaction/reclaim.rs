@@ -61,7 +61,7 @@ impl Log {
     /// Lets the records that a trim has left in the first segment become [reclaimable](Self::reclaimable), however few they are.
     /// Call this with each check of retention. May wait for the disk.
     pub fn review_trimmed(&self, now: Timestamp) {
-        let (remnants, start) = (&self.remnants, self.log_start().get());
+        let (remnants, start) = (&self.compaction.remnants, self.log_start().get());
         let first = self.trimmed_segment().filter(|first| {
             remnants.none_before.load(Ordering::Relaxed) != start
                 && !self.may_be_expiring(first, now)
@@ -102,7 +102,7 @@ impl Log {
     /// The batch at the log start, if the batches before it are worth a copy of its segment, or are due to be erased.
     fn first_kept_batch(&self) -> Option<(Arc<Segment>, BatchPlace)> {
         let first = self.trimmed_segment()?;
-        let is_due = self.remnants.are_due(&first);
+        let is_due = self.compaction.remnants.are_due(&first);
         if !(is_due || self.is_worth_a_copy(first.log_bytes()))
             || self.shared.format() < COMPACTION_FORMAT
             || self.check_online().is_err()
@@ -124,7 +124,7 @@ impl Log {
         if self.log_start() == Offset::ZERO {
             return None;
         }
-        let first = self.segments.read().first().map(Arc::clone)?;
+        let first = self.segments.first()?;
         (first.base < self.log_start()).then_some(first)
     }
 
@@ -154,7 +154,7 @@ impl Log {
         else {
             return Ok(None);
         };
-        self.remnants.reviews.store(0, Ordering::Relaxed);
+        self.compaction.remnants.reviews.store(0, Ordering::Relaxed);
         let end = kept.header.base_offset;
         if self.segment_count() == 1 {
             self.roll()?;
@@ -169,7 +169,7 @@ impl Log {
         Ok(Some(Compaction {
             log,
             tombstone_retention_ms: 0,
-            history: self.history.load(Ordering::Acquire),
+            truncations: self.offsets.truncations(),
             tombstones_end: Offset::ZERO,
             markers_known_to: Offset::ZERO,
             rules: Rules {

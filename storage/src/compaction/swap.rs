@@ -43,7 +43,7 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
-        let is_listed = |source: &Source| self.has_sealed(&source.segment, &source.seal);
+        let is_listed = |source: &Source| self.segments.contains_sealed(&source.segment, &source.seal);
         if !sources.iter().all(is_listed) {
             return Ok(false);
         }
@@ -58,11 +58,7 @@ impl Log {
         {
             // Appends add segments at the end meanwhile.
             let _writer = self.writer.lock();
-            let mut list = self.segments.write();
-            let segments: &mut Vec<Arc<Segment>> = Arc::make_mut(&mut list);
-            let first = segments.partition_point(|listed| listed.base < seal.base_offset);
-            let end = segments.partition_point(|listed| listed.base < seal.end_offset);
-            segments.splice(first..end, [segment]);
+            self.segments.replace(seal.base_offset..seal.end_offset, segment);
         }
         for source in sources {
             source.segment.leave();

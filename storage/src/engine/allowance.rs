@@ -156,7 +156,7 @@ impl Log {
     /// Leaves each file of this log at most `kept` bytes ahead.
     fn give_back(&self, writer: &mut Writer, kept: u64) {
         self.free_kept_zeros(writer, kept);
-        let list = self.segment_list();
+        let list = self.segments.list();
         let open = list.iter().rev().map_while(|segment| {
             let tail = segment.tail()?;
             Some((tail, segment.path(SegmentFileKind::Log)))
@@ -168,7 +168,7 @@ impl Log {
             .map(|(tail, path)| (&**tail, path))
             .chain(prepared)
         {
-            if self.offline.get().is_some() {
+            if !self.health.is_online() {
                 // Its files may be another log's by now. They count as used space.
                 tail.share.set(0);
             } else if let Err(error) = tail.give_back(path, kept) {
@@ -180,7 +180,7 @@ impl Log {
     /// Frees the zeros that recovery has left, if they are more than `kept`.
     pub(crate) fn free_kept_zeros(&self, writer: &mut Writer, kept: u64) {
         let zeros = writer.kept_zeros.take_if(|zeros| zeros.bytes > kept);
-        let Some(zeros) = zeros.filter(|_| self.offline.get().is_none()) else {
+        let Some(zeros) = zeros.filter(|_| self.health.is_online()) else {
             return;
         };
         let cut = self.shared.disk().open(&zeros.path).and_then(|file| {

@@ -74,8 +74,7 @@ pub(super) struct Taken<'a> {
 impl Taken<'_> {
     /// Records that the block is synced. Returns whether the durable end of the log has moved.
     fn advance_durable_end(&self) -> bool {
-        let end = self.end.get();
-        self.log.offline.get().is_none() && self.log.durable.fetch_max(end, Ordering::AcqRel) < end
+        self.log.health.is_online() && self.log.offsets.advance_durable(self.end)
     }
 }
 

@@ -63,12 +63,12 @@ impl Requests {
 
     /// Queues a log without waking the thread. Returns `false` if it was queued already.
     pub(super) fn push(&self, log: &Log) -> bool {
-        if log.journal_queued.load(Ordering::Acquire) {
+        if log.jobs.commit.is_requested() {
             return false;
         }
         // The flag is set under the lock, so that no request that sees it is announced before the log is in the queue.
         let mut state = self.state.lock();
-        let is_new = !log.journal_queued.swap(true, Ordering::AcqRel);
+        let is_new = log.jobs.commit.request();
         // After the queue has stopped, no thread would take the log out again.
         if is_new && !state.is_stopped {
             state.logs.extend(log.me.upgrade());
@@ -131,7 +131,7 @@ impl Requests {
         drop(state);
         for log in &logs {
             // Cleared before the log end is read: a later request needs another commit.
-            log.journal_queued.store(false, Ordering::Release);
+            log.jobs.commit.take();
         }
         logs
     }

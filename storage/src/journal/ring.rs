@@ -219,7 +219,7 @@ impl Ring {
         self.refused.retain(|log, _| !logs.contains(log));
         self.pins.retain(|pin| {
             // Another thread may have created a successor already.
-            let is_old = mutate!(pin.log.offline.get().is_some(), UnpinnedBeforeRename => true);
+            let is_old = mutate!(!pin.log.health.is_online(), UnpinnedBeforeRename => true);
             let goes = is_old && logs.contains(&key(pin.log.meta()));
             if goes {
                 pin.log.writer.lock().pinned_at = None;
@@ -359,7 +359,7 @@ impl Ring {
         // The head stands still, so no pin would get its turn.
         self.pins.iter_mut().take(PINS_ASKED).for_each(Pin::ask);
         if let Some(pin) = self.pins.front()
-            && pin.log.offline.get().is_some()
+            && !pin.log.health.is_online()
             && !std::mem::replace(&mut self.has_warned, true)
         {
             tracing::warn!(

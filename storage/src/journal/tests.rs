@@ -88,7 +88,7 @@ fn one_journal_sync_makes_appends_to_many_logs_survive_a_crash() {
     engine.run_pending();
     assert_eq!(disk.syncs() - before, 1);
     for log in &logs {
-        assert_eq!((log.synced_end().get(), log.durable_end().get()), (1, 2));
+        assert_eq!((log.offsets.synced().get(), log.durable_end().get()), (1, 2));
     }
     let mut restored_bytes = 0;
     for seed in 0..8 {
@@ -122,7 +122,7 @@ fn logs_written_at_the_same_time_fsync_their_segments_at_different_times() {
         commit_one(&engine, &mover, 10);
         counts.push(
             logs.iter()
-                .filter(|log| log.synced_end() == log.end())
+                .filter(|log| log.offsets.synced() == log.end())
                 .count(),
         );
     }
@@ -169,7 +169,7 @@ fn a_disabled_journal_is_removed_after_its_logs_are_synced() {
     engine.keep_journal(None).unwrap();
     assert!(!engine.stats().journal_is_running && exists(&disk, engine.dir()));
     engine.run_pending();
-    assert_eq!(log.synced_end(), log.end());
+    assert_eq!(log.offsets.synced(), log.end());
     engine.keep_journal(None).unwrap();
     assert!(!exists(&disk, engine.dir()));
     assert!(disk.content(&engine.dir().join(layout::JOURNAL)).is_err());
@@ -257,7 +257,7 @@ fn the_zeros_of_a_new_journal_spare_the_blocks_that_it_has_committed() {
     let before = disk.operations();
     assert!(commit(&engine.shared));
     assert_eq!(disk.operations() - before, 2, "one write and one sync");
-    assert_eq!(log.end().records_since(log.synced_end()), 1);
+    assert_eq!(log.end().records_since(log.offsets.synced()), 1);
     engine.write_zeros_ahead(BYTES).unwrap();
     // The next commit makes the zeros durable.
     append(&log, 10);

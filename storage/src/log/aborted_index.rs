@@ -4,6 +4,7 @@
 //! The seal has length and checksum of the file. If it is lost or damaged, the entries are read from the batches again,
 //! from the last producer snapshot before the segment, and the file is written again.
 
+use crate::log::segments::index_of;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -16,7 +17,7 @@ use crate::error::{IoError, ReadError};
 use crate::io::disk::Disk;
 use crate::io::small_file;
 use crate::log::transactions::{AbortedTransaction, Overlap};
-use crate::log::{Log, index_of};
+use crate::log::{Log};
 use crate::mutant::{Mutant, mutate};
 use crate::producer::snapshot as producer_snapshot;
 use crate::producer::tracking::{Rebuilt, rebuild};
@@ -116,7 +117,7 @@ impl Log {
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
         self.check_online()?;
         loop {
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             if let Some(found) = self.aborted_listed(&segments, range.clone())? {
                 return Ok(found);
             }
@@ -172,8 +173,7 @@ impl Log {
         }
         let mut places = self.aborted_places.lock();
         // The places may be those of a newer list, which lacks markers whose records this one still has.
-        let is_current = std::ptr::eq(self.segments.read().as_slice(), segments);
-        if !is_current {
+        if !self.segments.is_current(segments) {
             return from;
         }
         let uncovered = places.extend(segments);
@@ -207,7 +207,7 @@ impl Log {
                 tracing::warn!(path = %path.display(), "the list of aborted transactions does not fit its seal; reading the batches");
                 segment.needs_repair.store(true, Ordering::Relaxed);
                 let saved = producer_snapshot::list(disk, &self.dir)?;
-                scan_aborted(disk, &self.dir, &self.segment_list(), &saved, segment)?.into()
+                scan_aborted(disk, &self.dir, &self.segments.list(), &saved, segment)?.into()
             }
         };
         segment.set_aborted(Some(Arc::clone(&aborted)));

@@ -265,7 +265,7 @@ impl Log {
         if has_transactions {
             self.transactions.on_appended(&producers.state, &ended);
         }
-        self.end.store(end_offset.get(), Ordering::Release);
+        self.offsets.set_end(end_offset);
         std::mem::forget(unfinished);
         self.changes().note();
         if active.tail.wants_preparation(position) {
@@ -319,16 +319,14 @@ impl Log {
 
     /// Schedules a sync of the appended records, unless one is already requested.
     fn after_append(&self, writer: &mut Writer, bytes: u64) {
-        if self.disk_full.load(Ordering::Relaxed) {
-            self.disk_full.store(false, Ordering::Relaxed);
-        }
+        self.health.set_disk_full(false);
         let limits = self.sync_limits(writer);
         writer.unrequested_bytes += bytes;
         if writer.unrequested_bytes >= limits.bytes {
             writer.unrequested_bytes = 0;
             self.request_write_back();
         }
-        if !self.timer_armed.load(Ordering::Relaxed) {
+        if !self.jobs.timer.is_requested() {
             self.arm_timer(limits.after_ms);
         }
         self.check();
@@ -342,14 +340,14 @@ impl Log {
 
     /// Requests a sync after a pause, whether the timer is armed or not. It also serves the requests that arrive meanwhile.
     pub(crate) fn request_flush_after(&self, after_ms: u64) {
-        if self.shared.has_threads() && !self.flush_queued.swap(true, Ordering::AcqRel) {
+        if self.shared.has_threads() && self.jobs.flush.request() {
             self.set_timer(Duration::from_millis(after_ms), FlushReason::Requested);
         }
     }
 
     /// Requests a sync without waiting for it. [`Log::durable_end`] advances later, and then the callbacks are called.
     pub fn request_flush(&self) {
-        if !self.flush_queued.swap(true, Ordering::AcqRel)
+        if self.jobs.flush.request()
             && let Some(me) = self.me.upgrade()
         {
             let overlaps = self.shared.scheduler.overlaps_syncs();
@@ -359,7 +357,7 @@ impl Log {
 
     fn queue_preparation(&self) {
         if self.shared.has_threads()
-            && !self.prepare_queued.swap(true, Ordering::AcqRel)
+            && self.jobs.prepare.request()
             && let Some(me) = self.me.upgrade()
         {
             self.shared.prepare.push(me);
@@ -367,7 +365,7 @@ impl Log {
     }
 
     pub(crate) fn queue_seal(&self) {
-        if !self.seal_queued.swap(true, Ordering::AcqRel)
+        if self.jobs.seal.request()
             && let Some(me) = self.me.upgrade()
         {
             self.shared.maintain.push(Maintenance::Seal(me));

@@ -155,11 +155,11 @@ impl Log {
         // and one busy log could keep all threads waiting for this lock.
         drop(self.data.lock());
         // Cleared before the log end is read: a request that arrives during the sync needs another sync.
-        // A swap, so that this sync sees the `owes_callbacks` of every request that found the flag set.
+        // So this sync also sees the callbacks that every request owes which found the flag set.
         match reason {
-            FlushReason::Requested => self.flush_queued.swap(false, Ordering::AcqRel),
-            FlushReason::Timer => self.timer_armed.swap(false, Ordering::AcqRel),
-            FlushReason::WriteBack => self.write_back_queued.swap(false, Ordering::AcqRel),
+            FlushReason::Requested => self.jobs.flush.take(),
+            FlushReason::Timer => self.jobs.timer.take(),
+            FlushReason::WriteBack => self.jobs.write_back.take(),
             FlushReason::Checkpoint => false,
         };
         let synced = match self.sync.try_lock() {
@@ -169,7 +169,7 @@ impl Log {
                 .map(|_| self.arm_timer(RETRY_MS)),
         };
         // A failure that takes the log offline is logged where it occurs.
-        if synced.is_err() && self.offline.get().is_some() {
+        if synced.is_err() && !self.health.is_online() {
             self.note_io_failure();
             self.notify_durable();
             self.write_back(&mut self.data.lock());
@@ -206,14 +206,12 @@ impl Log {
         for (segment, to) in &dirty.segments {
             segment.synced_bytes.fetch_max(*to, Ordering::AcqRel);
         }
-        let end = dirty.point.offset.get();
-        let before = self.durable.fetch_max(end, Ordering::AcqRel);
-        self.synced.fetch_max(end, Ordering::AcqRel);
+        let has_moved = self.offsets.advance_synced(dirty.point.offset);
         if let Some(tail) = &dirty.room {
             tail.on_room_synced();
         }
         self.syncs_done.store(dirty.number, Ordering::Release);
-        if self.owes_callbacks.swap(false, Ordering::AcqRel) || before < end {
+        if self.jobs.callbacks.take() || has_moved {
             self.notify_durable();
         }
         Ok(dirty)
@@ -300,7 +298,7 @@ impl Log {
     /// The segments that have unsynced bytes, oldest first, each with its length.
     fn unsynced_segments(&self) -> Vec<(Arc<Segment>, u64)> {
         let mut segments = Vec::new();
-        for segment in self.segment_list().iter().rev() {
+        for segment in self.segments.list().iter().rev() {
             let to = segment.log_bytes();
             if segment.synced_bytes.load(Ordering::Acquire) < to {
                 segments.push((Arc::clone(segment), to));
@@ -453,7 +451,7 @@ impl Log {
         sync: &mut SyncState,
         point: &RecoveryPoint,
     ) -> Result<(u32, u32), IoError> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let has_point = |last: &&Arc<Segment>| last.base == point.segment && point.position > 0;
         let Some(segment) = list.last().filter(has_point) else {
             return Ok((0, 0));
@@ -482,7 +480,7 @@ impl Log {
 
     /// Background task: seals the finished segments, oldest first. Stops when the disk is full; the next roll retries.
     pub(crate) fn seal_finished(&self) {
-        self.seal_queued.store(false, Ordering::Release);
+        self.jobs.seal.take();
         // The sync of the seal would write all that is left at once.
         if self.shared.has_threads() {
             self.write_back_now();
@@ -498,7 +496,7 @@ impl Log {
         let finished: Vec<_> = {
             let mut writer = self.writer.lock();
             let active = writer.active.as_ref().map(|active| active.segment.base);
-            let list = self.segment_list();
+            let list = self.segments.list();
             let last = list.last().map(|last| last.base);
             let rest = writer.skip_sealed(&list);
             rest.iter()

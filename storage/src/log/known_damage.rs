@@ -85,7 +85,7 @@ impl Log {
         if self.has_other_copy() {
             return false;
         }
-        let list = self.segment_list();
+        let list = self.segments.list();
         let mut listed = list.iter();
         if let Some(segment) = listed.find(|one| one.path(SegmentFileKind::Log) == damage.file) {
             known.retain(|(one, _)| is_in_log(one) && one.as_ptr() != Arc::as_ptr(segment));
@@ -119,7 +119,7 @@ impl Log {
     ) -> Option<StorageError> {
         // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
         let sync = self.lock_sync();
-        if !self.has_sealed(segment, seal) || self.check_online().is_err() {
+        if !self.segments.contains_sealed(segment, seal) || self.check_online().is_err() {
             return None;
         }
         if self.bears_damage(&damage) {

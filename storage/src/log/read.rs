@@ -87,7 +87,7 @@ impl Log {
             return Ok(ReadSlice::empty(from));
         }
         loop {
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             if let Some(slice) = self.read_listed(&segments, from, bound, bytes_max)? {
                 return Ok(slice);
             }
@@ -115,7 +115,7 @@ impl Log {
             // Compaction removes the records of an aborted transaction first, and later its marker together with the
             // entry in the list. Records and entries of different moments would not fit together: readers would get
             // aborted records, or miss committed ones.
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             let Some(slice) = self.read_listed(&segments, from, bound, bytes_max)? else {
                 continue;
             };
@@ -290,7 +290,7 @@ impl Log {
             let start = self.log_start().max(offsets.start);
             let bound = offsets.end.min(self.end());
             let mut bytes_left = LOOKUP_BYTES_MAX;
-            for segment in self.segment_list().iter() {
+            for segment in self.segments.list().iter() {
                 if segment.base >= bound {
                     break;
                 }
@@ -313,7 +313,7 @@ impl Log {
     /// # Errors
     /// Like [`Log::offset_at_time`].
     pub fn max_timestamp(&self, bound: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let segments = self.segment_list();
+        let segments = self.segments.list();
         let before = segments.iter().filter(|segment| segment.base < bound);
         let times = before.filter_map(|segment| segment.max_timestamp_ms());
         let Some(newest) = times.max() else {
@@ -335,7 +335,7 @@ impl Log {
             self.check_online()?;
             let (start, mut newest) = (self.log_start(), None);
             // Backwards, because later segments are usually newer, which spares a scan of the first.
-            for segment in self.segment_list().iter().rev() {
+            for segment in self.segments.list().iter().rev() {
                 let whole = segment.max_timestamp_ms().map(Timestamp::from_millis);
                 let offsets = start.max(segment.base)..bound.min(segment.end());
                 if offsets.is_empty() || whole <= newest {
@@ -416,7 +416,7 @@ impl Log {
         bound: Offset,
     ) -> Result<Option<BatchHeader>, ReadError> {
         loop {
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             if let ControlFlow::Break(found) = self.first_batch_listed(&segments, from, bound)? {
                 return Ok(found);
             }

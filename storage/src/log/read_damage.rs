@@ -132,7 +132,7 @@ impl Log {
 
     /// For a reader that has found a wrong checksum at this offset: the next read verifies the batch, and so judges the damage.
     pub fn distrust(&self, offset: Offset) {
-        if let Some(segment) = segment_of(&self.segment_list(), offset) {
+        if let Some(segment) = segment_of(&self.segments.list(), offset) {
             segment.unverified.insert(0..segment.log_bytes());
         }
     }
@@ -177,7 +177,7 @@ impl Log {
             ReadError::Io(failed) => is_damage(failed).then_some(&failed.path),
             ReadError::OutOfRange { .. } | ReadError::Offline(_) => None,
         };
-        let segments = self.segment_list();
+        let segments = self.segments.list();
         let mut listed = segments.iter();
         let segment =
             path.and_then(|path| listed.find(|one| one.path(SegmentFileKind::Log) == *path));

@@ -154,8 +154,8 @@ impl Log {
             // The next start may or may not find the `restart` file.
             return Err(self.failed_half_way(error));
         }
-        self.history.fetch_add(1, Ordering::AcqRel);
-        *self.cleaned.lock() = Cleaned::default();
+        self.offsets.count_truncation();
+        *self.compaction.cleaned.lock() = Cleaned::default();
         let before = self.durable_end();
         let removed = self.begin_anew(start);
         for segment in removed.iter() {
@@ -195,19 +195,10 @@ impl Log {
         writer.producers.on_restarted(start.0.producers.clone());
         self.transactions
             .replace(&writer.producers.state, start.0.transactions.clone());
-        let removed = std::mem::take(&mut *self.segments.write());
-        // In this order, log start and durable end are never visible past the log end.
-        let to = start.offset().get();
+        let removed = self.segments.take();
         let mut epochs = self.epochs.write();
         *epochs = EpochCache::default();
-        self.synced.fetch_min(to, Ordering::AcqRel);
-        self.durable.fetch_min(to, Ordering::AcqRel);
-        self.start.fetch_min(to, Ordering::AcqRel);
-        self.end.store(to, Ordering::Release);
-        self.durable.store(to, Ordering::Release);
-        self.synced.store(to, Ordering::Release);
-        self.start.store(to, Ordering::Release);
-        self.high_watermark.store(to, Ordering::Release);
+        self.offsets.restart_at(start.offset());
         removed
     }
 }

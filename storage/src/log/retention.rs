@@ -46,7 +46,7 @@ impl Log {
     /// Before records are deleted for these ages, see [`Self::ages_checked_until`].
     #[must_use]
     pub fn segments_from(&self, from: Offset) -> Vec<SegmentInfo> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let first = list.partition_point(|segment| segment.end() <= from);
         let cut = list[first..].iter().map(|segment| SegmentInfo {
             base: segment.base.max(from),
@@ -59,7 +59,7 @@ impl Log {
     /// The bytes of [`Self::segments_from`].
     #[must_use]
     pub fn bytes_from(&self, from: Offset) -> u64 {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let first = list.partition_point(|segment| segment.end() <= from);
         list[first..].iter().map(|one| one.bytes_from(from)).sum()
     }
@@ -85,12 +85,12 @@ impl Log {
         policy: &Policy,
         describe: fn(&Segment) -> SegmentInfo,
     ) -> Option<(SegmentInfo, u64)> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let first = list.partition_point(|segment| segment.end() <= from);
         let oldest = describe(list.get(first)?);
         let rest = policy.retention_bytes.map_or(0, |_| {
             let before: u64 = list[..first].iter().map(|one| one.log_bytes()).sum();
-            self.bytes_of(&list).saturating_sub(before + oldest.bytes)
+            self.segments.log_bytes(&list).saturating_sub(before + oldest.bytes)
         });
         Some((oldest, rest))
     }

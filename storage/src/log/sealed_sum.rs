@@ -104,7 +104,7 @@ mod tests {
         let engine = start_in(dir.path());
         let log = create(&engine, meta());
         let check = || {
-            let list = log.segment_list();
+            let list = log.segments.list();
             let batches: u64 = list.iter().map(|one| one.log_bytes()).sum();
             let blocks: u64 = list.iter().map(|one| one.disk_bytes()).sum();
             assert_eq!(log.size_bytes(), batches);
@@ -125,10 +125,10 @@ mod tests {
             measured.set(measured.get() + 1);
             1
         };
-        let segments = sum.of(&log.segment_list(), measure);
+        let segments = sum.of(&log.segments.list(), measure);
         assert!(segments >= 6);
         measured.set(0);
-        assert_eq!(sum.of(&log.segment_list(), measure), segments);
+        assert_eq!(sum.of(&log.segments.list(), measure), segments);
         assert_eq!(measured.get(), 1);
 
         log.trim_prefix(Offset::new(4)).unwrap();

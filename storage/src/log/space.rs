@@ -66,7 +66,7 @@ impl Log {
                 let source = std::io::Error::from_raw_os_error(libc::EMFILE);
                 return Err(AppendError::Io(IoError::on(action, &self.dir)(source)));
             }
-            let (disk, segments) = (self.shared.disk(), self.segment_list().len());
+            let (disk, segments) = (self.shared.disk(), self.segments.list().len());
             inodes::check_new_segment(disk, &self.dir, self.meta(), segments)
                 .map_err(AppendError::Io)?;
             self.begin_segment(writer, bytes)?;
@@ -87,7 +87,7 @@ impl Log {
     /// does this waits. All others may go on, because they have fewer than two such segments.
     fn must_seal_first(&self) -> bool {
         self.shared.has_many_open_files() && {
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             let mut finished = segments.iter().rev().skip(1).take(2);
             finished.len() == 2 && finished.all(|segment| segment.tail().is_some())
         }
@@ -98,7 +98,7 @@ impl Log {
         if !error.is_disk_full() {
             return AppendError::Io(error);
         }
-        self.disk_full.store(true, Ordering::Relaxed);
+        self.health.set_disk_full(true);
         let path = error.path;
         AppendError::DiskFull { path, bytes }
     }
@@ -113,7 +113,7 @@ impl Log {
 
     /// Reopens the last segment for writing, unless it is finished.
     fn resume_last(&self, writer: &mut Writer) -> Result<(), AppendError> {
-        let Some(segment) = self.segments.read().last().map(Arc::clone) else {
+        let Some(segment) = self.segments.last() else {
             return Ok(());
         };
         // A compacted segment takes no appends. It lacks a seal only if that was lost.
@@ -160,7 +160,7 @@ impl Log {
                 .and_then(|tail| tail.make_room(&path, bytes).map(|()| tail))
                 .map_err(|error| self.refused(error, bytes))?;
             count(&self.shared.counters.segments_created_inline);
-            *self.segments.write() = Arc::new(vec![Arc::clone(&segment)]);
+            self.segments.push(Arc::clone(&segment));
             self.activate(writer, segment, tail, 0);
             return Ok(());
         }
@@ -191,13 +191,8 @@ impl Log {
         writer.names_dirty = true;
         self.copy_producers_on_roll(writer, base);
         writer.active = None;
-        let mut list = self.segments.write();
-        // Copies the list only if a reader has it at this moment.
-        let segments: &mut Vec<Arc<Segment>> = Arc::make_mut(&mut list);
-        let replaced = segments.pop_if(|last| last.base == base);
-        let has_finished = !segments.is_empty();
-        segments.push(Arc::clone(&segment));
-        drop(list);
+        let replaced = self.segments.push(Arc::clone(&segment));
+        let has_finished = self.segments.len() > 1;
         if let Some(empty) = replaced {
             empty.leave();
             empty.detach_tail();
@@ -253,7 +248,7 @@ impl Log {
 
     /// Background task: allocates space, prefaults pages and prepares the next segment before they are needed.
     pub(crate) fn prepare(&self) {
-        self.prepare_queued.store(false, Ordering::Release);
+        self.jobs.prepare.take();
         let writer = self.writer.lock();
         let Some(active) = &writer.active else { return };
         let tail = Arc::clone(&active.tail);
@@ -261,7 +256,7 @@ impl Log {
         let capacity = writer.options.segment_bytes_bounded();
         let mut next_at = writer.prepared.is_none().then_some(tail.capacity() / 4 * 3);
         drop(writer);
-        if self.offline.get().is_some() {
+        if !self.health.is_online() {
             return;
         }
         let reached = next_at.take_if(|at| tail.map.published() as u64 >= *at);
@@ -269,7 +264,7 @@ impl Log {
             && let Some(prepared) = self.prepare_segment(capacity, tail.has_large_appends())
         {
             let mut writer = self.writer.lock();
-            if writer.prepared.is_none() && self.offline.get().is_none() {
+            if writer.prepared.is_none() && self.health.is_online() {
                 writer.prepared = Some(prepared);
             } else {
                 let _ = self.shared.disk().remove_file(&prepared.path);
@@ -337,9 +332,9 @@ mod tests {
         let engine = start(&SimDisk::new());
         let log = create(&engine, meta());
         append_and_roll(&log, 1);
-        let address = Arc::as_ptr(&log.segment_list());
+        let address = Arc::as_ptr(&log.segments.list());
         append_and_roll(&log, 1);
-        let held = log.segment_list();
+        let held = log.segments.list();
         assert_eq!(Arc::as_ptr(&held), address);
         append_and_roll(&log, 1);
         assert_eq!((held.len(), log.segment_count()), (3, 4));
@@ -353,7 +348,7 @@ mod tests {
             for _ in 0..4 {
                 append_and_roll(&log, 1);
                 engine.run_pending();
-                let list = log.segment_list();
+                let list = log.segments.list();
                 let unsealed = list.iter().filter(|segment| !segment.is_sealed());
                 assert_eq!(unsealed.count(), 1);
             }

@@ -296,8 +296,7 @@ impl Log {
         if self.transactions.is_unstable() {
             // The next snapshot lacks the transactions that end before it. With a lower high watermark after a restart they
             // would count as stable too early, and a new follower would take their markers for lost.
-            self.high_watermark
-                .fetch_max(high_watermark.get(), Ordering::AcqRel);
+            self.offsets.advance_high_watermark(high_watermark);
         }
         let stable = self.transactions.last_stable(high_watermark);
         // An open transaction may be older than the log start.

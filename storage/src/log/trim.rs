@@ -84,13 +84,13 @@ impl Log {
         self.save_epochs_before_trim(sync)?;
         self.save_producers_before_trim(sync, to)?;
         self.save_start_producers(sync, producers)?;
-        let old_start = self.start.fetch_max(to.get(), Ordering::AcqRel);
+        let old_start = self.offsets.advance_start(to);
         let point = sync.checkpoint.recovery_point;
         // Written to both slots: the log start must not move back even if one of them is damaged.
         let written = self.write_checkpoint(sync, point);
         if let Err(error) = written.and_then(|()| self.write_checkpoint(sync, point)) {
             // The new log start may not be durable, so it is reverted.
-            self.start.store(old_start, Ordering::Release);
+            self.offsets.revert_start(old_start);
             return Err(error);
         }
         // The file need not follow: a start drops the epochs before the log start, too.
@@ -137,7 +137,7 @@ impl Log {
 
     /// How far a trim may move log start and recovery point: recovery takes everything before them for synced.
     fn trimmable_end(&self) -> Offset {
-        mutate!(self.synced_end(), TrimByDurableEnd => self.durable_end())
+        mutate!(self.offsets.synced(), TrimByDurableEnd => self.durable_end())
     }
 
     /// Updates the epoch file before trimming, because it is the only record of the deleted batches' epochs. Trimming
@@ -181,14 +181,9 @@ impl Log {
         gone: impl Fn(&Segment) -> bool,
     ) -> Vec<Arc<Segment>> {
         let active = writer.active.as_ref().map(|active| active.segment.base);
-        let mut list = self.segments.write();
         let goes = |segment: &Arc<Segment>| Some(segment.base) != active && gone(segment);
-        let (removed, kept): (Vec<_>, Vec<_>) = list.iter().map(Arc::clone).partition(goes);
-        if !removed.is_empty() {
-            *list = Arc::new(kept);
-            writer.names_dirty = true;
-        }
-        drop(list);
+        let removed = self.segments.remove(goes);
+        writer.names_dirty |= !removed.is_empty();
         for segment in &removed {
             segment.leave();
         }
@@ -241,7 +236,7 @@ impl Log {
         self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
         let cut = self.find_cut(to).map_err(|error| self.cannot_read(error))?;
         // Compaction has removed records because of newer ones that would be truncated.
-        let cut_min = self.cleaned.lock().cut_min();
+        let cut_min = self.compaction.cleaned.lock().cut_min();
         let loses_both = cut.end < cut_min;
         if cut.end < start || loses_both {
             return Err(out_of_range);
@@ -253,7 +248,7 @@ impl Log {
             TruncationNotFenced => self.leave_journal_unfenced()?
         );
         let has_written_epochs = self.prepare_cut(&mut sync, &cut)?;
-        self.history.fetch_add(1, Ordering::AcqRel);
+        self.offsets.count_truncation();
         let mut writer = self.writer.lock();
         if self.end() != end {
             // An append ran at the same time. The caller is responsible for both, so this is a bug there, but harmless.
@@ -265,16 +260,13 @@ impl Log {
         {
             // Log end and epochs change atomically: see `Log::position`.
             let mut epochs = self.epochs.write();
-            self.end.store(new_end.get(), Ordering::Release);
+            self.offsets.set_end(new_end);
             epochs.truncate_suffix(new_end);
             writer.latest_epoch = epochs.latest();
             writer.epochs_dirty &= !has_written_epochs;
             writer.has_unused_epoch = false;
         }
-        self.synced.fetch_min(new_end.get(), Ordering::AcqRel);
-        self.durable.fetch_min(new_end.get(), Ordering::AcqRel);
-        self.high_watermark
-            .fetch_min(new_end.get(), Ordering::AcqRel);
+        self.offsets.limit_to_end();
         writer.producers.on_truncated(new_end);
         if let Some(rebuilt) = producers {
             let transactions = rebuilt.transactions.map(|transactions| SavedTransactions {
@@ -386,7 +378,7 @@ impl Log {
             writer.latest_epoch = epochs.latest();
             changed && !std::mem::take(&mut writer.has_unused_epoch)
         };
-        if is_outdated && !(self.segments.read().is_empty() && self.log_start() == Offset::ZERO) {
+        if is_outdated && !(self.segments.is_empty() && self.log_start() == Offset::ZERO) {
             self.write_epochs(sync)?;
         }
         Ok(())
@@ -416,7 +408,7 @@ impl Log {
 
     /// Finds the exact position of the truncation, and describes the segment that contains it.
     fn find_cut(&self, to: Offset) -> Result<Cut, ReadError> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let Some(segment) = list.iter().rev().find(|segment| segment.base <= to) else {
             return Ok(Cut {
                 end: to,
@@ -558,7 +550,7 @@ impl Log {
     /// A crash during the trim of a whole log may bring its last segment back. Recovery keeps that one for further appends.
     fn finish_trim(&self) -> Result<(), StorageError> {
         let is_left = || {
-            let list = self.segment_list();
+            let list = self.segments.list();
             let first = list.first().filter(|first| first.log_bytes() > 0);
             first.is_some_and(|first| first.end() <= self.log_start())
         };
@@ -576,8 +568,8 @@ impl Log {
     /// # Errors
     /// The index of the segment cannot be read.
     pub fn start_for_size(&self, keep: u64) -> Result<Option<Offset>, ReadError> {
-        let list = self.segment_list();
-        let excess = self.bytes_of(&list).saturating_sub(keep);
+        let list = self.segments.list();
+        let excess = self.segments.log_bytes(&list).saturating_sub(keep);
         let is_due = self.is_worth_a_copy(excess);
         let Some(first) = list.first().filter(|_| is_due) else {
             return Ok(None);
@@ -592,7 +584,7 @@ impl Log {
 
     /// Whether a finished segment waits for its seal.
     fn has_unsealed_segments(&self) -> bool {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let last_finished = list.iter().rev().nth(1);
         last_finished.is_some_and(|segment| !segment.is_sealed())
     }
@@ -630,7 +622,7 @@ impl Log {
         if !self.may_expire_from(Offset::ZERO, &policy, never, high_watermark) {
             return Ok(self.nothing_deleted());
         }
-        self.delete_by(&self.segment_list(), &policy, never, high_watermark)
+        self.delete_by(&self.segments.list(), &policy, never, high_watermark)
     }
 
     fn nothing_deleted(&self) -> RetentionOutcome {

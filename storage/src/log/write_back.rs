@@ -3,6 +3,7 @@
 //! They are ordinary syncs ([`crate::log::flush`]) that send their bytes to the disk in turns, so that commits get in between. As soon
 //! as somebody waits for the log, the rest goes at once.
 
+use crate::log::jobs::Waiter;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -14,15 +15,6 @@ use crate::engine::background::{FlushReason, timer_grid};
 use crate::io::scheduler::{IoPermit, Measure, PIECE_BYTES, Work};
 use crate::log::{Log, SyncState};
 use crate::segment::tail::{Tail, to_usize};
-
-/// See [`Log::await_syncs`].
-pub(crate) struct Waiter<'a>(&'a Log);
-
-impl Drop for Waiter<'_> {
-    fn drop(&mut self) {
-        self.0.waiters.fetch_sub(1, Ordering::SeqCst);
-    }
-}
 
 /// The lock `sync`. All changes of a log's segments, start and clean end but appends happen under it, so its release counts as
 /// a [change](crate::engine::changes), even after an error.
@@ -55,13 +47,13 @@ impl Log {
     /// Says whether this is a replica that is not in sync, so that no acknowledgement waits for its appends. The caller then
     /// calls [`Log::write_back_now`] after them.
     pub fn set_catching_up(&self, is_catching_up: bool) {
-        self.is_catching_up.store(is_catching_up, Ordering::SeqCst);
+        self.jobs.set_catching_up(is_catching_up);
     }
 
     /// See [`Log::set_catching_up`].
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
-        self.is_catching_up.load(Ordering::SeqCst)
+        self.jobs.is_catching_up()
     }
 
     /// Syncs the appended records at the pace that the disk's other work allows, on this thread. A failure is handled as in the
@@ -72,7 +64,7 @@ impl Log {
 
     /// Requests such a sync from the background threads.
     pub(crate) fn request_write_back(&self) {
-        if !self.write_back_queued.swap(true, Ordering::AcqRel)
+        if self.jobs.write_back.request()
             && let Some(me) = self.me.upgrade()
         {
             self.shared.write_back.request(me);
@@ -80,7 +72,7 @@ impl Log {
     }
 
     pub(crate) fn arm_timer(&self, after_ms: u64) {
-        if self.shared.has_threads() && !self.timer_armed.swap(true, Ordering::AcqRel) {
+        if self.shared.has_threads() && self.jobs.timer.request() {
             self.set_timer(Duration::from_millis(after_ms), FlushReason::Timer);
         }
     }
@@ -111,30 +103,26 @@ impl Log {
 
     /// Says that somebody waits for the syncs of this log, until the result is dropped.
     pub(crate) fn await_syncs(&self) -> Waiter<'_> {
-        self.waiters.fetch_add(1, Ordering::SeqCst);
+        let waiter = self.jobs.add_waiter();
         if self.data.is_locked() {
             self.shared.scheduler.hurry();
         }
-        Waiter(self)
+        waiter
     }
 
     /// Waits for a turn of a sync for this reason.
     pub(crate) fn turn(&self, reason: FlushReason, measure: Measure, bytes: u64) -> IoPermit<'_> {
-        let work = if !reason.is_paced() || self.is_awaited() {
+        let work = if !reason.is_paced() || self.jobs.is_awaited() {
             Work::Commit
         } else if self.is_catching_up() {
             Work::CatchUp
         } else {
             Work::WriteBack
         };
-        let is_awaited = || self.is_awaited();
+        let is_awaited = || self.jobs.is_awaited();
         self.shared
             .scheduler
             .begin(work, measure, bytes, &is_awaited)
-    }
-
-    fn is_awaited(&self) -> bool {
-        self.waiters.load(Ordering::SeqCst) > 0 || self.flush_queued.load(Ordering::Acquire)
     }
 
     /// Sends the start of a range to the disk, in turns, until a piece is left or somebody waits. Returns the bytes that are left.
@@ -146,7 +134,7 @@ impl Log {
         reason: FlushReason,
     ) -> std::io::Result<u64> {
         let is_paced = reason.is_paced() && tail.file.kept().is_some();
-        while is_paced && end - start > PIECE_BYTES && !self.is_awaited() {
+        while is_paced && end - start > PIECE_BYTES && !self.jobs.is_awaited() {
             // Pieces end at multiples of their size, so that no folio belongs to two of them.
             let first = start - start % PIECE_BYTES;
             let wanted = (end - 1 - first) / PIECE_BYTES * PIECE_BYTES;

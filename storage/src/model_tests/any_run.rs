@@ -60,7 +60,7 @@ fn or_offline<E: std::fmt::Debug>(answer: Result<(), E>, log: &Log) -> bool {
     match answer {
         Ok(()) => true,
         Err(error) => {
-            assert!(log.offline.get().is_some(), "{error:?}");
+            assert!(!log.health.is_online(), "{error:?}");
             false
         }
     }
@@ -99,7 +99,7 @@ fn run(ops: &[Op]) {
                     online = or_offline(harness.truncate(to), &log);
                 } else {
                     let refused = log.truncate_suffix(Offset::new(to)).unwrap_err();
-                    online = log.offline.get().is_none();
+                    online = log.health.is_online();
                     let below_start = matches!(refused, StorageError::OutOfRange { .. });
                     assert!(below_start || !online, "{context}: {refused}");
                 }
@@ -115,7 +115,7 @@ fn run(ops: &[Op]) {
             }
             Op::RunPending => {
                 harness.engine().run_pending();
-                online = log.offline.get().is_none();
+                online = log.health.is_online();
             }
             Op::WriteBack(seed) => harness.disk.write_back_some(&mut Dice::new(*seed)),
             Op::FailSync(after) => harness.disk.fail_sync_after(*after),
@@ -148,7 +148,7 @@ fn run(ops: &[Op]) {
             }
         }
         harness.note_durable();
-        if online && log.offline.get().is_none() {
+        if online && log.health.is_online() {
             harness.check(&context);
         } else {
             // S5: after a failure nothing becomes durable, and nothing is appended.

@@ -212,7 +212,7 @@ fn a_read_retries_with_the_new_segments_if_compaction_replaced_the_old_ones() {
     let batches: Vec<_> = (0..40).map(|n| vec![n % 4, n % 3]).collect();
     keyed.append_sealed(&batches);
     keyed.reopen(None, "nothing is mapped");
-    let old = keyed.log().segment_list();
+    let old = keyed.log().segments.list();
     let bound = Offset::new(20);
     let before = keyed.log().read(Offset::ZERO, bound, 100).unwrap();
     let bytes = before.records.to_vec();
@@ -228,7 +228,7 @@ fn a_read_retries_with_the_new_segments_if_compaction_replaced_the_old_ones() {
     assert!(found.unwrap().is_continue(), "it looks at the new list");
     assert!(log.first_batch_from(Offset::ZERO, log.end()).is_ok());
     keyed.check("compacted");
-    assert!(log.offline.get().is_none());
+    assert!(log.health.is_online());
 }
 
 /// Records that cannot be read may have a value of any key.
@@ -351,7 +351,7 @@ fn a_compacted_segment_is_recovered_without_its_metadata_file() {
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
     let seals = |keyed: &Keyed| -> Vec<_> {
-        let list = keyed.log().segment_list();
+        let list = keyed.log().segments.list();
         let compacted = list.iter().filter(|segment| segment.generation > 0);
         let seals = compacted.map(|segment| segment.path(SegmentFileKind::Seal));
         seals.collect()
@@ -385,7 +385,7 @@ fn compaction_starts_only_after_the_data_directory_format_is_upgraded() {
     };
     harness.append(3, 2, 500).unwrap();
     harness.seal();
-    let seal = harness.log().segment_list()[0].seal().unwrap();
+    let seal = harness.log().segments.list()[0].seal().unwrap();
     assert!(matches!(seal.log_checksum, crate::LogChecksum::Crc32(_)));
     assert!(!compact(&harness));
     let identity = Path::new("/data").join(layout::IDENTITY);

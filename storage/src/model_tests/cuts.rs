@@ -161,7 +161,7 @@ fn log_truncation_does_not_shrink_a_segment_file_that_a_reader_still_has_memory_
         let slice = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
         let read_bytes = slice.records.len() as u64;
         let held = is_held.then_some(slice);
-        let segment = Arc::clone(&log.segment_list()[0]);
+        let segment = Arc::clone(&log.segments.list()[0]);
         segment.unmap();
         harness.truncate(1).unwrap();
         let path = segment.path(SegmentFileKind::Log);
@@ -181,7 +181,7 @@ fn log_truncation_does_not_shrink_a_segment_file_that_a_reader_mapped_before_the
     harness.append(1, 1, 100).unwrap();
     assert_eq!(log.segment_count(), 1);
     harness.truncate(1).unwrap();
-    let path = log.segment_list()[0].path(SegmentFileKind::Log);
+    let path = log.segments.list()[0].path(SegmentFileKind::Log);
     assert!(harness.disk.file_bytes(&path).unwrap() >= held.records.len() as u64);
 }
 
@@ -190,7 +190,7 @@ fn a_read_that_the_first_append_after_a_start_overtakes_ends_with_its_map() {
     let mut harness = Harness::with_flushed(2, 1, 100);
     harness.reboot(1);
     let log = Arc::clone(harness.log());
-    let segment = Arc::clone(&log.segment_list()[0]);
+    let segment = Arc::clone(&log.segments.list()[0]);
     let map = log.map_of(&segment).unwrap();
     harness.append(1, 1, 100).unwrap();
     assert_eq!(segment.end(), Offset::new(3));

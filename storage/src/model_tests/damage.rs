@@ -20,7 +20,7 @@ fn recovery_reports_corruption_below_the_recovery_point_instead_of_truncating() 
     // The last segment is not sealed and its checkpoint is lost, so it is scanned from its start; the seals of the
     // previous segments prove what was durable.
     let mut harness = mixed_log();
-    let segments = harness.log().segment_list();
+    let segments = harness.log().segments.list();
     assert!(segments.len() > 2 && segments[0].is_sealed());
     let (first, last) = (&segments[0], segments.last().unwrap());
     let path = first.path(SegmentFileKind::Log);
@@ -54,7 +54,7 @@ fn recovery_reports_corruption_below_the_recovery_point_instead_of_truncating() 
 fn opening_a_log_with_a_missing_segment_fails_with_a_corruption_error() {
     for which in 0..2 {
         let mut harness = mixed_log();
-        let path = harness.log().segment_list()[which].path(SegmentFileKind::Log);
+        let path = harness.log().segments.list()[which].path(SegmentFileKind::Log);
         harness.kill();
         harness.disk.lose_file(&path);
         let error = harness.open().unwrap_err();
@@ -81,7 +81,7 @@ fn recovery_truncates_a_torn_tail_and_keeps_synced_records() {
     for seed in 0..60 {
         let mut harness = mixed_log();
         let durable = harness.log().durable_end().get();
-        let segments = harness.log().segment_list();
+        let segments = harness.log().segments.list();
         let last = segments.last().unwrap();
         let path = last.path(SegmentFileKind::Log);
         let end = last.log_bytes();

@@ -155,7 +155,7 @@ fn a_transient_read_error_does_not_take_the_log_offline() {
     harness.open().unwrap();
     let log = harness.log();
     log.set_has_other_copy(true);
-    let segment = Arc::clone(&log.segment_list()[0]);
+    let segment = Arc::clone(&log.segments.list()[0]);
     for code in [libc::ETIMEDOUT, libc::EINTR, libc::EAGAIN, libc::ENOMEM] {
         let error = || std::io::Error::from_raw_os_error(code);
         log.on_failed_read(segment.read_failed(error()).into());

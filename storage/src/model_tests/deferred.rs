@@ -132,7 +132,7 @@ fn startup_rewrites_a_stale_epoch_file_even_in_a_log_without_segments() {
     let mut harness = Harness::new();
     harness.crash(&mut Dice::new(1));
     let written = open_with_lost_epoch(&mut harness, EpochCache::default());
-    assert!(harness.log().segment_list().is_empty());
+    assert!(harness.log().segments.list().is_empty());
     assert_eq!(written, Some(EpochCache::default()));
 }
 

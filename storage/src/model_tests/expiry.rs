@@ -112,7 +112,7 @@ fn a_clock_that_was_ahead_does_not_keep_the_records_that_arrived_meanwhile() {
 }
 
 fn file_of_first_segment(world: &World, kind: SegmentFileKind) -> std::path::PathBuf {
-    world.log().segment_list()[0].path(kind)
+    world.log().segments.list()[0].path(kind)
 }
 
 fn seal(world: &World) {
@@ -141,7 +141,7 @@ fn late_records_expire_on_time_if_the_file_with_their_arrival_is_lost() {
             seal(&world);
         }
         world.wait(RETENTION_MS / 2);
-        assert_eq!(world.log().segment_list()[0].generation > 0, is_compacted);
+        assert_eq!(world.log().segments.list()[0].generation > 0, is_compacted);
         restart_without_time_file(&mut world);
         world.wait(RETENTION_MS / 2);
         assert_eq!(world.readable().last(), Some(&1));
@@ -158,7 +158,7 @@ fn without_any_floor() -> World {
     world.append(&[(1, true, LONG_AGO)]);
     world.append(&[(2, true, NONE)]);
     seal(&world);
-    let mut old = world.log().segment_list()[0].seal().unwrap();
+    let mut old = world.log().segments.list()[0].seal().unwrap();
     old.floor_ms = None;
     let path = file_of_first_segment(&world, SegmentFileKind::Seal);
     old.write(&world.harness.disk, &path).unwrap();

@@ -23,7 +23,7 @@ fn failed_sync(fail: fn(&SimDisk)) {
     let told = Arc::new(AtomicUsize::new(0));
     let hear = Arc::clone(&told);
     harness.log().on_durable(Box::new(move |log| {
-        assert!(log.offline.get().is_some());
+        assert!(!log.health.is_online());
         hear.fetch_add(1, Ordering::Relaxed);
     }));
     let flushed = harness.log().flush();
@@ -35,7 +35,7 @@ fn failed_sync(fail: fn(&SimDisk)) {
     harness.engine().run_pending();
     assert_eq!(harness.disk.operations(), before);
     assert_eq!(harness.log().durable_end(), durable);
-    let reason = harness.log().offline.get().unwrap();
+    let reason = harness.log().health.offline_reason().unwrap();
     assert!(matches!(**reason, OfflineReason::SyncFailed(_)));
     // The next process does not trust the page cache, which still has the lost bytes.
     let report = harness.restart();
@@ -93,7 +93,7 @@ fn running_out_of_disk_space_at_any_point_loses_no_synced_records() {
             if n == 30 && harness.log().trim_prefix(Offset::new(20)).is_ok() {
                 harness.model.start = 20;
             }
-            assert!(harness.log().offline.get().is_none(), "spare {spare}, {n}");
+            assert!(harness.log().health.is_online(), "spare {spare}, {n}");
             harness.note_durable();
         }
         harness.check("full");

@@ -81,7 +81,7 @@ fn retention_of_an_unchanged_log_follows_the_clock_and_the_settings() {
     };
     assert_eq!([2000, 10_000, 10_001, 10_001].map(start_at), [0, 0, 1, 1]);
     assert_eq!(start_at(10), 1);
-    assert_eq!(log.segment_list()[50].first_append(), Some(ms(10)));
+    assert_eq!(log.segments.list()[50].first_append(), Some(ms(10)));
     log.set_options(LogOptions {
         retention_bytes: Some(log.bytes_from(Offset::new(5))),
         ..options()
@@ -131,7 +131,7 @@ fn a_log_tells_when_time_alone_can_make_its_compaction_due() {
         }),
         ..options()
     });
-    log.cleaned.lock().on_pass(Offset::new(100), ms(7000), 500);
+    log.compaction.cleaned.lock().on_pass(Offset::new(100), ms(7000), 500);
     assert_eq!(deadline(7000), 7500, "tombstones expire");
 }
 
@@ -158,7 +158,7 @@ fn a_read_skips_only_segments_without_aborted_transactions() {
     let later = Offset::new(95)..Offset::new(96);
     assert_skips_segments(|| markers(&later));
 
-    let old = log.segment_list();
+    let old = log.segments.list();
     harness.trim(95).unwrap();
     assert!(markers(&later).is_empty());
     assert_ne!(log.aborted_listed(&old, first).unwrap(), Some(Vec::new()));

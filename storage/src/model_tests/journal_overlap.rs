@@ -161,7 +161,7 @@ fn assert_synced_directly(machine: &mut Machine) {
     machine.engine().run_pending();
     for harness in &mut machine.logs {
         harness.on_committed().unwrap();
-        assert_eq!(harness.log().synced_end().get(), 3);
+        assert_eq!(harness.log().offsets.synced().get(), 3);
     }
     machine.survives(8, "after the direct syncs");
 }

@@ -54,7 +54,7 @@ fn a_write_back_takes_the_log_offline_if_the_disk_refuses_one_of_its_pieces() {
     disk.fail_sync_after(0);
     log.write_back_now();
     assert_eq!(log.durable_end(), durable);
-    let reason = log.offline.get().unwrap();
+    let reason = log.health.offline_reason().unwrap();
     assert!(matches!(**reason, OfflineReason::SyncFailed(_)));
     drop((log, engine));
     disk.restart();

@@ -63,7 +63,7 @@ fn compaction_takes_a_replicated_log_offline_if_a_batch_has_a_corrupt_leader_epo
     keyed.compact().unwrap().unwrap();
     // Only these are read for their keys. The others are read to be copied.
     fill(&mut keyed, 30);
-    let first = Arc::clone(&keyed.log().segment_list()[0]);
+    let first = Arc::clone(&keyed.log().segments.list()[0]);
     assert!(first.end() <= keyed.log().clean_end());
     let path = first.path(SegmentFileKind::Log);
     keyed.harness.disk.corrupt(&path, 15, 2).unwrap();
@@ -100,7 +100,7 @@ fn compaction_leaves_no_partial_file_if_its_source_segment_is_deleted_meanwhile(
         keyed.append(&[vec![1]]).unwrap();
         // The lists of aborted transactions are not in memory.
         keyed.reopen(None, "opened again");
-        let second = keyed.log().segment_list()[1].end();
+        let second = keyed.log().segments.list()[1].end();
         assert!(keyed.begin(1 << 20).unwrap());
         for _ in 0..interrupt_at {
             keyed.step(100).unwrap();

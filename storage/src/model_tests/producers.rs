@@ -57,7 +57,7 @@ impl Harness {
     pub(super) fn check_producers(&self, context: &str) {
         let log = self.log();
         let found = self.state();
-        let segments = log.segment_list();
+        let segments = log.segments.list();
         let first = segments.first().map_or(log.end(), |first| first.base).get();
         let is_there = |written: &&Written| written.base >= first;
         let least = replay(self.model.batches.iter().filter(is_there));

@@ -20,7 +20,7 @@ fn read_each_batch(harness: &Harness) {
 fn a_read_at_the_tail_leaves_the_position_of_the_next_batch_for_all_readers() {
     let harness = Harness::with_flushed(3, 2, 20);
     read_each_batch(&harness);
-    let segment = Arc::clone(&harness.log().segment_list()[0]);
+    let segment = Arc::clone(&harness.log().segments.list()[0]);
     let end = segment.read_ends.find(6).unwrap();
     assert_eq!(u64::from(end.position), segment.log_bytes());
 }
@@ -41,7 +41,7 @@ fn a_wrong_hint_is_neither_followed_nor_taken_for_damage() {
     for position in [0, 7, u32::MAX] {
         let harness = Harness::with_flushed(4, 1, 20);
         harness.log().set_has_other_copy(true);
-        harness.log().segment_list()[0].read_ends.note(IndexEntry {
+        harness.log().segments.list()[0].read_ends.note(IndexEntry {
             relative_offset: 2,
             position,
         });

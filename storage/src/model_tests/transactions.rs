@@ -87,7 +87,7 @@ impl Harness {
     pub(super) fn check_transactions(&self, context: &str) {
         let log = self.log();
         let model = &self.model;
-        let segments = log.segment_list();
+        let segments = log.segments.list();
         let first = segments.first().map_or(log.end(), |first| first.base).get();
         let most = replay(&model.batches);
         let least = replay(model.batches.iter().filter(|written| written.base >= first));
@@ -278,7 +278,7 @@ fn a_lost_index_of_aborted_transactions_is_rebuilt_from_the_log() {
         let aborted = harness.aborted();
         assert_eq!(aborted.len(), 60);
         assert!(harness.log().segment_count() > 3);
-        let segments = harness.log().segment_list();
+        let segments = harness.log().segments.list();
         let sealed = segments.iter().filter(|segment| segment.is_sealed());
         for (n, segment) in sealed.enumerate() {
             let path = segment.path(lost);

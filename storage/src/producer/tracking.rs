@@ -318,7 +318,7 @@ impl Log {
     /// Copies the state, which must be that at `point`, for the next sync.
     fn copy_producers(&self, writer: &mut Writer, point: &RecoveryPoint) {
         let first_unsealed = || {
-            let list = self.segment_list();
+            let list = self.segments.list();
             let first = writer.skip_sealed(&list).first();
             first.map_or(point.offset, |first| first.base)
         };
@@ -451,7 +451,7 @@ impl Log {
         to: Offset,
     ) -> Result<(), StorageError> {
         let stays = self.first_base_past(to);
-        let first = self.segments.read().first().map(|first| first.base);
+        let first = self.segments.first().map(|first| first.base);
         if first.is_none_or(|first| first >= stays) {
             return Ok(());
         }
@@ -473,7 +473,7 @@ impl Log {
 
     /// Base offset of the first segment with records at or after an offset; the log end if there is none.
     fn first_base_past(&self, to: Offset) -> Offset {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let first = list.iter().find(|segment| segment.end() > to);
         first.map_or(self.end(), |segment| segment.base)
     }
@@ -499,7 +499,7 @@ impl Log {
         }
         let disk = self.shared.disk();
         let saved = producer_snapshot::list(disk, &self.dir)?;
-        rebuild(disk, &self.dir, &self.segment_list(), &saved, end).map(Some)
+        rebuild(disk, &self.dir, &self.segments.list(), &saved, end).map(Some)
     }
 
     /// The part of that state that need not be read from the log, and the point in the log after which the rest follows.
@@ -512,7 +512,7 @@ impl Log {
         }
         let disk = self.shared.disk();
         let saved = producer_snapshot::list(disk, &self.dir)?;
-        saved_state(disk, &self.dir, &self.segment_list(), &saved, end).map(Some)
+        saved_state(disk, &self.dir, &self.segments.list(), &saved, end).map(Some)
     }
 
     fn may_have_producers(&self) -> bool {

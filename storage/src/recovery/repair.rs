@@ -42,7 +42,7 @@ impl Log {
     /// Background task: see [`Log::queue_repair`].
     pub(crate) fn repair(&self, segment: &Arc<Segment>) {
         let Some(seal) = segment.seal() else { return };
-        let is_current = || self.has_sealed(segment, &seal) && self.check_online().is_ok();
+        let is_current = || self.segments.contains_sealed(segment, &seal) && self.check_online().is_ok();
         if is_current()
             && let Err(error) = self.repair_sealed(segment, &seal)
             && is_current()
@@ -73,7 +73,7 @@ impl Log {
         let index = (!has_index).then(|| self.index_of_batches(segment, seal));
         let aborted = (!has_aborted).then(|| self.aborted_of(segment));
         let _sync = self.lock_sync();
-        if !self.has_sealed(segment, seal) || self.check_online().is_err() {
+        if !self.segments.contains_sealed(segment, seal) || self.check_online().is_err() {
             return Ok(());
         }
         let judged = |error| self.on_failed_read(error);

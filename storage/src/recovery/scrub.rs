@@ -239,7 +239,7 @@ impl Log {
         if self.check_online().is_err() {
             return Vec::new();
         }
-        let list = self.segment_list();
+        let list = self.segments.list();
         let seals = list.iter().filter_map(|segment| segment.seal());
         let describe = |seal: Seal| SealedSegment {
             key: SegmentKey {
@@ -257,7 +257,7 @@ impl Log {
     /// # Errors
     /// The segment exists, but its file cannot be opened.
     pub fn begin_scrub(&self, base: Offset) -> Result<Option<SegmentScrub>, StorageError> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let found = list.binary_search_by_key(&base, |segment| segment.base);
         let segment = found.ok().map(|index| &list[index]);
         let (Some(segment), Some(log), Ok(())) = (segment, self.me.upgrade(), self.check_online())
@@ -272,7 +272,7 @@ impl Log {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let sync = self.lock_sync();
-                let is_there = self.has_segment(segment);
+                let is_there = self.segments.contains(segment);
                 drop(sync);
                 if is_there && self.check_online().is_ok() {
                     let expected = segment.base;

@@ -12,7 +12,7 @@ use crate::segment::scan::{ScanStart, scan};
 impl Log {
     /// Verifies the last segment from its start to its present end.
     pub(crate) fn verify_last_segment(&self) {
-        let Some(segment) = self.segment_list().last().cloned() else {
+        let Some(segment) = self.segments.list().last().cloned() else {
             return;
         };
         let end_position = segment.log_bytes();
@@ -25,7 +25,7 @@ impl Log {
         let start = ScanStart::of_segment(segment.base, end_position);
         let end = scan(&*file, start, |_, _| {});
         // The segment was truncated or removed in the meantime: missing data is not damage.
-        let list = self.segment_list();
+        let list = self.segments.list();
         let is_listed = list.iter().any(|listed| listed.base == segment.base);
         if end.position >= end_position || segment.log_bytes() < end_position || !is_listed {
             return;

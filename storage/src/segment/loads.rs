@@ -85,7 +85,7 @@ mod tests {
         }
         log.roll().unwrap();
         log.seal_finished();
-        let segment = std::sync::Arc::clone(&log.segment_list()[0]);
+        let segment = std::sync::Arc::clone(&log.segments.list()[0]);
         let load = || {
             let map = log.map_of(&segment).unwrap();
             let index = segment.with_index(log.shared.disk(), &map, |offsets, _| offsets.to_vec());
@@ -139,7 +139,7 @@ mod tests {
         log.flush().unwrap();
         std::thread::sleep(FRESH_FOR);
 
-        let segment = std::sync::Arc::clone(&log.segment_list()[0]);
+        let segment = std::sync::Arc::clone(&log.segments.list()[0]);
         let path = segment.path(SegmentFileKind::Log);
         let file = std::fs::File::options().write(true).open(path).unwrap();
         // In the third batch, which the read-ahead for the first one loads.

@@ -367,7 +367,7 @@ impl Segment {
 impl Log {
     /// The segments, of which none has an unknown time any more.
     pub(crate) fn dated_segments(&self, now: Timestamp) -> Arc<Vec<Arc<Segment>>> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         // After the clock was set back, first appends may be in the future again.
         let holds = |latest: Option<Timestamp>| latest <= Some(now);
         let (_, rest) = self.known_times.dated.fold(&list, holds, |latest, one| {
@@ -397,7 +397,7 @@ impl Log {
             floor.store(now.stamp().millis(), Ordering::Relaxed);
         }
         self.known_times.saved.forget();
-        self.tally.forget();
+        self.compaction.forget_ages();
     }
 
     /// Gives a [dated](Self::dated_segments) segment its floor back if it has lost its file. The new floor is the latest time
@@ -419,7 +419,7 @@ impl Log {
             tracing::warn!(path = %path.display(), "the age of a segment is not known; its retention counts anew");
             times.floor.fetch_max(segment.last_append_ms(), order);
             self.known_times.saved.forget();
-            self.tally.forget();
+            self.compaction.forget_ages();
         }
         times.is_unchecked.store(false, Ordering::Release);
         Ok(())
@@ -429,7 +429,7 @@ impl Log {
     /// with its time, and look too old until [`Self::check_ages_in`] has covered it. Opens no file.
     #[must_use]
     pub fn ages_checked_until(&self, from: Offset) -> Offset {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let checked = &self.known_times.checked;
         let rest = checked.skip(&list, |segment| !segment.may_lack_floor());
         let mut later = rest.iter().filter(|segment| segment.end() > from);
@@ -465,14 +465,14 @@ impl Log {
 
     /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
     pub(crate) fn save_new_times(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
         unsealed.try_for_each(|segment| self.save_time(sync, segment, false))
     }
 
     /// Brings the files of all segments up to date.
     pub(crate) fn save_times(&self) -> Result<(), StorageError> {
-        let list = self.segment_list();
+        let list = self.segments.list();
         for segment in self.known_times.saved.skip(&list, Segment::is_time_saved) {
             if segment.unsaved_time(self.durable_end(), true).is_some() {
                 self.save_time(&mut self.lock_sync(), segment, true)?;

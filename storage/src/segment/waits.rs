@@ -64,7 +64,7 @@ mod tests {
 
         log.roll().unwrap();
         log.seal_finished();
-        let segment = std::sync::Arc::clone(&log.segment_list()[0]);
+        let segment = std::sync::Arc::clone(&log.segments.list()[0]);
         segment.unmap();
         assert!(!is_located(), "the segment is not mapped");
         log.map_of(&segment).unwrap();

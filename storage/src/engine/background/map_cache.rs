@@ -186,7 +186,7 @@ mod tests {
 
     /// The memory of each segment that has some, by its base offset.
     fn memory(log: &Log) -> Vec<(u64, u64)> {
-        let list = log.segment_list();
+        let list = log.segments.list();
         let all = list.iter().map(|one| (one.base.get(), one.mapped_memory()));
         all.filter(|(_, bytes)| *bytes > 0).collect()
     }

@@ -115,7 +115,7 @@ mod tests {
 
     fn wait_for_seal(log: &Log) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !log.segment_list()[0].is_sealed() {
+        while !log.segments.list()[0].is_sealed() {
             assert!(Instant::now() < deadline, "the segment is not sealed");
             std::thread::sleep(Duration::from_millis(2));
         }

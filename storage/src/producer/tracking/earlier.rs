@@ -96,8 +96,8 @@ pub(crate) struct Earlier {
 pub(crate) struct Derived {
     snapshot: ProducerSnapshot,
     scanned_bytes: u64,
-    /// It is valid as long as [`Log::history`] has this value.
-    history: u64,
+    /// It is valid as long as the count of truncations has this value.
+    truncations: u64,
 }
 
 impl Log {
@@ -119,13 +119,13 @@ impl Log {
         let Derived {
             snapshot,
             scanned_bytes,
-            history,
+            truncations,
         } = derived;
         if scanned_bytes > self.shared.options.producer_snapshot_bytes / WORTH_SAVING_DIVISOR {
             let _sync = self.lock_sync();
             self.check_online()?;
-            if history == self.history.load(Ordering::Acquire)
-                && (self.log_start()..=self.synced_end()).contains(&snapshot.offset)
+            if truncations == self.offsets.truncations()
+                && (self.log_start()..=self.offsets.synced()).contains(&snapshot.offset)
                 && let Err(error) = snapshot.write(self.shared.disk(), &self.dir)
             {
                 let error = self.failed(error);
@@ -143,9 +143,9 @@ impl Log {
     fn derive_producers(&self, offset: Offset) -> Result<Option<Derived>, ReadError> {
         loop {
             self.check_online()?;
-            let history = self.history.load(Ordering::Acquire);
+            let truncations = self.offsets.truncations();
             let end = self.end();
-            let segments = self.segment_list();
+            let segments = self.segments.list();
             let start = self.log_start();
             if offset < start || offset > end {
                 return Err(ReadError::OutOfRange {
@@ -157,10 +157,10 @@ impl Log {
             if !self.may_have_producers() {
                 return Ok(None);
             }
-            let derived = self.derive_listed(&segments, offset, history);
+            let derived = self.derive_listed(&segments, offset, truncations);
             // A trim may have removed the snapshot that the state had to begin with.
             if start == self.log_start()
-                && history == self.history.load(Ordering::Acquire)
+                && truncations == self.offsets.truncations()
                 && !segments.iter().any(|segment| segment.is_gone())
             {
                 return derived.map(Some);
@@ -172,7 +172,7 @@ impl Log {
         &self,
         segments: &[Arc<Segment>],
         mut offset: Offset,
-        history: u64,
+        truncations: u64,
     ) -> Result<Derived, ReadError> {
         let (mut base, mut position) = (offset, 0);
         if let Some(segment) = segment_of(segments, offset).filter(|one| one.base < offset) {
@@ -215,7 +215,7 @@ impl Log {
         Ok(Derived {
             snapshot,
             scanned_bytes: rebuilt.scanned_bytes,
-            history,
+            truncations,
         })
     }
 
@@ -245,7 +245,7 @@ impl Log {
         new: Option<Derived>,
     ) -> Result<(), StorageError> {
         let mut unsaved = self.earlier.unsaved.lock();
-        if let Some(new) = new.filter(|new| new.history == self.history.load(Ordering::Acquire)) {
+        if let Some(new) = new.filter(|new| new.truncations == self.offsets.truncations()) {
             *unsaved = Some(new.snapshot);
         }
         match unsaved
@@ -266,7 +266,7 @@ impl Log {
         let floor = |offset: Offset| saved.iter().copied().rfind(|at| *at <= offset);
         let of_start = floor(self.log_start());
         let of_tier = floor(Offset::new(self.earlier.tier_end.load(Ordering::Relaxed)));
-        let segments = self.segment_list();
+        let segments = self.segments.list();
         move |at| {
             let is_base = || segment_of(&segments, at).is_some_and(|segment| segment.base == at);
             is_tiered && (Some(at) == of_start || Some(at) >= of_tier || is_base())
