@@ -10,12 +10,12 @@
 //! responses.
 
 mod acls;
-mod applications;
 pub(crate) mod backend;
 mod error;
 mod groups;
 mod identities;
 mod inspection;
+mod listener_guard;
 pub(crate) mod produce;
 mod queues;
 mod quotas;

@@ -10,7 +10,6 @@
 
 mod abort_hanging;
 mod acls;
-mod answer;
 mod authenticate;
 pub(crate) mod cluster;
 #[cfg(test)]
@@ -47,6 +46,7 @@ mod metadata;
 pub(crate) mod nodes;
 pub(crate) mod offload;
 mod open_transactions;
+mod outcome;
 mod peer;
 pub(crate) mod produce;
 pub(crate) mod queues;
@@ -90,8 +90,8 @@ use highwater_protocol::messages as m;
 use highwater_replica::api_error::ApiError;
 use tokio::sync::oneshot;
 
-pub(crate) use self::answer::Answer;
 pub(crate) use self::metadata::{knows_leaders, reachable_host};
+pub(crate) use self::outcome::Answer;
 pub(crate) use self::peer::{Client, Peer};
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;

@@ -18,7 +18,7 @@ mod comparisons;
 mod creation_rate;
 mod description;
 mod fast_path;
-mod founders;
+mod first_brokers;
 pub(crate) mod identities;
 mod internal_topics;
 mod mandate;

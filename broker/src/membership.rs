@@ -4,8 +4,8 @@
 pub(crate) mod death_report;
 pub(crate) mod floor;
 pub(crate) mod formation;
+pub(crate) mod identity_repair;
 pub(crate) mod life;
-pub(crate) mod mending;
 pub(crate) mod pings;
 pub(crate) mod probes;
 pub(crate) mod recovery;

@@ -2,11 +2,11 @@
 //! `kafka`.
 
 pub(crate) mod connection;
+pub(crate) mod connection_limits;
 pub(crate) mod handshake;
 pub(crate) mod listener;
 pub(crate) mod network_thread;
-pub(crate) mod pace;
 pub(crate) mod port;
-pub(crate) mod slots;
+pub(crate) mod slow_clients;
 #[cfg(test)]
 pub(crate) mod tls_tests;

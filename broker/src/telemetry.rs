@@ -7,4 +7,4 @@ pub(crate) mod log_filter;
 pub(crate) mod log_level;
 pub(crate) mod metrics;
 pub(crate) mod recent_log;
-mod refusals;
+mod request_errors;

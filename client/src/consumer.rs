@@ -21,7 +21,6 @@
 //!
 //! Records are fetched as for a [`Reader`](crate::Reader), with the same state.
 
-mod attendance;
 mod builder;
 mod changes;
 mod commits;
@@ -41,6 +40,7 @@ mod returns;
 mod schedule;
 mod start;
 mod tails;
+mod watchdog;
 mod workers;
 
 use std::fmt;

@@ -300,9 +300,16 @@ impl Log {
             return Ok(None);
         }
         let retention_ms = options.tombstone_retention_ms;
-        self.compaction.cleaned.lock().date_settled(input.now.stamp());
+        self.compaction
+            .cleaned
+            .lock()
+            .date_settled(input.now.stamp());
         // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
-        let tombstones_end = self.compaction.cleaned.lock().tombstones_end(input.now, retention_ms);
+        let tombstones_end = self
+            .compaction
+            .cleaned
+            .lock()
+            .tombstones_end(input.now, retention_ms);
         let from = self.clean_end();
         if from >= end && !self.has_only_tombstones_to_remove(end, &options, input.now) {
             return Ok(None);

@@ -1,12 +1,12 @@
 //! The logs of one data directory: opening and closing them. See also `creation` and `deletion`.
 
-pub(crate) mod allowance;
 pub(crate) mod background;
 pub(crate) mod changes;
 pub(crate) mod creation;
 pub(crate) mod deletion;
 pub(crate) mod options;
 pub mod parallel;
+pub(crate) mod preallocation;
 pub(crate) mod stats;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The storage engine: the logs of a broker, in memory-mapped segment files.
 //!
-//! Synchronous, without network access and without a clock: times are passed in. The engine knows offsets, batches and
+//! Synchronous, without network access and without a wall clock: times are passed in. The engine knows offsets, batches and
 //! files, but no brokers, replicas or protocols. `docs/internals/DISK-FORMATS.md` specifies the file formats, and
 //! `docs/internals/INVARIANTS-STORAGE.md` lists the invariants with the tests that check them.
 //!
@@ -56,12 +56,12 @@ pub use io::small_file::SmallFileError;
 pub use journal::Gathering;
 pub use log::append::Appended;
 pub use log::epoch_checkpoint::{EpochCache, EpochEnd};
+pub use log::health::LogHealth;
 pub use log::partition_meta::PartitionMeta;
 pub use log::read::{LOOKUP_BYTES_MAX, ReadSlice, newest_time_from, record_at_time};
 pub use log::read_damage::Recheck;
 pub use log::transactions::AbortedTransaction;
 pub use log::trim::RetentionOutcome;
-pub use log::health::LogHealth;
 pub use log::{Log, Position};
 pub use producer::guards::Guard;
 pub use producer::state::{MarkerError, OpenTransaction, SequenceError};

@@ -35,9 +35,9 @@ use crate::data_dir::layout::{
     self, SegmentFileKind, SegmentName, parse_segment_name, segment_path,
 };
 use crate::data_dir::session;
-use crate::engine::allowance::KeptZeros;
 use crate::engine::background::Shared;
 use crate::engine::options::LogOptions;
+use crate::engine::preallocation::KeptZeros;
 use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
 use crate::io::disk::Disk;
 use crate::io::small_file;

@@ -42,11 +42,11 @@ mod platform;
 mod reader;
 mod receiver;
 mod runtimes;
+mod scaled_timeouts;
 mod silence;
 mod spacers;
 mod spin;
 mod stream;
-mod stretch;
 #[cfg(test)]
 mod tests;
 mod timed_stream;
@@ -63,7 +63,7 @@ pub use login::Credentials;
 pub use loopback::free_loopback_addresses;
 #[doc(hidden)]
 pub use runtimes::build_runtime;
-pub use spin::Activity;
 #[doc(hidden)]
-pub use stretch::Stretch;
+pub use scaled_timeouts::Stretch;
+pub use spin::Activity;
 pub use timed_stream::TimedStream;

@@ -49,7 +49,7 @@ const BACKOFF_MAX_MS: u64 = 1000;
 const AMENDMENTS_EXPECTED_MS: u64 = 1000;
 
 /// The pause of a fetcher without partitions. The first one ends it.
-const EMPTY_FETCHER_KIND_MS: u64 = 60_000;
+const EMPTY_FETCHER_MS: u64 = 60_000;
 
 /// Plans the fetches of one kind of fetcher from one leader.
 #[derive(Debug)]
@@ -216,7 +216,7 @@ impl Fetcher {
         let each = PARTITION_BYTES_MAX;
         let later = self.fill(&followed, each, &mut draft, &mut throttled, now);
         if followed.is_empty() {
-            return Next::Pause(EMPTY_FETCHER_KIND_MS);
+            return Next::Pause(EMPTY_FETCHER_MS);
         }
         if let Some(look) = self.pacing.look(throttled, now) {
             return self.send(look, None, now.now);

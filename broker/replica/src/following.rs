@@ -245,12 +245,10 @@ impl Source {
     /// The partitions of one kind of fetcher, sorted.
     pub fn partitions_in(&self, fetcher_kind: FetcherKind) -> Vec<(Key, Followed)> {
         let partitions = self.partitions.lock();
-        let in_fetcher_kind = partitions
+        let in_fetcher = partitions
             .iter()
             .filter(|(_, one)| one.fetcher_kind() == fetcher_kind);
-        in_fetcher_kind
-            .map(|(key, one)| (*key, one.clone()))
-            .collect()
+        in_fetcher.map(|(key, one)| (*key, one.clone())).collect()
     }
 
     /// Those of these partitions that belong to one kind of fetcher, sorted.
@@ -261,10 +259,8 @@ impl Source {
     ) -> Vec<(Key, Followed)> {
         let partitions = self.partitions.lock();
         let found = keys.iter().filter_map(|key| partitions.get_key_value(key));
-        let in_fetcher_kind = found.filter(|(_, one)| one.fetcher_kind() == fetcher_kind);
-        in_fetcher_kind
-            .map(|(key, one)| (*key, one.clone()))
-            .collect()
+        let in_fetcher = found.filter(|(_, one)| one.fetcher_kind() == fetcher_kind);
+        in_fetcher.map(|(key, one)| (*key, one.clone())).collect()
     }
 
     /// Whether a partition is followed here, and is not in the ISR.
@@ -328,7 +324,7 @@ impl Source {
         if let Some(followed) = partitions.get_mut(&key).filter(is_here) {
             followed.is_caught_up = is_caught_up;
             if followed.fetcher_kind() != fetcher_kind {
-                self.enter_fetcher_kind(key, followed);
+                self.enter_fetcher(key, followed);
             } else if fetcher_kind == FetcherKind::CatchUp {
                 followed.partition.set_catching_up(!is_urgent);
             }
@@ -352,7 +348,7 @@ impl Source {
             {
                 self.note_change(key, before.fetcher_kind());
             }
-            self.enter_fetcher_kind(key, &followed);
+            self.enter_fetcher(key, &followed);
         }
         partitions.insert(key, followed);
     }
@@ -365,7 +361,7 @@ impl Source {
     }
 
     /// The caller holds `partitions`.
-    fn enter_fetcher_kind(&self, key: Key, followed: &Followed) {
+    fn enter_fetcher(&self, key: Key, followed: &Followed) {
         let fetcher_kind = followed.fetcher_kind();
         followed
             .partition

@@ -11,7 +11,7 @@
 //! - `follow` how a follower handles the answers of its leader
 //! - `holds` where the default retention stops
 //! - `lead` what a leader does for producers, followers and the controller
-//! - `readers` what leader and follower do for consumers that read from the follower
+//! - `follower_reads` what leader and follower do for consumers that read from the follower
 //! - `rest` what a leader has missed while nothing changed
 //! - `tier` its pointer into the tier, and eviction; `resume` how a follower skips what the tier has
 //! - `traffic` counts of its appends
@@ -48,9 +48,9 @@ mod compaction_tests;
 #[cfg(test)]
 mod duplicate_tests;
 mod follow;
+mod follower_reads;
 mod holds;
 mod lead;
-mod readers;
 mod rest;
 mod resume;
 #[cfg(test)]
@@ -82,7 +82,7 @@ pub struct Partition {
     log: Arc<Log>,
     config: ArcSwap<TopicConfig>,
     tier: tier::Tier,
-    readers: readers::Readers,
+    readers: follower_reads::Readers,
     transition: Mutex<()>,
     state: Mutex<State>,
     /// The high watermark, published for readers; written under the state's lock.
@@ -196,7 +196,7 @@ impl Partition {
             log,
             config: ArcSwap::new(opened.config),
             tier: tier::Tier::default(),
-            readers: readers::Readers::default(),
+            readers: follower_reads::Readers::default(),
             transition: Mutex::new(()),
             state: Mutex::new(State {
                 role: Role::Idle,

@@ -50,7 +50,7 @@ use self::repeats::Repeats;
 use self::route::{Route, Version};
 pub(super) use self::session::Session;
 use super::backend::Backend;
-use super::{Visitor, applications};
+use super::{Visitor, listener_guard};
 use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
@@ -136,12 +136,12 @@ pub(super) async fn serve(
     let is_crowded = session.member.is_crowded();
     let close = (answered.is_err() || is_crowded).then_some([(header::CONNECTION, "close")]);
     let reply = answered.unwrap_or_else(|failure| {
-        applications::discard(body);
+        listener_guard::discard(body);
         Reply::new(failure.status(), &failure)
     });
     gateway.backend.metrics.http().answered(reply.status);
     let advice = match reply.status {
-        401 => Some([applications::challenge()]),
+        401 => Some([listener_guard::challenge()]),
         405 => Some([(header::ALLOW, "POST")]),
         429 | 503 => Some([(header::RETRY_AFTER, "1")]),
         _ => None,
@@ -164,7 +164,7 @@ async fn answer(
 ) -> Result<Reply, Failure> {
     let gateway = &session.gateway;
     let deadline = Instant::now() + within;
-    let admitting = applications::admit(&gateway.backend, &gateway.hosts, head, visitor, API);
+    let admitting = listener_guard::admit(&gateway.backend, &gateway.hosts, head, visitor, API);
     let (shared, origin) = before(deadline, admitting).await??;
     let Route::Produce {
         topic: name,

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::backend::Backend;
-use super::{Visitor, applications};
+use super::{Visitor, listener_guard};
 use crate::service::schemas;
 
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -74,7 +74,7 @@ impl Registry {
             text,
             warning,
         } = answer.unwrap_or_else(|failure| {
-            applications::discard(body);
+            listener_guard::discard(body);
             let text = serde_json::to_vec(&failure).unwrap_or_default();
             Answered {
                 status: failure.status(),
@@ -83,7 +83,7 @@ impl Registry {
             }
         });
         self.backend.metrics.schema_request(status);
-        let challenge = (status == 401).then_some([applications::challenge()]);
+        let challenge = (status == 401).then_some([listener_guard::challenge()]);
         let json = "application/vnd.schemaregistry.v1+json";
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
         let kind = [
@@ -101,7 +101,8 @@ impl Registry {
         visitor: &Visitor,
     ) -> Result<Answered, Failure> {
         let (shared, origin) =
-            applications::admit(&self.backend, &self.hosts, head, visitor, "CallRegistry").await?;
+            listener_guard::admit(&self.backend, &self.hosts, head, visitor, "CallRegistry")
+                .await?;
 
         let too_large = || Failure::new(42201, "the request is larger than 4 MiB");
         if HttpBody::size_hint(body).lower() > BODY_BYTES_MAX as u64 {

@@ -10,9 +10,9 @@
 //! A client learns only that its login has failed, and an id; the log has the reason under that id. Users and passwords
 //! come from the metadata that this broker has applied, so that administrators can also log in while it starts.
 
-mod judge;
 #[cfg(test)]
 pub(crate) mod tests;
+mod validation;
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use highwater_security::sasl::Mechanism;
 use highwater_security::scram::ServerChallenged;
 use tokio::sync::oneshot;
 
-use self::judge::Attempt;
+use self::validation::Attempt;
 use crate::api::Peer;
 use crate::auth::caller::Caller;
 use crate::shared::Shared;

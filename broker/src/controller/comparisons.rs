@@ -1,5 +1,5 @@
 //! Elects the leaders of partitions with an empty ISR: asks their candidates for their logs, and lets
-//! `broker/cluster/src/controller/active/comparisons.rs` decide. A task of its own, because a broker that does not answer
+//! `broker/cluster/src/controller/active/empty_isr.rs` decide. A task of its own, because a broker that does not answer
 //! must not hold up the periodic work.
 
 use std::sync::Arc;

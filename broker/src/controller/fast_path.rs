@@ -25,7 +25,7 @@ impl Controller {
         let done = catch_unwind(AssertUnwindSafe(|| work(policy, now)));
         let fast_path = self.fast_path.lock().take();
         if let Some(fast_path) = fast_path {
-            policy.relieve_fast_path(fast_path);
+            policy.drain_fast_path(fast_path);
         }
         done.unwrap_or_else(|panic| resume_unwind(panic))
     }

@@ -67,7 +67,7 @@ impl Controller {
                         idle_since = idle_since.map(|_| now_ms());
                         // The next active controller continues.
                         if !matches!(error, ChangeError::NotController) {
-                            warn!(%error, "the controller's upkeep is interrupted");
+                            warn!(%error, "the controller's periodic work is interrupted");
                         }
                     }
                 }

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_fetch_of_many_partitions_is_a_offloaded_and_its_connection_learns_of_its_session() {
+    async fn a_fetch_of_many_partitions_is_offloaded_and_its_connection_learns_of_its_session() {
         const VERSION: i16 = 12;
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn metadata_is_a_offloaded_if_its_topics_have_many_partitions() {
+    async fn metadata_is_offloaded_if_its_topics_have_many_partitions() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let create = create_topic("a", 25, &[]);

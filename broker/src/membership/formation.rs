@@ -674,7 +674,9 @@ async fn answer_at(
     loop {
         match listener.accept().await {
             Ok((stream, address)) => {
-                let Some(pending) = asking.register(crate::net::slots::origin(address.ip())) else {
+                let Some(pending) =
+                    asking.register(crate::net::connection_limits::origin(address.ip()))
+                else {
                     tokio::task::yield_now().await;
                     continue;
                 };

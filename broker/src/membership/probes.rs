@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::liveness::health::{
-    Completed, Condition, HealthView, Outlook, ROUNDS_PER_TIME_LIMIT,
+    Completed, Condition, HealthView, Outlook, ROUNDS_PER_PROBE_TIMEOUT,
 };
 use highwater_cluster::liveness::timers::STUCK_TIME_LIMITS;
 use highwater_cluster::moment::Moment;
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     // Connections of their own: a large probe that gets stuck must not hold up heartbeats, nor a snapshot the probes.
     let peers = shared.cluster.bulk_peers()(&tokio::runtime::Handle::current());
     let pause_ms = shared.cluster.health.monitor().pause_ms();
-    let time_limit = Duration::from_millis(pause_ms * ROUNDS_PER_TIME_LIMIT);
+    let time_limit = Duration::from_millis(pause_ms * ROUNDS_PER_PROBE_TIMEOUT);
     if let Ok(Err(_)) =
         tokio::time::timeout(time_limit * STUCK_TIME_LIMITS, has_joined.changed()).await
     {

@@ -31,7 +31,7 @@ use crate::auth::certificates::{CertificateError, Certificates};
 use crate::cluster::addresses::address;
 use crate::cluster::identity::{self, Identity, IdentityError, Stage, give_to_owner_of};
 use crate::cluster::peers::{AddressBook, Dialing, Peers};
-use crate::membership::mending::recorded;
+use crate::membership::identity_repair::recorded;
 use crate::membership::seeds;
 
 /// Time limit for the response of a node.

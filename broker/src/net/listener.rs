@@ -12,9 +12,9 @@ use tokio::net::TcpStream;
 use tracing::{debug, warn};
 
 use crate::net::connection::Dialect;
+use crate::net::connection_limits::Slots;
 use crate::net::network_thread::NetworkThread;
 use crate::net::port::ReservedPort;
-use crate::net::slots::Slots;
 use crate::resources::seldom::Seldom;
 use crate::shared::Shared;
 

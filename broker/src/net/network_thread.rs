@@ -23,7 +23,7 @@ use tracing::{debug, error};
 
 use self::wake_queue::WakeQueue;
 use crate::net::connection::{self, Dialect};
-use crate::net::slots::Slot;
+use crate::net::connection_limits::Slot;
 use crate::resources::machine::cores;
 use crate::resources::spawn::{self, NETWORK_BLOCKING_THREADS, RequestClass, WorkerPool};
 use crate::shared::Shared;

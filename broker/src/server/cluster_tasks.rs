@@ -26,8 +26,8 @@ use tracing::{error, warn};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{
-    death_report, floor, life, mending, pings, probes, relocation, roll_call, second_cluster,
-    seeds, stale_copy,
+    death_report, floor, identity_repair, life, pings, probes, relocation, roll_call,
+    second_cluster, seeds, stale_copy,
 };
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
@@ -93,7 +93,7 @@ impl ClusterTasks {
             Ok(reason) = failure.wait_for(Option::is_some) => {
                 let mut reason = reason.as_deref().unwrap_or_default().to_owned();
                 if highwater_quorum::reports_damage(&reason) {
-                    reason = format!("{reason}. {}", mending::remedy(&shared.config));
+                    reason = format!("{reason}. {}", identity_repair::remedy(&shared.config));
                 }
                 Err(StartError::Quorum(reason))
             }
@@ -265,7 +265,11 @@ async fn register_and_apply(
             .contains(&shared.membership.directory.to_string())
             && error.code == ErrorCode::NodeRefused
         {
-            return StartError::Register(format!("{}. {}", error.message, mending::REPLACED));
+            return StartError::Register(format!(
+                "{}. {}",
+                error.message,
+                identity_repair::REPLACED
+            ));
         }
         StartError::Register(error.message)
     })?;

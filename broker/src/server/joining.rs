@@ -34,7 +34,7 @@ use crate::cluster::witness::OwnWitness;
 use crate::controller::client::ControllerClient;
 use crate::controller::{Controller, ControllerSettings, millis};
 use crate::membership::formation::{Newcomer, NewcomerListeners};
-use crate::membership::mending::{REPLACED, node_of, remedy};
+use crate::membership::identity_repair::{REPLACED, node_of, remedy};
 use crate::membership::rejoin::Rejoined;
 use crate::membership::seeds::{are_at_least, may_be_at_least};
 use crate::membership::self_repair::{Flaw, Repair, Unrepairable};

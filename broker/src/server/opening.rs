@@ -22,7 +22,7 @@ use highwater_storage::{
 use tracing::{error, info, warn};
 
 use crate::cluster::identity::{Identity, Stage};
-use crate::membership::mending::{NotMended, mend_identity, remedy};
+use crate::membership::identity_repair::{NotMended, mend_identity, remedy};
 use crate::membership::stale_copy;
 use crate::resources::machine::{Machine, mapped_segments_max, mappings_max};
 use crate::resources::memory::Memory;

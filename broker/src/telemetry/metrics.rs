@@ -63,7 +63,7 @@ pub(crate) use self::scrape::{
 pub(crate) use self::stalls::Stalls;
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
-use super::refusals::{BusyLog, ErrorLog};
+use super::request_errors::{BusyLog, ErrorLog};
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";

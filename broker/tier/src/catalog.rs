@@ -3,12 +3,12 @@
 //! A catalog is an envelope named `catalog/<claim>.<serial>.<time>.<nonce>.<cluster id>`. The first two order the catalogs, whatever
 //! the clocks say.
 //!
-//! - `doubts` what may be older than the catalog in a broker's metadata; `carry` what a catalog keeps of the one before
+//! - `stale_metadata` what may be older than the catalog in a broker's metadata; `merge` what a catalog keeps of the one before
 
-mod carry;
 #[cfg(test)]
 mod carry_tests;
-mod doubts;
+mod merge;
+mod stale_metadata;
 
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_cluster::moment::Moment;
@@ -22,7 +22,7 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::key::Key;
 
-pub use self::doubts::Doubts;
+pub use self::stale_metadata::Doubts;
 use crate::envelope::{BYTES_MAX, Payload, open, seal, stored};
 use crate::error::TierError;
 use crate::host::Host;

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::Commit;
-use super::attendance::Attendance;
 use super::commits::Commits;
 use super::first_positions::{Census, Unstored};
 use super::ledger::Ledger;
 use super::member::{Change, Member, Profile};
 use super::start::StartPolicy;
+use super::watchdog::Attendance;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::{ConsumeError, RequestError};

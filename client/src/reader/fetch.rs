@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::fetch_order::{Due, Extent, FetchGroup};
 use super::leaders::Leaders;
 use super::options::{OutOfRange, ReaderOptions};
 use super::outcome::Outcome;
@@ -25,7 +26,6 @@ use super::session::Session;
 use super::session_policy::{PARTITIONS_MIN, Traffic};
 use super::source::Server;
 use super::state::{Assigned, Key, Next, State};
-use super::turns::{Due, Extent, FetchGroup};
 use crate::client::ClientCore;
 use crate::error::{ConnectError, ReadError, RequestError};
 use crate::retry::may_have_moved;
@@ -55,7 +55,7 @@ pub(super) struct PartitionRequest {
     has_backlog: bool,
     /// The id of the connection.
     connection: u64,
-    /// Whether the fetch begins one offset early, to [check the log](super::continuity).
+    /// Whether the fetch begins one offset early, to [check the log](super::truncation).
     checks_log: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Decides when a fetch session is worth its cost. Without I/O or clock.
 //!
 //! A session pays if most partitions of a fetch are idle. A partition with records costs more in a session than outside, and
-//! partitions with backlogs need the turns of [`super::turns`] to get equal shares.
+//! partitions with backlogs need the turns of [`super::fetch_order`] to get equal shares.
 
 /// Fewer partitions are cheap to name, and their readers would use up the sessions that a broker allows.
 pub(super) const PARTITIONS_MIN: usize = 32;

@@ -15,10 +15,10 @@ use tracing::warn;
 
 use super::added::Added;
 use super::batch::Frame;
-use super::continuity::LastBatch;
+use super::fetch_order::{FetchGroup, Turns};
 use super::session::FetchGroupSessions;
 use super::source::{Server, Source};
-use super::turns::{FetchGroup, Turns};
+use super::truncation::LastBatch;
 use crate::error::ReadError;
 use crate::outages::{LOG_AFTER, Reminder};
 use crate::retry::Backoff;

@@ -230,7 +230,11 @@ impl Log {
     #[must_use]
     pub fn clean_end(&self) -> Offset {
         // There is nothing before the log start.
-        self.compaction.cleaned.lock().clean_end().max(self.log_start())
+        self.compaction
+            .cleaned
+            .lock()
+            .clean_end()
+            .max(self.log_start())
     }
 
     /// Compaction has relied on the records below this offset. So they were committed, even if a crash has set the high

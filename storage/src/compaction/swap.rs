@@ -43,7 +43,8 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let _sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
-        let is_listed = |source: &Source| self.segments.contains_sealed(&source.segment, &source.seal);
+        let is_listed =
+            |source: &Source| self.segments.contains_sealed(&source.segment, &source.seal);
         if !sources.iter().all(is_listed) {
             return Ok(false);
         }
@@ -58,7 +59,8 @@ impl Log {
         {
             // Appends add segments at the end meanwhile.
             let _writer = self.writer.lock();
-            self.segments.replace(seal.base_offset..seal.end_offset, segment);
+            self.segments
+                .replace(seal.base_offset..seal.end_offset, segment);
         }
         for source in sources {
             source.segment.leave();

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `hw-prepare` | disk space, present pages and the next segment ahead of need | an append that got near the end of them |
 //! | `hw-flush-N` | syncs, shared by all who wait for the same log | `request_flush` |
-//! | `hw-rush-N` | the same, while many logs wait or the disk is distant | `request_flush` |
+//! | `hw-burst-N` | the same, while many logs wait or the disk is distant | `request_flush` |
 //! | `hw-write-back` | syncs that nobody waits for | a log's timer, its unsynced bytes, or the journal |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
@@ -25,10 +25,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Condvar, Mutex};
 
 use crate::data_dir::session;
-use crate::engine::allowance::Allowance;
 use crate::engine::changes::Changes;
 use crate::engine::options::{Background, EngineOptions};
 use crate::engine::parallel;
+use crate::engine::preallocation::Allowance;
 use crate::engine::stats::Counters;
 use crate::io::disk::Disk;
 use crate::io::scheduler::Scheduler;
@@ -50,7 +50,7 @@ mod write_back_queue;
 pub(crate) use flush_queue::{FlushQueue, FlushReason};
 pub(crate) use write_back_queue::timer_grid;
 
-use flush_queue::FlushTurn;
+use flush_queue::FlushThread;
 use map_cache::MapCache;
 use sharded_queue::ShardedQueue;
 use write_back_queue::WriteBackQueue;
@@ -339,19 +339,19 @@ impl Threads {
                 }
             })?;
         }
-        let mut spawn_flush = |name: String, turn: FlushTurn| {
+        let mut spawn_flush = |name: String, thread_kind: FlushThread| {
             threads.spawn(&name, shared, move |shared| {
-                while let Some(log) = shared.flush.pop(turn) {
+                while let Some(log) = shared.flush.pop(thread_kind) {
                     log.run_flush(FlushReason::Requested);
                 }
             })
         };
-        spawn_flush("hw-flush-0".to_owned(), FlushTurn::Newest)?;
+        spawn_flush("hw-flush-0".to_owned(), FlushThread::Newest)?;
         for n in 1..shared.options.flush_threads {
-            spawn_flush(format!("hw-flush-{n}"), FlushTurn::Oldest)?;
+            spawn_flush(format!("hw-flush-{n}"), FlushThread::Oldest)?;
         }
         for n in 0..BURST_THREADS {
-            spawn_flush(format!("hw-rush-{n}"), FlushTurn::Burst)?;
+            spawn_flush(format!("hw-burst-{n}"), FlushThread::Burst)?;
         }
         Ok(threads)
     }

@@ -56,7 +56,7 @@ struct State {
     shares: Shares<Arc<Condvar>>,
     urgent_bytes: u64,
     paced_bytes: u64,
-    last_turn_at: Instant,
+    last_permit_at: Instant,
     stats: DiskStats,
 }
 
@@ -88,7 +88,7 @@ pub(crate) enum Measure {
 
 /// The right to use the disk, until it is dropped.
 #[derive(Debug)]
-#[must_use = "the turn ends when this is dropped"]
+#[must_use = "the permit is released when this is dropped"]
 pub(crate) struct IoPermit<'a> {
     scheduler: &'a Scheduler,
     work: Work,
@@ -111,7 +111,7 @@ impl Scheduler {
                 shares: Shares::default(),
                 urgent_bytes: 0,
                 paced_bytes: 0,
-                last_turn_at: now,
+                last_permit_at: now,
                 stats: DiskStats::default(),
             }),
             least_latency_us: AtomicU64::new(0),
@@ -155,7 +155,7 @@ impl Scheduler {
     ) -> IoPermit<'_> {
         let asked_at = Instant::now();
         let mut state = self.state.lock();
-        let mut turn = IoPermit {
+        let mut permit = IoPermit {
             scheduler: self,
             work,
             measure,
@@ -165,7 +165,7 @@ impl Scheduler {
         };
         if work.is_urgent() {
             state.urgent_bytes += wanted;
-            return turn;
+            return permit;
         }
         let me = Arc::new(Condvar::new());
         state.shares.join(work, Arc::clone(&me));
@@ -175,33 +175,33 @@ impl Scheduler {
                 state.shares.leave(work, is_me, 0);
                 state.wake_next();
                 state.urgent_bytes += wanted;
-                turn.work = Work::Commit;
-                return turn;
+                permit.work = Work::Commit;
+                return permit;
             }
             let is_next = state.shares.next().is_some_and(is_me);
-            let stalled_at = state.last_turn_at.max(asked_at) + STALL;
+            let stalled_at = state.last_permit_at.max(asked_at) + STALL;
             if !is_next {
                 me.wait(&mut state);
-            } else if state.free_bytes(turn.began) == 0 && turn.began < stalled_at {
+            } else if state.free_bytes(permit.began) == 0 && permit.began < stalled_at {
                 me.wait_until(&mut state, stalled_at);
             } else {
                 break;
             }
-            turn.began = Instant::now();
+            permit.began = Instant::now();
         }
         if measure == Measure::Sync {
-            turn.charged_bytes = SYNC_BYTES;
+            permit.charged_bytes = SYNC_BYTES;
         } else if state.is_pacing {
-            let share = state.free_bytes(turn.began) / state.shares.len() as u64;
-            turn.bytes = wanted.min(pace::whole_pieces(share));
-            turn.charged_bytes = turn.bytes.max(SYNC_BYTES);
+            let share = state.free_bytes(permit.began) / state.shares.len() as u64;
+            permit.bytes = wanted.min(pace::whole_pieces(share));
+            permit.charged_bytes = permit.bytes.max(SYNC_BYTES);
         }
-        state.shares.leave(work, is_me, turn.charged_bytes);
-        state.paced_bytes += turn.charged_bytes;
-        state.last_turn_at = turn.began;
-        state.stats.of_mut(work).turn_wait += turn.began - asked_at;
+        state.shares.leave(work, is_me, permit.charged_bytes);
+        state.paced_bytes += permit.charged_bytes;
+        state.last_permit_at = permit.began;
+        state.stats.of_mut(work).turn_wait += permit.began - asked_at;
         state.wake_next();
-        turn
+        permit
     }
 
     /// The time of the quickest recent commit; zero before the first.
@@ -261,7 +261,7 @@ impl Drop for IoPermit<'_> {
         }
         if !self.work.is_urgent() {
             state.paced_bytes -= self.charged_bytes;
-            state.last_turn_at = now;
+            state.last_permit_at = now;
             if self.measure != Measure::Nothing {
                 let is_transfer = self.measure == Measure::Transfer;
                 let pace = &mut state.pace;

@@ -96,16 +96,16 @@ impl Deleted {
     pub(crate) fn free(self, shared: &Shared) {
         let has_room = || self.has_room() && shared.allowance.limit() >= STEP_BYTES;
         while self.since.elapsed() < KEPT_MAX && has_room() && !shared.shrink.is_stopped() {
-            let turn = shared.scheduler.sync(Work::Deletion, 0);
+            let permit = shared.scheduler.sync(Work::Deletion, 0);
             let began = Instant::now();
             if self.step() {
-                drop(turn);
+                drop(permit);
                 // The file system discards the blocks later, without an I/O permit.
                 let slack = Slack::of(self.since.elapsed(), shared.shrink.len());
                 std::thread::sleep(slack.pause_after(began.elapsed()));
                 continue;
             }
-            turn.give_back();
+            permit.give_back();
             if self.since.elapsed() < GRACE || self.segment.strong_count() > 0 {
                 std::thread::sleep(PAUSE_MAX);
             } else {

@@ -208,14 +208,14 @@ impl Engine {
         let mut at = 0;
         while at < bytes && !self.is_closed() {
             let wanted = (bytes - at).min(zeros.len() as u64);
-            let turn = self.shared.scheduler.transfer(Work::WriteBack, wanted);
+            let permit = self.shared.scheduler.transfer(Work::WriteBack, wanted);
             // No block may get its place until the zeros are written, or they could overwrite it.
             let locked = self.shared.journal.quiet();
             let Some(head) = locked.as_ref().and_then(Ring::head) else {
                 break;
             };
             let from = at.max(head).min(bytes);
-            at = bytes.min(from + turn.bytes);
+            at = bytes.min(from + permit.bytes);
             let written = file.write_all_at(&zeros[..to_usize(at - from)], from);
             written.map_err(IoError::on("write", &path))?;
         }
@@ -234,7 +234,7 @@ impl Engine {
         let zeros = block.zeros(left);
         while left > 0 && !self.is_closed() {
             let wanted = left.min(zeros.len() as u64);
-            let turn = self.shared.scheduler.transfer(Work::WriteBack, wanted);
+            let permit = self.shared.scheduler.transfer(Work::WriteBack, wanted);
             // The head may have moved on. No block may get its place until the zeros are written, or they could overwrite it.
             let mut locked = journal.quiet();
             let Some((due, ring)) = locked
@@ -244,7 +244,7 @@ impl Engine {
                 break;
             };
             let offset = due.start % bytes;
-            let length = turn.bytes.min(due.end - due.start).min(bytes - offset);
+            let length = permit.bytes.min(due.end - due.start).min(bytes - offset);
             let written = file.write_all_at(&zeros[..to_usize(length)], offset);
             written.map_err(IoError::on("write", &path))?;
             ring.erased_to = due.start + length;

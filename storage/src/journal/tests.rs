@@ -88,7 +88,10 @@ fn one_journal_sync_makes_appends_to_many_logs_survive_a_crash() {
     engine.run_pending();
     assert_eq!(disk.syncs() - before, 1);
     for log in &logs {
-        assert_eq!((log.offsets.synced().get(), log.durable_end().get()), (1, 2));
+        assert_eq!(
+            (log.offsets.synced().get(), log.durable_end().get()),
+            (1, 2)
+        );
     }
     let mut restored_bytes = 0;
     for seed in 0..8 {

@@ -47,15 +47,15 @@ fn load(shared: &Shared, segment: &Weak<Segment>, map: &Map, range: &Range<usize
     while let Some(first) = (start..end).step_by(PIECE).find(is_missing) {
         let pieces = (first..end).step_by(PIECE).take_while(is_missing).count();
         let wanted = (end - first).min(pieces.max(1) * PIECE);
-        let turn = shared.scheduler.transfer(work, wanted as u64);
-        start = first + turn.bytes as usize;
+        let permit = shared.scheduler.transfer(work, wanted as u64);
+        start = first + permit.bytes as usize;
         // Another reader may have loaded them during the wait.
         let needs_disk = match segment.upgrade() {
             Some(segment) => segment.note_load(map, &(first as u64..start as u64)),
             None => map.needs_disk(first..start),
         };
         if !needs_disk {
-            turn.give_back();
+            permit.give_back();
             continue;
         }
         map.will_need(first..start);

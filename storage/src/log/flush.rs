@@ -155,7 +155,7 @@ impl Log {
         // and one busy log could keep all threads waiting for this lock.
         drop(self.data.lock());
         // Cleared before the log end is read: a request that arrives during the sync needs another sync.
-        // So this sync also sees the callbacks that every request owes which found the flag set.
+        // This sync also sees the postponed callbacks of every request that found the flag set.
         match reason {
             FlushReason::Requested => self.jobs.flush.take(),
             FlushReason::Timer => self.jobs.timer.take(),
@@ -329,14 +329,14 @@ impl Log {
                 None => Ok(*to - from),
             };
             let left = left.map_err(IoError::on("sync", &path))?;
-            let turn = self.turn(reason, Measure::Sync, left);
+            let permit = self.permit(reason, Measure::Sync, left);
             let began = Instant::now();
             let synced = match tail {
                 Some(tail) => tail.sync(to_usize(from)..to_usize(*to)),
                 // Recovered, and not written since.
                 None => disk.open_to_write(&path)?.sync_data(),
             };
-            drop(turn);
+            drop(permit);
             synced.map_err(IoError::on("sync", &path))?;
             self.shared.counters.on_sync(*to - from, began.elapsed());
         }

@@ -90,7 +90,9 @@ impl Log {
         let oldest = describe(list.get(first)?);
         let rest = policy.retention_bytes.map_or(0, |_| {
             let before: u64 = list[..first].iter().map(|one| one.log_bytes()).sum();
-            self.segments.log_bytes(&list).saturating_sub(before + oldest.bytes)
+            self.segments
+                .log_bytes(&list)
+                .saturating_sub(before + oldest.bytes)
         });
         Some((oldest, rest))
     }

@@ -8,8 +8,8 @@ use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::data_dir::inodes;
 use crate::data_dir::layout::{self, SegmentFileKind};
-use crate::engine::allowance::METADATA_RESERVE_BYTES;
 use crate::engine::options::LogOptions;
+use crate::engine::preallocation::METADATA_RESERVE_BYTES;
 use crate::engine::stats::count;
 use crate::error::{AppendError, IoError, OfflineReason, StorageError};
 use crate::io::map::MapWriter;

@@ -1,7 +1,7 @@
 //! Syncs that no acknowledgement waits for: those of timers, those that free the journal, and those of a replica that catches up.
 //!
-//! They are ordinary syncs ([`crate::log::flush`]) that send their bytes to the disk in turns, so that commits get in between. As soon
-//! as somebody waits for the log, the rest goes at once.
+//! They are ordinary syncs ([`crate::log::flush`]) that send their bytes to the disk in pieces, so that commits get in between. As
+//! soon as somebody waits for the log, the rest goes at once.
 
 use crate::log::jobs::Waiter;
 use std::ops::{Deref, DerefMut, Range};
@@ -110,8 +110,8 @@ impl Log {
         waiter
     }
 
-    /// Waits for a turn of a sync for this reason.
-    pub(crate) fn turn(&self, reason: FlushReason, measure: Measure, bytes: u64) -> IoPermit<'_> {
+    /// Waits for a permit for a sync for this reason.
+    pub(crate) fn permit(&self, reason: FlushReason, measure: Measure, bytes: u64) -> IoPermit<'_> {
         let work = if !reason.is_paced() || self.jobs.is_awaited() {
             Work::Commit
         } else if self.is_catching_up() {
@@ -125,7 +125,7 @@ impl Log {
             .begin(work, measure, bytes, &is_awaited)
     }
 
-    /// Sends the start of a range to the disk, in turns, until a piece is left or somebody waits. Returns the bytes that are left.
+    /// Sends the start of a range to the disk, piece by piece, until a piece is left or somebody waits. Returns the bytes that are left.
     /// The caller holds `data`, and must take an error for a failed sync: the kernel reports it only once.
     pub(crate) fn write_out(
         &self,
@@ -138,9 +138,9 @@ impl Log {
             // Pieces end at multiples of their size, so that no folio belongs to two of them.
             let first = start - start % PIECE_BYTES;
             let wanted = (end - 1 - first) / PIECE_BYTES * PIECE_BYTES;
-            let mut turn = self.turn(reason, Measure::Transfer, wanted);
-            let to = first + turn.bytes;
-            turn.bytes = to - start;
+            let mut permit = self.permit(reason, Measure::Transfer, wanted);
+            let to = first + permit.bytes;
+            permit.bytes = to - start;
             tail.write_out(to_usize(start)..to_usize(to))?;
             start = to;
         }

@@ -131,7 +131,10 @@ fn a_log_tells_when_time_alone_can_make_its_compaction_due() {
         }),
         ..options()
     });
-    log.compaction.cleaned.lock().on_pass(Offset::new(100), ms(7000), 500);
+    log.compaction
+        .cleaned
+        .lock()
+        .on_pass(Offset::new(100), ms(7000), 500);
     assert_eq!(deadline(7000), 7500, "tombstones expire");
 }
 

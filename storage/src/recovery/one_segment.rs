@@ -8,7 +8,7 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use super::proofs::verified_epoch;
 use super::{Found, Known, Progress, Recovery};
 use crate::data_dir::layout::SegmentFileKind::{self, Index, TimeIndex};
-use crate::engine::allowance::{KeptZeros, Share};
+use crate::engine::preallocation::{KeptZeros, Share};
 use crate::error::{Damage, DamageKind, IoError, OpenError};
 use crate::io::disk::DiskFile;
 use crate::io::small_file;

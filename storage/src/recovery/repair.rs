@@ -42,7 +42,8 @@ impl Log {
     /// Background task: see [`Log::queue_repair`].
     pub(crate) fn repair(&self, segment: &Arc<Segment>) {
         let Some(seal) = segment.seal() else { return };
-        let is_current = || self.segments.contains_sealed(segment, &seal) && self.check_online().is_ok();
+        let is_current =
+            || self.segments.contains_sealed(segment, &seal) && self.check_online().is_ok();
         if is_current()
             && let Err(error) = self.repair_sealed(segment, &seal)
             && is_current()

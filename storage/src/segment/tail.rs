@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::engine::allowance::{Allowance, Share};
+use crate::engine::preallocation::{Allowance, Share};
 use crate::error::{IoError, is_disk_full};
 use crate::io::disk::{Disk, DiskFile, WRITE_BYTES_MIN};
 use crate::io::map::{Map, page_bytes};

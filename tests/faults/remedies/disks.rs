@@ -110,7 +110,7 @@ async fn the_only_copy_of_a_partition_comes_back_by_itself_after_a_failed_sync()
     let read = |thread: &Path, file| std::fs::read_to_string(thread.join(file)).unwrap_or_default();
     threads.retain(|thread| {
         let name = read(thread, "comm");
-        name.starts_with("hw-flush") || name.starts_with("hw-rush")
+        name.starts_with("hw-flush") || name.starts_with("hw-burst")
     });
     let mut strace = Command::new(STRACE[0]);
     strace.args(&STRACE[2..]);

@@ -158,7 +158,10 @@ async fn doctor_reports_an_unwritable_audit_log_and_failing_logins() {
     for guesses in 0.. {
         assert!(guesses < 100, "the failures are not noticed");
         assert_ne!(shell(&line).await.status, 0);
-        if has(&patient.until("a survey", |_| true).await, "logins-failing") {
+        if has(
+            &patient.until("a snapshot", |_| true).await,
+            "logins-failing",
+        ) {
             break;
         }
     }

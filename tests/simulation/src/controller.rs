@@ -570,7 +570,7 @@ impl Cluster {
             }
             (ControllerCall::PeriodicWork(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
-                    self.note(format_args!("upkeep by {node}: {event:?}"));
+                    self.note(format_args!("periodic work by {node}: {event:?}"));
                     let is_replaced =
                         matches!(event, active_controller::Event::LeaderReplaced { .. });
                     self.oracle.replaced += usize::from(is_replaced);
@@ -600,7 +600,7 @@ impl Cluster {
             ControllerCall::Alter(from, _) => (from, Message::Altered(Err(code))),
             ControllerCall::PeriodicWork(tick) => {
                 let what = format!("{tick:?} is refused: {code:?}");
-                self.oracle.broken("upkeep", what);
+                self.oracle.broken("periodic work", what);
                 return;
             }
             ControllerCall::Silence(..)

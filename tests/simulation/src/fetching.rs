@@ -188,7 +188,7 @@ impl Cluster {
             FetcherKind::InSync => {
                 let link = self.link(node, leader);
                 let followed = link.source.partitions_in(fetcher_kind);
-                let in_fetcher_kind = followed.iter().map(|(key, _)| *key).collect();
+                let in_fetcher = followed.iter().map(|(key, _)| *key).collect();
                 let followed = followed.into_iter().filter_map(|(key, one)| {
                     let (ask, durable_end) = one.partition.ask()?;
                     Some((key, ask, durable_end))
@@ -198,7 +198,7 @@ impl Cluster {
                 let failed = link.tasks[fetcher_kind as usize].failed.clone();
                 self.oracle
                     .on_fetch(node, leader, &request, &followed, &failed, has_reported);
-                self.oracle.on_fetcher_kind(node, leader, &in_fetcher_kind);
+                self.oracle.on_fetcher_kind(node, leader, &in_fetcher);
             }
             FetcherKind::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
         }

@@ -181,7 +181,7 @@ impl Cluster {
     pub(crate) fn on_probed(&mut self, node: usize, from: usize, call: ProbeCall) {
         let now = self.probe_time(node, self.now);
         let is_in_time =
-            now.millis_since(call.sent) <= Timers::of(DEFAULT_SESSION_MS).time_limit_ms();
+            now.millis_since(call.sent) <= Timers::of(DEFAULT_SESSION_MS).probe_timeout_ms();
         if let Some(health) = self.health_mut(node).filter(|_| is_in_time) {
             let monitor = &mut health.monitor;
             monitor.on_answer(node_id(from), call.probe, call.due, now);

@@ -93,7 +93,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
     })
 }
 
-/// The gap of a survey if access rules may hide topics from it, and with them their faults.
+/// The gap of a snapshot if access rules may hide topics from it, and with them their faults.
 pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Option<Gap> {
     let admin = session.admin();
     let asked = hidden::may_miss_topics(&admin);
@@ -101,7 +101,7 @@ pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Optio
     matches!(answer, Ok(Ok(true))).then(|| Gap::Refused(hidden::TOPICS_HIDDEN.to_owned()))
 }
 
-/// A survey whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
+/// A snapshot whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
 /// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
 async fn refused_snapshot(args: &DoctorArgs) -> Option<ClusterSnapshot> {
     let mut connect = args.connect.clone();
@@ -148,7 +148,7 @@ fn credentials(mut words: impl Iterator<Item = String>) -> Vec<String> {
     options
 }
 
-/// Takes one survey, with more patience than a page that refreshes itself.
+/// Takes one snapshot, with a longer timeout than a page that refreshes itself.
 pub(crate) async fn snapshot(
     session: &Session,
     mut scope: Scope,
@@ -168,7 +168,7 @@ fn list(json: bool) -> Result<(), Failure> {
                 "meaning": check.meaning,
                 "remedy": check.remedy,
                 "command": check.command,
-                "doctor": check.is_surveyed(),
+                "doctor": check.is_run_by_doctor(),
                 "alert": check.alert.map(|alert| alert.expression),
             })
         });
@@ -176,7 +176,7 @@ fn list(json: bool) -> Result<(), Failure> {
     }
     let mut rows = Rows::new(&["CODE", "SEVERITY", "FOUND BY", "CONDITION"].map(Column::Text));
     for check in checks() {
-        let by = match (check.is_surveyed(), check.alert.is_some()) {
+        let by = match (check.is_run_by_doctor(), check.alert.is_some()) {
             (true, true) => "doctor, alert",
             (true, false) => "doctor",
             (false, _) => "alert",

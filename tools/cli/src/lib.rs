@@ -30,7 +30,7 @@ mod demo;
 mod doctor;
 mod escape;
 mod examples;
-mod foreign_verbs;
+mod foreign_commands;
 mod group;
 mod hangup;
 mod health;
@@ -130,7 +130,7 @@ fn hint_at_our_verb(error: &clap::Error) {
     }
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
-    if let Some(verbs) = foreign_verbs::ours(&words) {
+    if let Some(verbs) = foreign_commands::ours(&words) {
         output::note(format_args!(
             "hint: the nearest command is `highwater {verbs}`; its --help has examples"
         ));

@@ -62,7 +62,7 @@ pub struct Check {
 impl Check {
     /// Whether a snapshot can show the condition. The others need a longer history, and only their alert finds them.
     #[must_use]
-    pub const fn is_surveyed(&self) -> bool {
+    pub const fn is_run_by_doctor(&self) -> bool {
         !matches!(self.judge, Judge::AlertOnly)
     }
 }

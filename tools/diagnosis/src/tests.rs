@@ -112,8 +112,14 @@ fn every_doctor_check_has_a_unique_code_and_a_test_of_its_suggested_fix() {
         let quoted = format!("\"{}\"", check.code);
         let calls = |function: &str| tests.contains(&format!(".{function}({quoted}"));
         let is_tested = calls("finds") && (calls("sees_cured") || calls("sees_end"));
-        assert!(is_tested || !check.is_surveyed(), "no test cures {quoted}");
-        assert!(check.is_surveyed() || check.alert.is_some(), "{quoted}");
+        assert!(
+            is_tested || !check.is_run_by_doctor(),
+            "no test cures {quoted}"
+        );
+        assert!(
+            check.is_run_by_doctor() || check.alert.is_some(),
+            "{quoted}"
+        );
         assert_eq!(checks().filter(|c| c.code == check.code).count(), 1);
     }
 }

@@ -13,13 +13,13 @@ mod liveness;
 mod lost_writes;
 mod monotone;
 mod one_owner;
+mod ownership_times;
 mod phantoms;
 mod poll_order;
 mod queues;
 mod real_time_order;
 mod stale_reads;
 mod sweep;
-mod tenures;
 mod torn_transactions;
 
 pub(crate) use self::stale_reads::longest_stale_fetch;

@@ -16,10 +16,10 @@
 //! [`on_tick`]: ActiveController::on_tick
 //! [`on_heartbeat`]: ActiveController::on_heartbeat
 
-mod comparisons;
 mod copies;
 mod deaths;
 mod disks;
+mod empty_isr;
 mod fast_path;
 mod healthy_sets;
 mod heartbeats;
@@ -50,7 +50,7 @@ use crate::placement::healing::HealingSettings;
 use crate::placement::node_loads::{NodeLoad, NodeLoads};
 use crate::placement::reassignment::MovesBegun;
 
-pub use comparisons::{Awaited, Compared, Grounds, LogQuestion, log_questions};
+pub use empty_isr::{Awaited, Compared, Grounds, LogQuestion, log_questions};
 pub use fast_path::FastPath;
 pub use heartbeats::Judged;
 pub use periodic_work::{Event, Tick, Ticked};
@@ -132,7 +132,7 @@ struct Memory {
     /// Since when the fencing of failed brokers waits for others that are overdue.
     deferred_since_ms: Option<u64>,
     /// The partitions that wait for the log of an eligible replica.
-    waits: comparisons::Waits,
+    waits: empty_isr::Waits,
     /// The leaders that are being replaced for lack of a healthy set.
     healthy_sets: healthy_sets::HealthySets,
     /// The reports about disks, and the moves off those that fill.
@@ -168,7 +168,7 @@ impl Memory {
             replaced: BTreeSet::new(),
             round_began_ms: now_ms,
             deferred_since_ms: None,
-            waits: comparisons::Waits::new(),
+            waits: empty_isr::Waits::new(),
             healthy_sets: healthy_sets::HealthySets::default(),
             disks: disks::DiskMemory::default(),
             begun: MovesBegun::new(),

@@ -8,8 +8,8 @@ use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{MoveReason, ReplicaMove, TopicResult};
 
 use super::election::result;
+use super::replica_capacity::Arrivals;
 use super::replication_factor::TopicChange;
-use super::room::Arrivals;
 use super::{ControllerError, Decision, partition_of, topic, topic_by_id};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::placement::reassignment::{Factor, check_target, origin_of};

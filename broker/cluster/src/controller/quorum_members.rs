@@ -7,13 +7,13 @@
 //! Votes are spread over the racks, so that the quorum outlives any one of three or more. A node that is drained gives up
 //! its vote, and the quorum becomes that of a cluster without it: three voters become one if only two nodes stay.
 
-mod seats;
+mod voter_choice;
 
 use std::collections::BTreeSet;
 
 use highwater_protocol::ids::NodeId;
 
-use self::seats::Seats;
+use self::voter_choice::Seats;
 use crate::metadata::image::ClusterImage;
 use crate::placement::drain::is_drained;
 

@@ -23,7 +23,7 @@ use highwater_protocol::metadata_version::{GROWING_TOPICS, REPLICATION_FACTOR};
 
 use super::internal_topics::{ISR_MIN_KEY, REPLICAS, has_own_minimum, replicas_for};
 use super::moves::with_target;
-use super::room::check_room;
+use super::replica_capacity::check_room;
 use super::{ControllerError, Decision, topic};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::placement::node_loads::NodeLoads;

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::internal_topics::{check_not_internal, check_settings};
-use super::room::{check_room, short_of_memory};
+use super::replica_capacity::{check_room, short_of_memory};
 use super::{ControllerError, Decision, protection, tier, topic};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{Mutant, mutate};

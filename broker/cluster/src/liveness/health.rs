@@ -29,7 +29,7 @@ pub use self::presence::{Facts, Presence, Stance};
 pub use self::throughput::Completed;
 pub use self::view::HealthView;
 pub(crate) use self::view::worst_of_best;
-pub use crate::liveness::timers::ROUNDS_PER_TIME_LIMIT;
+pub use crate::liveness::timers::ROUNDS_PER_PROBE_TIMEOUT;
 use crate::mutant::{Mutant, mutate};
 
 /// Whether a broker is a good choice as the controller.

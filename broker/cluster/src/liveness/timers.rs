@@ -34,10 +34,10 @@ pub(crate) const LEADERSHIPS_RETURN_MS: u64 = 60_000;
 const TIME_LIMIT_MIN_MS: u64 = 2000;
 
 /// Rounds of probes within the time limit. A broker counts its own rounds, so one that has stood still accuses nobody.
-pub const ROUNDS_PER_TIME_LIMIT: u64 = 4;
+pub const ROUNDS_PER_PROBE_TIMEOUT: u64 = 4;
 
 /// The measurements of another broker count for this many rounds, so that they outlast the wait for a verdict on its link.
-pub(crate) const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_TIME_LIMIT;
+pub(crate) const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_PROBE_TIMEOUT;
 
 /// Parts that become slow together are not all seen to be so in the same round, so a part must be slow in this many.
 pub(crate) const SLOW_ROUNDS: u64 = 3;
@@ -84,13 +84,13 @@ impl Timers {
 
     /// The time without an answer after which a link or a disk is down.
     #[must_use]
-    pub fn time_limit_ms(self) -> u64 {
+    pub fn probe_timeout_ms(self) -> u64 {
         (self.session_ms / 3).max(TIME_LIMIT_MIN_MS)
     }
 
     /// The pause between two rounds of probes.
     pub(crate) fn round_ms(self) -> u64 {
-        self.time_limit_ms() / ROUNDS_PER_TIME_LIMIT
+        self.probe_timeout_ms() / ROUNDS_PER_PROBE_TIMEOUT
     }
 }
 
@@ -130,24 +130,24 @@ impl Timers {
     /// A leader is replaced when it has lacked its healthy set for this long. The verdicts about one fault come from several brokers
     /// within a round or two, and the first of them may point at the wrong end of a link.
     pub(crate) fn settle_ms(self) -> u64 {
-        self.time_limit_ms() / 3
+        self.probe_timeout_ms() / 3
     }
 
     /// The same if the successor's healthy set is not sound either. The links of a controller that loses packets fail in turn, and it
     /// must not move the leaders back and forth.
     pub(crate) fn settle_in_doubt_ms(self) -> u64 {
-        self.time_limit_ms()
+        self.probe_timeout_ms()
     }
 
     /// For this long after a broker's return, the verdicts on it may still be those on its absence. One heartbeat unfences it,
     /// whereas verdicts are renewed and passed on in rounds. A fault that begins after its return takes as long to be found.
     pub(crate) fn return_grace_ms(self) -> u64 {
-        self.time_limit_ms()
+        self.probe_timeout_ms()
     }
 
     /// Leaders make way for the ELR at most once in this time, because the comparison of logs may elect them again.
     pub(crate) fn vacancy_pause_ms(self) -> u64 {
-        self.time_limit_ms() * 5
+        self.probe_timeout_ms() * 5
     }
 }
 
@@ -155,25 +155,25 @@ impl Timers {
 impl Timers {
     /// An ill broker falls silent when it has been behind the metadata log for this long. It knows why, so it need not wait.
     pub(crate) fn behind_while_ill_ms(self) -> u64 {
-        self.time_limit_ms() / 4
+        self.probe_timeout_ms() / 4
     }
 
     /// A broker's metadata is outdated when it has been behind for this long, or has had no answer to a heartbeat and has no
     /// lease. Until then, it or the controller may only be busy.
     pub(crate) fn outdated_ms(self) -> u64 {
-        self.time_limit_ms()
+        self.probe_timeout_ms()
     }
 
     /// A broker without a majority stops its pings after this long without an answer to a heartbeat. The wait is short, because
     /// the verdicts have already put the blame on this broker.
     pub(crate) fn cut_off_ms(self) -> u64 {
-        self.time_limit_ms() / 2
+        self.probe_timeout_ms() / 2
     }
 
     /// The same for a broker that cannot call the controller. The wait lets the verdicts of the others show whether the
     /// controller is deaf.
     pub(crate) fn shut_out_ms(self) -> u64 {
-        self.time_limit_ms() * 3 / 2
+        self.probe_timeout_ms() * 3 / 2
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn the_default_session_gives_the_documented_times() {
         let timers = Timers::of(6000);
-        assert_eq!(timers.time_limit_ms(), 2000);
+        assert_eq!(timers.probe_timeout_ms(), 2000);
         assert_eq!(timers.round_ms(), 500);
         assert_eq!(timers.routine_delay_ms(), 250);
         assert_eq!(timers.overdue_ms(), 1500);
@@ -273,7 +273,7 @@ mod tests {
     fn a_broker_that_cannot_call_the_controller_waits_for_the_verdicts_of_the_others() {
         assert_ascending(|timers| {
             [
-                timers.time_limit_ms() + timers.round_ms(),
+                timers.probe_timeout_ms() + timers.round_ms(),
                 timers.shut_out_ms(),
             ]
         });
@@ -281,10 +281,10 @@ mod tests {
 
     #[test]
     fn measurements_and_holds_outlast_the_detection_of_a_fault() {
-        assert_ascending(|timers| [timers.time_limit_ms(), FRESH_ROUNDS * timers.round_ms()]);
+        assert_ascending(|timers| [timers.probe_timeout_ms(), FRESH_ROUNDS * timers.round_ms()]);
         assert_ascending(|timers| {
             [
-                timers.time_limit_ms(),
+                timers.probe_timeout_ms(),
                 HOLD_ROUNDS_MIN * timers.round_ms(),
                 HOLD_ROUNDS_MAX * timers.round_ms(),
             ]

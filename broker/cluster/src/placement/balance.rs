@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::MoveReason;
 
-use crate::controller::room::has_room;
+use crate::controller::replica_capacity::has_room;
 use crate::metadata::image::ClusterImage;
 use crate::placement::balance_board::Board;
 use crate::placement::candidates;

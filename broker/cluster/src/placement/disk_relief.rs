@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::MoveReason;
 
-use crate::controller::room::has_room;
+use crate::controller::replica_capacity::has_room;
 use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::placement::failure_domains::FailureDomains;
 use crate::placement::healing::HealingSettings;

@@ -10,7 +10,7 @@ use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{AbsentNode, MoveReason};
 
-use crate::controller::room::can_take_over;
+use crate::controller::replica_capacity::can_take_over;
 use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::placement::node_loads::NodeLoads;
 use crate::placement::outage::outage;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::DiskReport;
 
-/// The logs of a broker allocate at most this fraction of its writable space ahead (`storage/src/engine/allowance.rs`).
+/// The logs of a broker allocate at most this fraction of its writable space ahead (`storage/src/engine/preallocation.rs`).
 const AHEAD_PART: u64 = 16;
 
 /// The load of a node. Times are ms of the controller's monotonic clock.

@@ -7,7 +7,7 @@
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
 //! - `healthy_set` followers whose link or disk is in trouble
-//! - `readers` followers that serve consumers; `rest` when time alone changes nothing
+//! - `follower_reads` followers that serve consumers; `rest` when time alone changes nothing
 //! - `handover` former leaders that are still running; `trim` deleted records; `tier` logs that begin in the tier
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +21,10 @@ use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
 mod follower;
+mod follower_reads;
 mod handover;
 mod healthy_set;
 mod isr;
-mod readers;
 mod rest;
 mod tier;
 mod trim;
@@ -524,7 +524,7 @@ impl PartitionLeader {
             CommittedIsrOnly => self.isr.contains(&node)
         );
         let is_about_to_join = || {
-            let lag_ms_max = follower.time_limit_ms(self.now).min(self.lag_ms_max);
+            let lag_ms_max = follower.tolerated_lag_ms(self.now).min(self.lag_ms_max);
             follower.is_eligible()
                 && self.is_welcome(node)
                 && follower.is_caught_up(self.written_means, self.log_end, self.now, lag_ms_max)

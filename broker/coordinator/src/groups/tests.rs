@@ -1,5 +1,6 @@
 //! Tests of groups against a log that is compacted, cut off and refuses appends.
 
+mod capacity;
 mod classic;
 mod cuts;
 mod heartbeats;
@@ -7,7 +8,6 @@ mod host;
 mod large;
 mod migration;
 mod offsets;
+mod permissions;
 mod random;
 mod readers;
-mod rights;
-mod room;

@@ -4,7 +4,7 @@
 //! for which it finds none. Each rule keeps one invariant: **the judge may forget what the writer promises, but never what
 //! the reader demands.**
 //!
-//! `build` translates each draft into the one notation of `graph`. `judge` takes the reader's rules one at a time, and hands
+//! `build` translates each draft into the one notation of `graph`. `prover` takes the reader's rules one at a time, and hands
 //! each to the module of its family: `bounds`, `objects`, `arrays` or `logic`. These prove it from the `facts` that are known
 //! of the writer's values. Two proofs work for all families: the rule is `unchanged`, or the writer lists its `values`, and
 //! each satisfies the rule.
@@ -14,13 +14,13 @@ mod bounds;
 mod build;
 mod facts;
 mod graph;
-mod judge;
 mod kinds;
 mod logic;
 mod objects;
 mod overlap;
 mod patterns;
 mod problem;
+mod prover;
 #[cfg(test)]
 mod tests;
 mod unchanged;
@@ -28,7 +28,7 @@ mod values;
 
 use self::build::Dialect;
 use self::graph::{Reading, Side};
-use self::judge::Prover;
+use self::prover::Prover;
 use super::documents::Documents;
 use crate::{Findings, Invalid};
 

@@ -19,7 +19,7 @@ use crate::api::{Client, Peer};
 use crate::auth::caller::Origin;
 use crate::net::connection::memory_quotas;
 use crate::net::connection::throttle::Throttle;
-use crate::net::pace::{Direction, Pace};
+use crate::net::slow_clients::{Direction, Pace};
 use crate::resources::admission::{Budget, FREE_BYTES, Reservation};
 use crate::resources::quotas::QuotaAccounts;
 use crate::shared::Shared;

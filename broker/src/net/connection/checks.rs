@@ -8,7 +8,7 @@ use tokio::io::{Interest, Ready};
 use super::{Connection, End, TICK};
 use crate::api::nodes::is_removed;
 use crate::cluster::lease;
-use crate::net::pace::{Direction, Pace};
+use crate::net::slow_clients::{Direction, Pace};
 use crate::resources::admission::{FREE_BYTES, FREE_RESPONSE_BYTES};
 
 /// An unread response keeps its segments on the disk, even if they have been deleted. While the disk is nearly full,

@@ -20,8 +20,8 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use super::Dialect;
 use crate::auth::caller::Caller;
 use crate::auth::certificates::{Certificates, Credential};
+use crate::net::connection_limits::Slot;
 use crate::net::handshake::{self, Failure, Port};
-use crate::net::slots::Slot;
 use crate::shared::Shared;
 
 /// Shorter slices are never mapped: the encoder copies them.

@@ -31,7 +31,7 @@ thread_local! {
 pub(super) struct WakeQueue {
     thread: ThreadId,
     woken: Mutex<Woken>,
-    ring: Notify,
+    notify: Notify,
     /// The turns of connections other than consumers since the last group.
     other_turns: AtomicUsize,
 }
@@ -59,7 +59,7 @@ impl WakeQueue {
         Arc::new(Self {
             thread: std::thread::current().id(),
             woken: Mutex::default(),
-            ring: Notify::new(),
+            notify: Notify::new(),
             other_turns: AtomicUsize::new(0),
         })
     }
@@ -68,7 +68,7 @@ impl WakeQueue {
     pub(super) async fn answer(self: Arc<Self>) {
         let mut next = Vec::new();
         loop {
-            self.ring.notified().await;
+            self.notify.notified().await;
             // No consumer has waited during the turns so far.
             self.other_turns.store(0, Ordering::Relaxed);
             while self.pass_on(&mut next) {
@@ -150,7 +150,7 @@ impl Wake for Relay {
         }
         drop(woken);
         if is_first {
-            wake_queue.ring.notify_one();
+            wake_queue.notify.notify_one();
         }
     }
 }
@@ -195,29 +195,29 @@ mod tests {
     #[test]
     fn many_wake_ups_from_another_thread_wake_the_network_thread_only_once() {
         let wake_queue = WakeQueue::new();
-        let (rings, tasks) = (Arc::<Count>::default(), Arc::<Count>::default());
+        let (notified, tasks) = (Arc::<Count>::default(), Arc::<Count>::default());
         let mut answer = pin!(Arc::clone(&wake_queue).answer());
-        assert!(rings.poll(answer.as_mut()).is_pending());
+        assert!(notified.poll(answer.as_mut()).is_pending());
         let wakers: Vec<_> = (0..50).map(|_| tasks.waker(&wake_queue, false)).collect();
         for _ in 0..2 {
             std::thread::scope(|scope| {
                 scope.spawn(|| wakers.iter().chain(&wakers).for_each(Waker::wake_by_ref));
             });
-            assert_eq!((rings.take(), tasks.take()), (1, 0));
-            assert!(rings.poll(answer.as_mut()).is_pending());
+            assert_eq!((notified.take(), tasks.take()), (1, 0));
+            assert!(notified.poll(answer.as_mut()).is_pending());
             assert_eq!(tasks.take(), 50);
         }
         wakers[0].wake_by_ref();
-        assert_eq!((rings.take(), tasks.take()), (0, 1), "the same thread");
+        assert_eq!((notified.take(), tasks.take()), (0, 1), "the same thread");
     }
 
     #[test]
     fn a_producer_overtakes_woken_consumers_but_they_keep_half_of_the_turns() {
         let wake_queue = WakeQueue::new();
-        let [rings, consumers, producers] = [(); 3].map(|()| Arc::<Count>::default());
+        let [notified, consumers, producers] = [(); 3].map(|()| Arc::<Count>::default());
         let mut answer = pin!(Arc::clone(&wake_queue).answer());
         let mut next_group = || {
-            assert!(rings.poll(answer.as_mut()).is_pending());
+            assert!(notified.poll(answer.as_mut()).is_pending());
             (producers.take(), consumers.take())
         };
         for _ in 0..500 {

@@ -33,7 +33,7 @@ impl FlushReason {
 
 /// Which logs a flush thread takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FlushTurn {
+pub(super) enum FlushThread {
     /// The one that has waited longest.
     Oldest,
     /// The same, but in a burst the one that has waited shortest. So a single record does not wait for the thousands of logs
@@ -56,10 +56,10 @@ impl FlushState {
         self.requests.len() > BURST
     }
 
-    fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
-        match turn {
-            FlushTurn::Burst if !self.is_burst() && !self.overlaps => None,
-            FlushTurn::Newest if self.is_burst() => self.requests.pop_back(),
+    fn take(&mut self, thread_kind: FlushThread) -> Option<Arc<Log>> {
+        match thread_kind {
+            FlushThread::Burst if !self.is_burst() && !self.overlaps => None,
+            FlushThread::Newest if self.is_burst() => self.requests.pop_back(),
             _ => self.requests.pop_front(),
         }
     }
@@ -95,16 +95,16 @@ impl FlushQueue {
     }
 
     /// Waits for the next log; `None` when the queue is stopped and empty.
-    pub(super) fn pop(&self, turn: FlushTurn) -> Option<Arc<Log>> {
+    pub(super) fn pop(&self, thread_kind: FlushThread) -> Option<Arc<Log>> {
         let mut state = self.state.lock();
         loop {
-            if let Some(log) = state.take(turn) {
+            if let Some(log) = state.take(thread_kind) {
                 return Some(log);
             }
             if state.stopped {
                 return None;
             }
-            if turn == FlushTurn::Burst {
+            if thread_kind == FlushThread::Burst {
                 self.burst.wait(&mut state);
             } else {
                 self.ready.wait(&mut state);
@@ -137,20 +137,20 @@ mod tests {
         let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();
         let mut state = FlushState::default();
         state.requests.extend(logs.iter().cloned());
-        let mut takes = |turn, expected: Option<usize>| {
-            let taken = state.take(turn);
+        let mut takes = |thread_kind, expected: Option<usize>| {
+            let taken = state.take(thread_kind);
             let expected = expected.map(|n| Arc::as_ptr(&logs[n]));
-            assert_eq!(taken.as_ref().map(Arc::as_ptr), expected, "{turn:?}");
+            assert_eq!(taken.as_ref().map(Arc::as_ptr), expected, "{thread_kind:?}");
         };
-        takes(FlushTurn::Newest, Some(BURST + 2));
-        takes(FlushTurn::Burst, Some(0));
-        takes(FlushTurn::Oldest, Some(1));
+        takes(FlushThread::Newest, Some(BURST + 2));
+        takes(FlushThread::Burst, Some(0));
+        takes(FlushThread::Oldest, Some(1));
         // The burst is over.
-        takes(FlushTurn::Burst, None);
-        takes(FlushTurn::Newest, Some(2));
-        takes(FlushTurn::Oldest, Some(3));
-        assert!(state.take(FlushTurn::Burst).is_none());
+        takes(FlushThread::Burst, None);
+        takes(FlushThread::Newest, Some(2));
+        takes(FlushThread::Oldest, Some(3));
+        assert!(state.take(FlushThread::Burst).is_none());
         state.overlaps = true;
-        assert!(state.take(FlushTurn::Burst).is_some());
+        assert!(state.take(FlushThread::Burst).is_some());
     }
 }

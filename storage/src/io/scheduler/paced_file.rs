@@ -38,8 +38,8 @@ impl DiskFile for PacedFile {
         let mut filled = 0;
         while filled < buffer.len() {
             let left = (buffer.len() - filled) as u64;
-            let turn = self.scheduler.transfer(self.work, left);
-            let piece = &mut buffer[filled..][..to_usize(turn.bytes)];
+            let permit = self.scheduler.transfer(self.work, left);
+            let piece = &mut buffer[filled..][..to_usize(permit.bytes)];
             let found = self.file.read_at(piece, position + filled as u64)?;
             filled += found;
             if found < piece.len() {
@@ -51,11 +51,11 @@ impl DiskFile for PacedFile {
 
     fn write_all_at(&self, mut bytes: &[u8], mut position: u64) -> io::Result<()> {
         while !bytes.is_empty() {
-            let turn = self.scheduler.transfer(self.work, bytes.len() as u64);
-            let (piece, rest) = bytes.split_at(to_usize(turn.bytes));
+            let permit = self.scheduler.transfer(self.work, bytes.len() as u64);
+            let (piece, rest) = bytes.split_at(to_usize(permit.bytes));
             self.file.write_all_at(piece, position)?;
-            self.file.write_out(position..position + turn.bytes)?;
-            (bytes, position) = (rest, position + turn.bytes);
+            self.file.write_out(position..position + permit.bytes)?;
+            (bytes, position) = (rest, position + permit.bytes);
         }
         Ok(())
     }

@@ -358,9 +358,9 @@ fn commits_stop_overlapping_when_the_disk_reaches_its_limit_of_operations() {
 
 /// Fills the window of a new scheduler with a permit that does not count as stalled, however long the test takes.
 fn fill_window(scheduler: &Scheduler) -> IoPermit<'_> {
-    let turn = scheduler.transfer(Work::History, PIECE_BYTES);
-    scheduler.state.lock().last_turn_at += Duration::from_hours(1);
-    turn
+    let permit = scheduler.transfer(Work::History, PIECE_BYTES);
+    scheduler.state.lock().last_permit_at += Duration::from_hours(1);
+    permit
 }
 
 /// The thread has no scope, so that a failing test does not wait for it.
@@ -370,7 +370,7 @@ fn on_thread(scheduler: &Arc<Scheduler>, run: fn(&Scheduler)) -> JoinHandle<()> 
 }
 
 fn finish(thread: JoinHandle<()>) {
-    until("the thread has had its turn", || thread.is_finished());
+    until("the thread has had its permit", || thread.is_finished());
     thread.join().unwrap();
 }
 
@@ -447,8 +447,8 @@ fn a_turn_that_hangs_does_not_stop_other_work_for_ever() {
 fn a_large_transfer_gets_only_the_bytes_that_fit_into_the_window() {
     let granted = |is_pacing: bool, wanted: u64| {
         let scheduler = Scheduler::new(is_pacing);
-        let turn = scheduler.transfer(Work::History, wanted);
-        turn.bytes
+        let permit = scheduler.transfer(Work::History, wanted);
+        permit.bytes
     };
     assert_eq!(granted(true, 100), 100);
     assert_eq!(granted(true, 10 * PIECE_BYTES), PIECE_BYTES);

@@ -7,7 +7,7 @@ mod ci;
 mod container_files;
 mod docs;
 mod features;
+mod layers;
 mod pinned;
-mod rooms;
 mod tidy;
 mod tree;

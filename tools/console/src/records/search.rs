@@ -108,7 +108,7 @@ pub(super) struct Search {
     output: Output,
     /// The range of this response.
     range: Cursor,
-    partition_searchs: Vec<PartitionSearch>,
+    partition_searches: Vec<PartitionSearch>,
     progress: Progress,
     /// Size of the lines in all windows.
     line_bytes: usize,
@@ -138,7 +138,7 @@ impl Search {
             output.note(note);
         }
         let width = query.limit.div_ceil(cursor.ranges.len().max(1));
-        let partition_searchs = cursor
+        let partition_searches = cursor
             .ranges
             .iter()
             .map(|(partition, unread)| PartitionSearch {
@@ -156,7 +156,7 @@ impl Search {
             query: Arc::new(query),
             budget,
             output,
-            partition_searchs: partition_searchs.collect(),
+            partition_searches: partition_searches.collect(),
             is_incomplete: cursor.is_partial,
             range: cursor,
             progress: Progress {
@@ -174,8 +174,8 @@ impl Search {
     /// Searches until the range, the limit or the budget ends.
     pub(super) async fn run(mut self) {
         let order = self.query.order;
-        let partition_searchs = self.partition_searchs.iter().enumerate();
-        let ranks = partition_searchs
+        let partition_searches = self.partition_searches.iter().enumerate();
+        let ranks = partition_searches
             .filter_map(|(at, partition_search)| Some((partition_search.rank(order)?, at)));
         let mut queue: BinaryHeap<_> = ranks.collect();
         let mut end = End::Range;
@@ -199,7 +199,7 @@ impl Search {
                 self.on_failure(at, failure).await;
             }
             queue.extend(
-                self.partition_searchs[at]
+                self.partition_searches[at]
                     .rank(order)
                     .map(|rank| (rank, at)),
             );
@@ -216,7 +216,7 @@ impl Search {
     }
 
     async fn send_hit(&mut self, at: usize) -> Result<(), Failure> {
-        let (order, partition_search) = (self.query.order, &mut self.partition_searchs[at]);
+        let (order, partition_search) = (self.query.order, &mut self.partition_searches[at]);
         let Some(hit) = partition_search.window.take_hit(order) else {
             return Ok(());
         };
@@ -247,7 +247,7 @@ impl Search {
             self.output.buffer.extend(line);
             self.progress.hits += 1;
         }
-        let partition_search = &mut self.partition_searchs[at];
+        let partition_search = &mut self.partition_searches[at];
         self.progress.not_json += partition_search
             .window
             .settle(order, &mut partition_search.unread);
@@ -255,16 +255,16 @@ impl Search {
     }
 
     async fn read_window(&mut self, at: usize) -> Result<(), Failure> {
-        let (order, partition) = (self.query.order, self.partition_searchs[at].partition);
+        let (order, partition) = (self.query.order, self.partition_searches[at].partition);
         if self.leaderless.contains(&partition) {
             return Err(Failure::NoLeader);
         }
-        let partition_search = &mut self.partition_searchs[at];
+        let partition_search = &mut self.partition_searches[at];
         if partition_search.unread.is_empty() {
             partition_search.unread = partition_search.later.take().unwrap_or_default();
         }
         let offsets = partition_search.next_window(order);
-        let share = (HITS_WAITING_MAX / self.partition_searchs.len()).min(WINDOW_HITS_MAX);
+        let share = (HITS_WAITING_MAX / self.partition_searches.len()).min(WINDOW_HITS_MAX);
         let hits_max = self.hits_left().min(share);
         let room = self.budget.line_bytes - self.line_bytes;
         let mut window = Window::new(offsets.clone(), hits_max, room);
@@ -272,7 +272,7 @@ impl Search {
         let (mut position, mut moved) = (offsets.start, Instant::now());
         while window.reached < window.offsets.end {
             if window.bytes > self.budget.window_bytes {
-                self.partition_searchs[at].width = (window.records / 2).max(1);
+                self.partition_searches[at].width = (window.records / 2).max(1);
                 match order {
                     // The newest records of the window are still ahead. Start again with a smaller one.
                     Order::Newest => return Ok(()),
@@ -304,7 +304,7 @@ impl Search {
             }
             self.report_if_due().await;
         }
-        let partition_search = &mut self.partition_searchs[at];
+        let partition_search = &mut self.partition_searches[at];
         if window.offsets != offsets {
             partition_search.width = partition_search
                 .width
@@ -320,7 +320,7 @@ impl Search {
     }
 
     async fn on_failure(&mut self, at: usize, failure: Failure) {
-        let partition_search = &mut self.partition_searchs[at];
+        let partition_search = &mut self.partition_searches[at];
         if let Failure::Read(ReadError::OffsetOutOfRange {
             requested, start, ..
         }) = failure
@@ -378,14 +378,14 @@ impl Search {
     }
 
     async fn report(&mut self) {
-        let partition_searchs = self.partition_searchs.iter();
-        let partition_searchs = partition_searchs.filter(|partition_search| {
+        let partition_searches = self.partition_searches.iter();
+        let partition_searches = partition_searches.filter(|partition_search| {
             !partition_search.unread.is_empty() || partition_search.later.is_some()
         });
-        let ranges = partition_searchs
+        let ranges = partition_searches
             .clone()
             .map(|partition_search| (partition_search.partition, partition_search.unread.clone()));
-        let later = partition_searchs.filter_map(|partition_search| {
+        let later = partition_searches.filter_map(|partition_search| {
             Some((partition_search.partition, partition_search.later.clone()?))
         });
         let next = Cursor {

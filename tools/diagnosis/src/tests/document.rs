@@ -22,7 +22,7 @@ fn table() -> String {
                 0 => String::new(),
                 minutes => format!(" for {minutes} min"),
             };
-            let only = (!check.is_surveyed()).then_some("; not `doctor`");
+            let only = (!check.is_run_by_doctor()).then_some("; not `doctor`");
             format!("`{expression}`{pending}{}", only.unwrap_or_default())
         });
         let _ = writeln!(

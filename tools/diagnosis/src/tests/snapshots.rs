@@ -8,8 +8,8 @@ use highwater_client::{Commit, NewTopic, Offset, PartitionId};
 use super::{Patient, WITHIN, find, partition};
 use crate::{ClusterSnapshot, Gap, GroupScope, Lag, Report, Scope, State, checks};
 
-fn surveyed_checks() -> usize {
-    checks().filter(|c| c.is_surveyed()).count()
+fn doctor_checks() -> usize {
+    checks().filter(|c| c.is_run_by_doctor()).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,7 @@ async fn a_new_broker_passes_every_check() {
     let snapshot = snapshot.await.unwrap();
     let report = Report::of(&snapshot);
     assert_eq!(report.verdict.state, State::Healthy);
-    assert_eq!(report.passed.len(), surveyed_checks(), "{report:#?}");
+    assert_eq!(report.passed.len(), doctor_checks(), "{report:#?}");
     let probes = snapshot.addresses.unwrap();
     let kinds: Vec<_> = probes.iter().map(|p| p.is_kafka).collect();
     assert_eq!(kinds, [false, true]);
@@ -113,7 +113,7 @@ async fn doctor_reports_the_state_of_an_unreachable_cluster_as_unknown() {
     assert_eq!(report.verdict.state, State::Unknown);
     assert!(report.passed.is_empty(), "{report:#?}");
     assert!(report.findings.is_empty(), "{report:#?}");
-    assert_eq!(report.unchecked.len(), surveyed_checks());
+    assert_eq!(report.unchecked.len(), doctor_checks());
 }
 
 /// It must not be shown as 0 records behind.

@@ -74,7 +74,7 @@ struct Round<'a> {
 struct Worker<'a> {
     job: &'a Job<'a>,
     link: Link<'a>,
-    partition_copys: BTreeMap<PartitionName, PartitionCopy>,
+    partition_copies: BTreeMap<PartitionName, PartitionCopy>,
     round: u64,
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
     let mut worker = Worker {
         job,
         link: Link::new(job.cluster, address.clone()),
-        partition_copys: BTreeMap::new(),
+        partition_copies: BTreeMap::new(),
         round: 0,
     };
     let warn = |line: &str| job.fail(Failure::new(Exit::Findings, "QueueNotMoved", line));
@@ -94,7 +94,7 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
     let fetching = async move {
         while let Ok(permit) = rounds.acquire().await {
             worker.assign(leader);
-            if worker.partition_copys.is_empty() {
+            if worker.partition_copies.is_empty() {
                 break;
             }
             let (began, mut appends) = (Instant::now(), Vec::new());
@@ -133,7 +133,7 @@ impl Worker<'_> {
     async fn next_round(&mut self, appends: &mut Vec<Append>) -> bool {
         let asked_at = moment::now();
         let fetched = self.fetch().await;
-        for partition_copy in self.partition_copys.values_mut() {
+        for partition_copy in self.partition_copies.values_mut() {
             if partition_copy.cursor.is_some() && partition_copy.pipeline.is_astray() {
                 partition_copy.rewind();
             }
@@ -146,7 +146,7 @@ impl Worker<'_> {
             }
             Ok(None) => false,
             Err(problem) => {
-                for partition_copy in self.partition_copys.values_mut() {
+                for partition_copy in self.partition_copies.values_mut() {
                     partition_copy.fail(self.job, problem.clone());
                 }
                 false
@@ -156,7 +156,7 @@ impl Worker<'_> {
 
     /// Withdraws the appends of the partitions whose sources may have lost records.
     async fn resolve_doubts(&mut self, appends: &mut Vec<Append>) {
-        for (name, partition_copy) in &mut self.partition_copys {
+        for (name, partition_copy) in &mut self.partition_copies {
             let Some(doubt) = partition_copy.cursor.as_mut().and_then(Cursor::take_doubt) else {
                 continue;
             };
@@ -176,7 +176,7 @@ impl Worker<'_> {
 
     /// Takes over the partitions that the broker leads. A new leader epoch needs a new cursor.
     fn assign(&mut self, address: &str) {
-        let mut before = std::mem::take(&mut self.partition_copys);
+        let mut before = std::mem::take(&mut self.partition_copies);
         for partition in self.job.open_partitions() {
             let leader = partition.leader.borrow().clone();
             let Some(leader) = leader.filter(|leader| leader.address == address) else {
@@ -201,15 +201,15 @@ impl Worker<'_> {
                 partition_copy.rewind();
                 partition_copy.retry_at = Instant::now();
             }
-            self.partition_copys.insert(name, partition_copy);
+            self.partition_copies.insert(name, partition_copy);
         }
     }
 
     /// Gives cursors to the partition copies that have none.
     async fn open(&mut self) -> Result<(), Problem> {
         let (job, now) = (self.job, Instant::now());
-        let partition_copys = self.partition_copys.values_mut();
-        let closed = partition_copys.filter(|partition_copy| {
+        let partition_copies = self.partition_copies.values_mut();
+        let closed = partition_copies.filter(|partition_copy| {
             partition_copy.cursor.is_none() && partition_copy.retry_at <= now
         });
         let mut closed: Vec<&mut PartitionCopy> = closed.collect();
@@ -272,7 +272,7 @@ impl Worker<'_> {
         self.open().await?;
         let job = self.job;
         let mut appending = BTreeSet::new();
-        for (name, partition_copy) in &mut self.partition_copys {
+        for (name, partition_copy) in &mut self.partition_copies {
             if !partition_copy.pipeline.has_drained() {
                 appending.insert(name.clone());
             }
@@ -285,29 +285,29 @@ impl Worker<'_> {
                 && (standing.has_reached_goal() || appending.contains(&partition_copy.asked.name));
             partition_copy.cursor.is_some() && !is_through
         };
-        let mut partition_copys: Vec<&PartitionCopy> =
-            self.partition_copys.values().filter(is_wanted).collect();
-        if partition_copys.is_empty() {
+        let mut partition_copies: Vec<&PartitionCopy> =
+            self.partition_copies.values().filter(is_wanted).collect();
+        if partition_copies.is_empty() {
             return Ok(None);
         }
         // Only the first partition with records is sure to get some, so the one that has waited longest leads the request.
-        partition_copys.sort_by_key(|partition_copy| partition_copy.turn);
+        partition_copies.sort_by_key(|partition_copy| partition_copy.turn);
         let mut ranks = HashMap::new();
-        for (rank, partition_copy) in partition_copys.iter().enumerate() {
+        for (rank, partition_copy) in partition_copies.iter().enumerate() {
             ranks
                 .entry(partition_copy.asked.name.topic.clone())
                 .or_insert(rank);
         }
-        partition_copys
+        partition_copies
             .sort_by_key(|partition_copy| ranks.get(&partition_copy.asked.name.topic).copied());
-        let is_new = partition_copys
+        let is_new = partition_copies
             .iter()
             .any(|partition_copy| partition_copy.queued.is_none());
         let wait = if is_new { Duration::ZERO } else { FETCH_WAIT };
         let position = |partition_copy: &PartitionCopy| {
             partition_copy.cursor.as_ref().map_or(0, Cursor::position)
         };
-        let asked = partition_copys
+        let asked = partition_copies
             .into_iter()
             .map(|partition_copy| (partition_copy.asked.clone(), position(partition_copy)));
         let asked: Vec<_> = asked.collect();
@@ -317,7 +317,7 @@ impl Worker<'_> {
             .fetch(&asked, job.fetch_bytes(), wait, note)
             .await?
         else {
-            for partition_copy in self.partition_copys.values() {
+            for partition_copy in self.partition_copies.values() {
                 partition_copy.partition.standing.borrow_mut().obstacle = None;
             }
             return Ok(None);
@@ -336,7 +336,7 @@ impl Worker<'_> {
         self.round += 1;
         let (mut has_advanced, mut has_room) = (false, true);
         for (one, before) in asked {
-            let Some(partition_copy) = self.partition_copys.get_mut(&one.name) else {
+            let Some(partition_copy) = self.partition_copies.get_mut(&one.name) else {
                 continue;
             };
             let Some(cursor) = &mut partition_copy.cursor else {

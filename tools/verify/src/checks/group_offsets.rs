@@ -11,8 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use super::ownership_times::{Tenures, polls};
 use super::sweep::{Step, with_highest_before};
-use super::tenures::{Tenures, polls};
 use super::{Check, needs_groups};
 use crate::event::{Bound, Moment};
 use crate::finding::{Finding, Findings, Scope};

@@ -5,7 +5,7 @@
 //!
 //! A sweep over the tenures, in order of time, with the one that ends last: O(n log n).
 
-use super::tenures::{Tenure, Tenures};
+use super::ownership_times::{Tenure, Tenures};
 use super::{Check, needs_groups};
 use crate::finding::{Finding, Findings, Scope};
 use crate::history::{GroupHistory, History};

@@ -24,7 +24,7 @@ pub struct FastPath {
 }
 
 impl ActiveController {
-    /// The fast path for one decision, which must be based on `now` too, and be followed by [`Self::relieve_fast_path`].
+    /// The fast path for one decision, which must be based on `now` too, and be followed by [`Self::drain_fast_path`].
     /// `failover_ms` is the timeout of [`Self::suspects`], if brokers are fenced early.
     #[must_use]
     pub fn fast_path(&self, now: &Situation<'_>, failover_ms: Option<u64>) -> FastPath {
@@ -46,7 +46,7 @@ impl ActiveController {
     }
 
     /// Renews the sessions of the brokers that a fast path has answered. Their leases would outlast their sessions otherwise.
-    pub fn relieve_fast_path(&mut self, fast_path: FastPath) {
+    pub fn drain_fast_path(&mut self, fast_path: FastPath) {
         for (node, (request, at_ms)) in fast_path.heard {
             if !self.is_dead(node, request.broker_epoch) {
                 self.memory.registry.touch(&request, at_ms);

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{LinkHealth, PartHealth, Probe};
 use super::gauge::{Gauge, SLOW_MIN_MS};
 use super::throughput::{Completed, Throughput};
 use super::{Condition, HealthView};
-use crate::liveness::timers::{FRESH_ROUNDS, ROUNDS_PER_TIME_LIMIT, Timers};
+use crate::liveness::timers::{FRESH_ROUNDS, ROUNDS_PER_PROBE_TIMEOUT, Timers};
 use crate::metadata::image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
@@ -132,7 +132,7 @@ impl Monitor {
         self.disk.on_probe(now);
         let probe = self.probe(0);
         for (node, peer) in &mut self.peers {
-            let is_given_up = |called_in: u64| self.round - called_in >= ROUNDS_PER_TIME_LIMIT;
+            let is_given_up = |called_in: u64| self.round - called_in >= ROUNDS_PER_PROBE_TIMEOUT;
             if peer.called_in.is_none_or(is_given_up) {
                 peer.called_in = Some(self.round);
                 peer.link.on_probe(due);
@@ -219,7 +219,7 @@ impl Monitor {
     /// Whether the process of a broker is too new for a verdict, so that those of others are about its predecessor.
     fn has_just_met(&self, node: NodeId) -> bool {
         let met_in = self.peers.get(&node).and_then(|peer| peer.met_in);
-        met_in.is_some_and(|round| self.round - round < ROUNDS_PER_TIME_LIMIT)
+        met_in.is_some_and(|round| self.round - round < ROUNDS_PER_PROBE_TIMEOUT)
     }
 
     fn probe(&self, padding_bytes: usize) -> Probe {
@@ -293,7 +293,7 @@ impl Monitor {
         }
         let others = self.other_disks_ms();
         let median_ms = others.get(others.len() / 2).copied().map(compared);
-        let is_down = self.disk.missed() >= ROUNDS_PER_TIME_LIMIT
+        let is_down = self.disk.missed() >= ROUNDS_PER_PROBE_TIMEOUT
             && self.disk.waited_ms() >= median_ms.unwrap_or(0) * DOWN_FACTOR;
         self.disk.judge(is_down, median_ms);
     }
@@ -316,8 +316,8 @@ impl Monitor {
             _ => 0,
         };
         // Brokers that fail together are found in one round, so that they leave the ISRs together.
-        let is_next = |peer: &Peer| peer.link.missed() == ROUNDS_PER_TIME_LIMIT - 1;
-        let missed_min = ROUNDS_PER_TIME_LIMIT + u64::from(self.peers.values().any(is_next));
+        let is_next = |peer: &Peer| peer.link.missed() == ROUNDS_PER_PROBE_TIMEOUT - 1;
+        let missed_min = ROUNDS_PER_PROBE_TIMEOUT + u64::from(self.peers.values().any(is_next));
         for peer in self.peers.values_mut() {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::liveness::timers::ROUNDS_PER_TIME_LIMIT;
+use crate::liveness::timers::ROUNDS_PER_PROBE_TIMEOUT;
 use crate::moment::Moment;
 
 /// A disk is busy at either of these rates. The smallest volumes for rent exceed them, and a disk that needs 100 ms for each
@@ -43,7 +43,7 @@ impl Throughput {
                 self.busy_ms += now.millis_since(last);
             }
         }
-        if self.samples.len() as u64 == ROUNDS_PER_TIME_LIMIT {
+        if self.samples.len() as u64 == ROUNDS_PER_PROBE_TIMEOUT {
             self.samples.pop_front();
         }
         self.samples.push_back((now, total));

@@ -118,7 +118,7 @@ impl Follower {
     /// Under steady writes a follower reaches the high watermark only if that waits for it, and producers then wait for as long as
     /// it lags. So the leader lets it come as close as it can by itself. The time limit grows while it comes no closer, up to
     /// `replica.lag.time.max`. So a follower that keeps pace at less than half of that joins in the end.
-    pub(super) fn time_limit_ms(&self, now: Moment) -> u64 {
+    pub(super) fn tolerated_lag_ms(&self, now: Moment) -> u64 {
         let stuck_ms = self.closest.map_or(0, |(_, at)| now.millis_since(at));
         TIME_LIMIT_MS_MIN + stuck_ms / TIME_LIMIT_PART
     }

@@ -2,8 +2,8 @@
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Prover;
 use super::problem::{Problem, Proof};
+use super::prover::Prover;
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Items {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::graph::{NodeKey, Rule, Subschema};
-use super::judge::Prover;
 use super::kinds::Kinds;
 use super::logic::Choice;
 use super::problem::Proof;
+use super::prover::Prover;
 
 /// Describes a set of values. Dropping a fact makes the set larger, which can lose a proof, but cannot make a wrong one.
 #[derive(Clone)]

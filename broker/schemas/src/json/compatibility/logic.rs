@@ -2,9 +2,9 @@
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Prover;
 use super::kinds::Kinds;
 use super::problem::{Attempts, Problem, Proof, Remedy};
+use super::prover::Prover;
 
 /// `anyOf`, or if it is exclusive, `oneOf`.
 #[derive(Debug, PartialEq)]

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::graph::{NodeId, Rule, Subschema};
-use super::judge::Prover;
 use super::kinds::Kinds;
 use super::problem::{Attempts, Problem, Proof, Remedy};
+use super::prover::Prover;
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Properties {

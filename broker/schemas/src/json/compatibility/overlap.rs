@@ -3,9 +3,9 @@
 use super::bounds::Measure;
 use super::facts::{Facts, OpenChoice};
 use super::graph::{Rule, Subschema};
-use super::judge::Prover;
 use super::kinds::Kinds;
 use super::problem::Proof;
+use super::prover::Prover;
 
 /// How many levels of properties and choices are searched for a contradiction. It ends the search in recursive schemas.
 const SEARCH_LEVELS: usize = 4;

@@ -9,8 +9,8 @@ use regex_automata::hybrid::dfa::DFA;
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 
-use super::judge::Prover;
 use super::problem::Proof;
+use super::prover::Prover;
 
 const PATTERN_BYTES_MAX: usize = 1000;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;

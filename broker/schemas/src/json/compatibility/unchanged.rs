@@ -6,8 +6,8 @@ use std::mem::discriminant;
 
 use super::facts::Facts;
 use super::graph::{NodeId, NodeKey, Rule, Subschema};
-use super::judge::Prover;
 use super::problem::Proof;
+use super::prover::Prover;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Pair {

@@ -11,11 +11,11 @@ use super::arrays::Items;
 use super::bounds::{self, Bound};
 use super::facts::Facts;
 use super::graph::{Rule, Subschema};
-use super::judge::{Prover, wrong_type};
 use super::kinds::{Kind, Kinds};
 use super::logic::{Choice, Conditional};
 use super::objects::Properties;
 use super::problem::{Attempts, Problem, Proof, Remedy};
+use super::prover::{Prover, wrong_type};
 
 /// Parsing or printing JSON takes about so many times as long as going through its text.
 const JSON_COST: usize = 4;

@@ -23,7 +23,7 @@ fn a_heartbeat_during_a_decision_gets_the_usual_answer_and_renews_the_session() 
     bed.now_ms += TICK;
     let request = bed.heartbeat(2);
     let answer = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
-    bed.policy.relieve_fast_path(fast_path);
+    bed.policy.drain_fast_path(fast_path);
     let silent_ms = bed.policy.registry().silent_ms(node(2), bed.now_ms);
     assert_eq!(silent_ms, Some(0));
     assert!(answer.is_some());

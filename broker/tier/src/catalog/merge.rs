@@ -7,7 +7,7 @@ use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{ConfigEntry, RESTORE_ID};
 
-use super::doubts::{Doubts, RETENTION, TIERED, pointer_of};
+use super::stale_metadata::{Doubts, RETENTION, TIERED, pointer_of};
 use super::{Catalog, CatalogTopic};
 use crate::error::TierError;
 use crate::host::Host;

@@ -1,4 +1,4 @@
-//! The inner order of the broker: few rooms, which are the modules of its `lib.rs`, and no circle of imports between them.
+//! The inner order of the broker: few layers, which are the modules of its `lib.rs`, and no circle of imports between them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -8,7 +8,7 @@ use highwater_repository::read;
 use crate::tree::source_files;
 
 const SOURCES: &str = "broker/src";
-const ROOMS_MAX: usize = 16;
+const LAYERS_MAX: usize = 16;
 
 /// A file of the broker, without its comments and unit tests.
 struct Source {
@@ -107,26 +107,26 @@ fn sources() -> Vec<Source> {
         .collect()
 }
 
-fn rooms() -> Vec<String> {
+fn layers() -> Vec<String> {
     let root = read(Path::new(SOURCES).join("lib.rs"));
     let lines = root.lines().filter(|line| !line.starts_with("//"));
     let names = lines.filter_map(|line| words(line.split_once("mod ")?.1).next());
     names.map(str::to_owned).collect()
 }
 
-/// The edges of a circle between rooms, each with a file that makes it.
+/// The edges of a circle between layers, each with a file that makes it.
 fn find_circle(sources: &[Source]) -> Option<Vec<String>> {
     let mut edges = BTreeMap::<String, BTreeMap<String, &str>>::new();
     for source in sources {
         let from = &source.module[0];
         for path in source.imports() {
             if let Some(to) = path.first().filter(|to| *to != from) {
-                let of_room = edges.entry(from.clone()).or_default();
-                of_room.entry(to.clone()).or_insert(&source.path);
+                let of_layer = edges.entry(from.clone()).or_default();
+                of_layer.entry(to.clone()).or_insert(&source.path);
             }
         }
     }
-    // Breadth first, so that the circle is the shortest one through its first room.
+    // Breadth first, so that the circle is the shortest one through its first layer.
     for start in edges.keys() {
         let mut seen = BTreeSet::new();
         let mut ways = VecDeque::from([(start, Vec::new())]);
@@ -148,25 +148,25 @@ fn find_circle(sources: &[Source]) -> Option<Vec<String>> {
 
 #[test]
 fn the_broker_has_few_top_level_modules() {
-    let rooms = rooms();
-    assert!((2..=ROOMS_MAX).contains(&rooms.len()), "{rooms:?}");
+    let layers = layers();
+    assert!((2..=LAYERS_MAX).contains(&layers.len()), "{layers:?}");
 }
 
 #[test]
 fn top_level_broker_modules_have_no_import_cycle() {
-    let (sources, rooms) = (sources(), rooms());
+    let (sources, layers) = (sources(), layers());
     for source in &sources {
         for path in source.imports() {
             assert!(
-                path.first().is_some_and(|room| rooms.contains(room)),
-                "{} imports crate::{} through the root, which hides its room",
+                path.first().is_some_and(|layer| layers.contains(layer)),
+                "{} imports crate::{} through the root, which hides its layer",
                 source.path,
                 path.join("::")
             );
         }
     }
     if let Some(circle) = find_circle(&sources) {
-        panic!("the rooms form a circle:\n{}", circle.join("\n"));
+        panic!("the layers form a circle:\n{}", circle.join("\n"));
     }
 }
 
@@ -175,15 +175,15 @@ fn top_level_broker_modules_import_only_from_those_listed_earlier_in_lib_rs() {
     let root = read(Path::new(SOURCES).join("lib.rs"));
     let rows = root.lines().filter_map(|line| line.strip_prefix("//! | `"));
     let table: Vec<&str> = rows.filter_map(|row| words(row).next()).collect();
-    let row_of = |room: &str| {
-        let row = table.iter().position(|name| *name == room);
-        row.unwrap_or_else(|| panic!("the table in lib.rs has no room {room}"))
+    let row_of = |layer: &str| {
+        let row = table.iter().position(|name| *name == layer);
+        row.unwrap_or_else(|| panic!("the table in lib.rs has no layer {layer}"))
     };
     for source in sources() {
         let (file, own) = (&source.path, row_of(&source.module[0]));
         for path in source.imports() {
-            let room = &path[0];
-            assert!(row_of(room) <= own, "{file} imports from {room} below it");
+            let layer = &path[0];
+            assert!(row_of(layer) <= own, "{file} imports from {layer} below it");
         }
     }
 }
