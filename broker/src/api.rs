@@ -369,7 +369,7 @@ impl<R: Answered> Call<'_, R> {
             return handler(request, self);
         }
         let origin = self.peer.origin();
-        let permissions = Permissions::of(&self.shared, &origin, R::API.name());
+        let permissions = Permissions::of(self.shared, &origin, R::API.name());
         let (guard, refused_bytes) = (request.guard(&permissions), permissions.held());
         drop(permissions);
         match guard {

@@ -330,7 +330,7 @@ struct Call<'a> {
 
 impl Call<'_> {
     fn permissions(&self) -> Permissions<'_> {
-        Permissions::of(&self.shared, &self.origin, self.api.name())
+        Permissions::of(self.shared, &self.origin, self.api.name())
     }
 
     fn client_listener(&self) -> ClientListener {

@@ -222,7 +222,7 @@ fn step(
         shared
             .cluster
             .metadata
-            .publish(now.index, Arc::clone(image))
+            .publish(now.index, Arc::clone(image));
     };
     match opened {
         Some(opened) => {

@@ -555,6 +555,19 @@ impl Replica {
     pub fn two() -> [Self; 2] {
         [1, 2].map(|node| Self::new(node, Durability::Replicated))
     }
+
+    /// Leads three replicas in this epoch, and lets these follow after a clean election.
+    pub fn lead_over(&self, followers: &[&Self], epoch: u32, isr: &[u32], isr_min: usize) {
+        self.lead(epoch, isr, isr_min);
+        for follower in followers {
+            follower.follow(self, epoch, false);
+        }
+    }
+
+    /// Appends batches as the leader, which must accept them.
+    pub fn write(&self, batches: &[u8], acks: Acks, now: Timestamp) -> Appended {
+        self.partition.append_as_leader(batches, acks, now).unwrap()
+    }
 }
 
 #[cfg(test)]
@@ -570,19 +583,6 @@ impl Replica {
     pub(crate) fn lead_among(&self, epoch: u32, isr: &[u32], replicas: &[u32]) {
         let unknown = |id: &u32| (NodeId::new(*id), ReplicaView::default());
         self.lead_with(epoch, isr, 1, replicas.iter().map(unknown).collect());
-    }
-
-    /// Leads three replicas in this epoch, and lets these follow after a clean election.
-    pub(crate) fn lead_over(&self, followers: &[&Self], epoch: u32, isr: &[u32], isr_min: usize) {
-        self.lead(epoch, isr, isr_min);
-        for follower in followers {
-            follower.follow(self, epoch, false);
-        }
-    }
-
-    /// Appends batches as the leader, which must accept them.
-    pub(crate) fn write(&self, batches: &[u8], acks: Acks, now: Timestamp) -> Appended {
-        self.partition.append_as_leader(batches, acks, now).unwrap()
     }
 
     /// Finishes the active segment and compacts the log. Returns whether a pass was due.

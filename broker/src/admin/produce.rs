@@ -260,7 +260,7 @@ async fn writable_topic(
 ) -> Result<Arc<TopicImage>, Failure> {
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
     let resource = (ResourceKind::Topic, name);
-    let checked = Permissions::of(&shared, origin, API).check(AclOperation::Write, resource);
+    let checked = Permissions::of(shared, origin, API).check(AclOperation::Write, resource);
     checked.map_err(|refusal| codes::failure(&refusal))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");

@@ -85,7 +85,7 @@ impl<R: Request> Reply<R> {
     pub(super) fn ok(self, shared: &Shared, mut response: R::Response) -> Response {
         if let Some((origin, amend)) = self.amendment {
             amend(
-                &Permissions::of(&shared, &origin, R::API.name()),
+                &Permissions::of(shared, &origin, R::API.name()),
                 &mut response,
             );
         }

@@ -67,7 +67,7 @@ pub(crate) async fn run(
         for (node, probe) in round.probes {
             let (shared, peers) = (Arc::clone(&shared), Arc::clone(&peers));
             spawn::here(async move {
-                call(&shared.cluster, &peers, node, probe, due, time_limit).await
+                call(&shared.cluster, &peers, node, probe, due, time_limit).await;
             });
         }
         if logged != view {

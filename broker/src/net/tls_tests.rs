@@ -111,7 +111,7 @@ impl Closed {
     }
 
     /// Opens a connection that must fail.
-    async fn api_error(
+    async fn refusal(
         &self,
         address: SocketAddr,
         holder: &Holder,
@@ -208,12 +208,12 @@ async fn the_node_of_another_cluster_is_refused() {
         dialer.open(&address).await.unwrap_err()
     };
     let (_dir, namesake) = pki("shop");
-    assert_says(&api_error(&namesake).await, "does not trust the authority");
+    assert_says(&error(&namesake).await, "does not trust the authority");
     // The same authority, another domain.
     std::fs::write(closed.dir.path().join("ca/domain"), "bank").unwrap();
     let other = Pki::open(closed.dir.path()).unwrap();
     other.issue(&two, &[], end_of(&two, YEAR)).unwrap();
-    assert_says(&api_error(&other).await, "refuses our certificate");
+    assert_says(&error(&other).await, "refuses our certificate");
 }
 
 /// The peer at the address of a node must have that node's certificate.

@@ -184,7 +184,7 @@ fn read(
     params: FetchParams,
     session: Option<Box<Session>>,
 ) -> Begun {
-    let permissions = Permissions::of(&shared, &reader.origin, Api::Fetch.name());
+    let permissions = Permissions::of(shared, &reader.origin, Api::Fetch.name());
     let has_rack = !params.rack.is_empty();
     let mut consumer = completion::Consumer::new(&reader, &permissions, session);
     let mut topics = Vec::with_capacity(params.topics.len());

@@ -229,7 +229,7 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
         Decompression::of_bytes(size.record_bytes, &shared.resources.limits.memory);
     let origin = producer.origin.clone();
     let permissions =
-        (!producer.is_this_broker).then(|| Permissions::of(&shared, &origin, Api::Produce.name()));
+        (!producer.is_this_broker).then(|| Permissions::of(shared, &origin, Api::Produce.name()));
     let transaction_right = match (&permissions, &params.transaction) {
         (Some(permissions), Some(transaction)) => {
             let resource = (

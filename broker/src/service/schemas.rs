@@ -78,7 +78,7 @@ pub(crate) async fn call(
     });
     let registry = &shared.coordinators.registry;
     let may_read = |subject: &str| {
-        Permissions::of(&shared, &origin, API).may(AclOperation::Describe, resource(subject))
+        Permissions::of(shared, &origin, API).may(AclOperation::Describe, resource(subject))
     };
     let cached = registry.cached(&request.target).filter(|(_, cached)| {
         request.method == "GET"

@@ -69,7 +69,7 @@ impl CoordinatorTasks {
         });
         let ids = Arc::clone(shared);
         spawn::on(runtime, async move {
-            ids.cluster.producer_ids.keep_some().await
+            ids.cluster.producer_ids.keep_some().await;
         });
         spawn::on(runtime, group_watch::run(Arc::clone(shared)));
         spawn::on(

@@ -8,7 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::record::BatchRecords;
 use highwater_protocol::record_batch::{BatchHeader, verify_batch};
-use highwater_storage::producer::state::{AfterFailure, Producers};
+use highwater_storage::producer::state::{Producers, SequenceCheck};
 use proptest::prelude::*;
 
 use super::*;
@@ -44,16 +44,16 @@ impl Log {
             return Err(ErrorCode::SchemaMismatch);
         }
         match self.producers.check(&header) {
-            AfterFailure::Append => {
+            SequenceCheck::Append => {
                 header.base_offset = Offset::new(self.values.len() as u64);
                 self.producers.record(&header, None);
                 self.values.extend(values(bytes));
                 Ok(header.base_offset)
             }
-            AfterFailure::Duplicate { first_offset, .. } => Ok(first_offset),
-            AfterFailure::DuplicateUnknownOffset => Err(ErrorCode::DuplicateSequence),
-            AfterFailure::InvalidEpoch { .. } => Err(ErrorCode::InvalidProducerEpoch),
-            AfterFailure::OutOfOrder { .. } => Err(ErrorCode::OutOfOrderSequence),
+            SequenceCheck::Duplicate { first_offset, .. } => Ok(first_offset),
+            SequenceCheck::DuplicateUnknownOffset => Err(ErrorCode::DuplicateSequence),
+            SequenceCheck::InvalidEpoch { .. } => Err(ErrorCode::InvalidProducerEpoch),
+            SequenceCheck::OutOfOrder { .. } => Err(ErrorCode::OutOfOrderSequence),
             other => panic!("{other:?}"),
         }
     }

@@ -186,7 +186,7 @@ fn truncation_rolls_back_the_producer_state() {
         let appended = harness.send(&later);
         match verdict {
             crate::producer::state::SequenceCheck::Append => {
-                assert!(!appended.unwrap().is_duplicate())
+                assert!(!appended.unwrap().is_duplicate());
             }
             _ => assert!(matches!(appended, Err(AppendError::Sequence(_)))),
         }

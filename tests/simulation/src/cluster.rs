@@ -378,7 +378,7 @@ impl Cluster {
             Message::Fetch(request) => self.on_fetch(node, sender, request),
             Message::Fetched(answer) => self.on_fetched(node, from, call, answer.ok()),
             Message::Register(request) => {
-                self.enqueue(node, ControllerCall::Register(sender, *request))
+                self.enqueue(node, ControllerCall::Register(sender, *request));
             }
             Message::Death(request) => self.enqueue(node, ControllerCall::Death(sender, request)),
             Message::Heartbeat(request) => self.on_heartbeat(node, sender, request),
@@ -432,7 +432,7 @@ impl Cluster {
             }
             Message::FromStore(answer) => self.on_tier_answer(node, call, Some(answer)),
             Message::CommitTier(request) => {
-                self.enqueue(node, ControllerCall::CommitTier(sender, request))
+                self.enqueue(node, ControllerCall::CommitTier(sender, request));
             }
             Message::TierCommitted(index) => self.on_tier_committed(node, call, index),
             Message::Work(worker, work) => self.on_work(node, sender, worker, work),
@@ -462,7 +462,7 @@ impl Cluster {
             Timer::Roles => self.take_roles(node),
             Timer::Fetch(leader, fetcher_kind) => self.fetch(node, leader, fetcher_kind),
             Timer::WrittenBack(leader, fetcher_kind) => {
-                self.on_written_back(node, leader, fetcher_kind)
+                self.on_written_back(node, leader, fetcher_kind);
             }
             Timer::Poll(number) => self.on_poll(node, number),
             Timer::Overdue(call) => self.on_overdue(node, call),

@@ -542,7 +542,7 @@ impl Cluster {
                 self.answer(node, from, Message::Registered(Ok(response)));
             }
             (deferred @ ControllerCall::Register(..), _) => {
-                self.refuse(node, &deferred, ErrorCode::Busy)
+                self.refuse(node, &deferred, ErrorCode::Busy);
             }
             (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(judged)) => {
                 let answer = self.ask_policy(node, |policy, now| {

@@ -333,7 +333,7 @@ impl Cluster {
         match waiting {
             Some(Waiting::ToApply(received)) => self.take_in(node, leader, fetcher_kind, received),
             Some(Waiting::ToFinish(applied)) => {
-                self.finish_round(node, leader, fetcher_kind, applied)
+                self.finish_round(node, leader, fetcher_kind, applied);
             }
             None => {}
         }

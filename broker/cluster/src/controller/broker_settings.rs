@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
     use crate::controller::test_cluster::{TestCluster, node, replay};
-    use crate::metadata::broker_settings::Values;
+    use crate::metadata::broker_settings::{Values, entries_of};
 
     fn retention(value: &str) -> Values {
         [("retention.ms".to_owned(), value.to_owned())].into()

@@ -201,9 +201,9 @@ mod tests {
         let request = RaiseMetadataVersionRequest { version };
         let error = |cluster: &TestCluster| raise_metadata_version(&cluster.image, &request).err();
         let taken = Some(ControllerError::NameOfInternalTopic { name });
-        assert_eq!(refusal(&cluster), taken);
+        assert_eq!(error(&cluster), taken);
         cluster.fence(2);
-        assert_eq!(refusal(&cluster), taken, "it may only be restarting");
+        assert_eq!(error(&cluster), taken, "it may only be restarting");
 
         start(&mut cluster, 2, RENAMED_TOPICS.get()).unwrap();
         let mut image = cluster.image;

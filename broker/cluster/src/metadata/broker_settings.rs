@@ -66,7 +66,7 @@ pub(crate) fn values_of(entries: &[ConfigEntry]) -> Values {
     entries.map(|entry| (entry.key, entry.value)).collect()
 }
 
-fn entries_of(values: &Values) -> Vec<ConfigEntry> {
+pub(crate) fn entries_of(values: &Values) -> Vec<ConfigEntry> {
     let pairs = values.clone().into_iter();
     pairs
         .map(|(key, value)| ConfigEntry { key, value })

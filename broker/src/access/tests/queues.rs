@@ -80,11 +80,11 @@ async fn a_reader_of_the_dead_letters_changes_settings_only_if_it_may_read_the_j
         answer.err().map(|(code, _)| code)
     };
     world.allow(ANN, AlterConfigs, Group, "jobs").await;
-    assert_eq!(api_error().await, None);
+    assert_eq!(error().await, None);
     world.allow(ANN, Read, Topic, "loot").await;
-    assert_eq!(api_error().await, Some(ErrorCode::NotAuthorized));
+    assert_eq!(error().await, Some(ErrorCode::NotAuthorized));
     world.allow(ANN, Read, Topic, PRESENT.topic).await;
-    assert_eq!(api_error().await, None);
+    assert_eq!(error().await, None);
     world.broker.shutdown().await.unwrap();
 }
 

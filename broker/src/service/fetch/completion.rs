@@ -193,7 +193,7 @@ impl Consumer {
     }
 
     fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {
-        let permissions = Permissions::of(&shared, &self.origin, Api::Fetch.name());
+        let permissions = Permissions::of(shared, &self.origin, Api::Fetch.name());
         if permissions.index() == self.rules_index {
             return;
         }

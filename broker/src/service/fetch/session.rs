@@ -118,7 +118,7 @@ impl InSession {
             self.session.forget(&Arc::new(topic), &partitions);
         }
         let image = shared.cluster.metadata.published().load();
-        let permissions = Permissions::of(&shared, &self.reader.origin, Api::Fetch.name());
+        let permissions = Permissions::of(shared, &self.reader.origin, Api::Fetch.name());
         let readable = |topic: &TopicRef| readable(&image, &permissions, topic);
         self.session.review(circumstances, now, readable);
         for TopicPartitions { topic, partitions } in topics {

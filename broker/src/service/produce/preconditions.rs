@@ -87,7 +87,7 @@ pub(super) fn check_owner(
     if !id.has_owner() || header.is_transactional || is_own() {
         return Ok(());
     }
-    Permissions::of(&shared, origin, Api::Produce.name()).refuse_foreign_producer()
+    Permissions::of(shared, origin, Api::Produce.name()).refuse_foreign_producer()
 }
 
 #[cold]

@@ -141,15 +141,15 @@ impl Results {
             (_, Some(found)) => {
                 shared
                     .metrics
-                    .batch_refused(found.name.as_str(), self.client, &refusal)
+                    .batch_refused(found.name.as_str(), self.client, &refusal);
             }
             (TopicRef::Name(name), None) => {
-                shared.metrics.batch_refused(name, self.client, &refusal)
+                shared.metrics.batch_refused(name, self.client, &refusal);
             }
             (TopicRef::Id(id), None) => {
                 shared
                     .metrics
-                    .batch_refused(&id.to_string(), self.client, &refusal)
+                    .batch_refused(&id.to_string(), self.client, &refusal);
             }
         }
         self.held_bytes += refusal.message.len();

@@ -126,7 +126,7 @@ pub(super) fn plan(
         shard,
         query: with_values.collect(),
         fields: Fields::of(&request.method, &path),
-        permissions: Permissions::of(&shared, origin, API),
+        permissions: Permissions::of(shared, origin, API),
         body: &request.body,
     };
     asked.permissions.check_logged_in().map_err(failure)?;

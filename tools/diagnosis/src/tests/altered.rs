@@ -248,7 +248,7 @@ async fn the_clock_skew_finding_names_the_broker_and_the_consequence() {
     let healthy = healthy().await;
     let with = |hours: &[i64]| {
         after(&healthy, "clock-skew", |snapshot| {
-            set_clocks(snapshot, hours)
+            set_clocks(snapshot, hours);
         })
     };
     assert_eq!(with(&[0, 0, 0]), "");

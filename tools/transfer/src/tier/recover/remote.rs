@@ -12,7 +12,7 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::messages::{
     RECOVERY_READ_BYTES_MAX, RecoverTierRequest, RecoverTierResponse, RecoveryStep, TierCommit,
 };
-use highwater_tier::{Host, Refusal, StoreError};
+use highwater_tier::{ApiError, Host, StoreError};
 
 const READS_ONLY: &str = "a recovery only reads the store";
 /// Bounds the memory for the listing of a partition.
@@ -109,8 +109,8 @@ impl Host for Remote {
         Err(failed(READS_ONLY))
     }
 
-    async fn commit(&self, _: TierCommit, _: bool) -> Result<(), Refusal> {
-        Err(Refusal {
+    async fn commit(&self, _: TierCommit, _: bool) -> Result<(), ApiError> {
+        Err(ApiError {
             code: ErrorCode::InvalidRequest,
             message: READS_ONLY.to_owned(),
         })

@@ -261,7 +261,7 @@ fn a_broker_id_fenced_by_fast_failover_cannot_register_again_until_its_session_e
         bed.ask(|policy, now| policy.decide_registration(now, &copy, &is_synced).err())
     };
     let duplicate = ControllerError::DuplicateBroker { node_id: node(2) };
-    assert_eq!(refusal(&mut bed), Some(duplicate));
+    assert_eq!(error(&mut bed), Some(duplicate));
     bed.pass(SESSION - TIMEOUT);
-    assert_eq!(refusal(&mut bed), None);
+    assert_eq!(error(&mut bed), None);
 }
