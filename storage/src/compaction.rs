@@ -16,6 +16,12 @@
 //! covers the offsets of batches that are gone. The last record of a pass stays, so that no reader waits at the end of the
 //! log for a record that is not there.
 //!
+//! Every replica compacts its own log. `cleaned` explains why no deleted key comes back, and when a follower may continue its
+//! log. `outcomes` has the rules for transactions.
+//!
+//! Every pass reads the whole log, and ends early when its memory for keys is full. So beyond that memory, ten times the new keys
+//! mean ten times the passes over ten times the bytes.
+//!
 //! Nothing here waits or has a pace: the caller makes the steps.
 
 use crate::log::sealed_sum::SealedFold;

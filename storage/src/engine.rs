@@ -1,4 +1,7 @@
 //! The logs of one data directory: opening and closing them. See also `creation` and `deletion`.
+//!
+//! An engine holds the lock of its directory for as long as it lives. The directory of a partition that the caller does not know
+//! is left as it is, because the metadata may be out of date, and the partition may be known at the next start.
 
 pub(crate) mod background;
 pub(crate) mod changes;

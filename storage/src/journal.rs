@@ -10,9 +10,17 @@
 //! - Before the name of a segment can stand for other bytes, a *fence* voids the older entries of its log.
 //! - `data-dir` says whether a journal counts, and which. Every start and every orderly close ends it.
 //!
-//! `block` has the format, `ring` the places and pins, `flight` the commits, `fence` the fences, `keep` the begin and the end, `contents` and
-//! `replay` the start. `requests` has the queue, and `commit_delay` decides when a commit waits for more requests.
-//! `followers` decides the same for the responses to followers.
+//! A log is synced directly if more than 128 KiB of it are not durable, or less with a very small journal. So is the first record
+//! of each segment, and always the metadata log. An entry has all bytes of its log that are not durable, so no entry follows a
+//! hole.
+//!
+//! A record in the journal is written twice: its segment is written back after 4 MiB, when the ring needs the space, or else
+//! after 1 to 10 s. If a write or a sync of the journal fails, the journal stops and the operation is never repeated. No log goes
+//! offline because of that, since the segments have the bytes too.
+//!
+//! `block` has the format, `ring` the places and pins, `flight` the commits, `fence` the fences, `keep` the begin and the
+//! end, `contents` and `replay` the start. `requests` has the queue, and `commit_delay` decides when a commit waits for more
+//! requests. `followers` decides the same for the responses to followers.
 //!
 //! Lock order: `Log::sync`, `Log::data`, `flights`, `ring` or whatever the callbacks take, `Log::writer`. `keeping` comes
 //! before `Log::data`, `flights` and `Engine::stored`.

@@ -16,6 +16,25 @@
 //! | `data_dir` | the directory's identity and layout, and how its last run ended |
 //! | `io` | the file system, real or simulated; memory maps, with all `unsafe` code; the scheduler of the disk |
 //!
+//! # Terms
+//!
+//! - A *start* is one start of the broker, including the recovery of its logs. The first offset of a log is always called the
+//!   *log start*, and the offset after its last record is the *log end*.
+//! - An *engine session* is one opening of a data directory. It lasts until a crash or an *orderly close*, which syncs all logs
+//!   and records their state. An *incarnation* is one run of a broker under one broker epoch.
+//! - A *kill* ends the process but not the machine, so the page cache survives. Data is *durable* if it also survives a power
+//!   loss.
+//! - The *active segment* receives the appends. A *roll* finishes it and begins the next one. The finished segment then gets a
+//!   *seal*, a small file with its length and checksums.
+//! - Everything before the *recovery point* of a log is known to be synced. The log stores that point in its *checkpoint*.
+//! - A *torn tail* is an incomplete write that a crash has left at the end of a file. It is expected, and recovery removes it.
+//!   *Damage* is a loss or change of bytes that had been synced.
+//! - The broker does not use a log that is *offline*. Such a log is *set aside* when its directory is renamed, and the replica is
+//!   *rebuilt* when a new log is filled from the leader. An *only copy* is a replica that no other could replace.
+//! - A log is *trimmed* at its start and *truncated* at its end. It is *restarted* when it is emptied and continues at another
+//!   offset, which has nothing to do with a restart of the broker.
+//! - A *build* is a version of the `highwater` program.
+//!
 //! This crate is internal, and can change in any release.
 
 #[cfg(not(target_os = "linux"))]

@@ -13,6 +13,13 @@
 //! Compaction may have been interrupted: then some offsets are covered by two generations of segments. `generations`
 //! chooses between them before anything else is decided.
 //!
+//! Recovered batches after the recovery point are synced: in a `synced` log before it can be used, and otherwise in the
+//! background. A log that cannot be opened does not prevent others from opening.
+//!
+//! Recovery misses two kinds of damage. Damage in what it does not read is found later, by reads, by `verify` or by `scrub`. A
+//! changed leader epoch after the recovery point goes unnoticed unless the epochs then decrease, because the checksum of a batch
+//! does not cover that field.
+//!
 //! Recovery is idempotent: if it is interrupted at any step, the next attempt comes to the same result.
 
 mod generations;

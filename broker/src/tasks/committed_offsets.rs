@@ -1,4 +1,4 @@
-//! Compares the offsets of the groups that this broker coordinates with the logs of their partitions.
+//! Tells this broker's group coordinators where the logs start in which unused groups have offsets.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,16 @@
 //! [`highwater_storage::Compaction`] has the steps of a pass; this module adds the choice of the log, the time, threads
 //! of low priority, a rate limit, and the space that a pass needs. Nobody waits for compaction. So whatever is in its way,
 //! a thread skips it and goes on. The threads take turns at choosing a log, and share their limits (`passes`).
+//!
+//! A log is *due* when the share of it that no pass has compacted reaches `min.cleanable.dirty.ratio`, and *overdue* when a
+//! record in that share has waited for `max.compaction.lag.ms`. Overdue logs go first. A log without new records is due only when
+//! its tombstones have expired.
+//!
+//! A pass needs free space for a copy of one segment. It may use half of `storage.min.free.bytes`, which producers must leave
+//! free, because a disk that is full of replaced records would otherwise stay full.
+//!
+//! Compaction pauses while the broker has no lease, because the topic may no longer be a compacted one. While deletion by the
+//! cluster's time is suspended, it removes no tombstones and no markers.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;

@@ -1,4 +1,6 @@
 //! Periodic work on this broker's own data: free disk space, checkpoints, retention, idle fetch sessions.
+//!
+//! Retention deletes nothing while the broker has no lease, because it may not know that a retention was extended.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Tells the replicas of this broker, before a pass of retention, which records queues still need.
+//!
+//! While that is not known, queues count as needing everything. A full disk releases the holds, except those of a tiered log,
+//! which frees space by eviction.
 
 use std::sync::Arc;
 

@@ -5,6 +5,40 @@
 //! end* for `delete.retention.ms`: below it, no replica has replaced records any more.
 //!
 //! A lost file costs one pass over the whole log.
+//!
+//! The settled end is the lowest clean end of all replicas. Followers report their clean end with each fetch, and the leader
+//! responds with the settled end. They go on doing so when the topic is no longer compacted, because the removed tombstones are
+//! still missing. Each replica counts the time of a tombstone from when it sees the settled end pass it.
+//!
+//! # When a follower may continue its log
+//!
+//! A leader's log may lack tombstones below its settled end, *S*. A follower that has a deleted value, and whose log ends before
+//! the tombstone, would keep that value for ever. So each log stores a settled end of its own, *s*, which promises two things:
+//! the log lacks tombstones only below *s*, and it has no record that a newer one below *s* replaces. With *e* for the follower's
+//! log end:
+//!
+//! | case | the follower |
+//! |---|---|
+//! | *e* ≥ *S* and *e* ≥ *s* | continues: it has the tombstones that the leader lacks, or has removed them with their values |
+//! | *s* = *S* | continues: its records were compacted as far as those that it will get |
+//! | *s* < *S* and *e* < *S*, without records | stores *S* as its settled end, and continues |
+//! | *s* < *S* and *e* < *S*, with records | empties its log, and copies the leader's from the beginning |
+//! | *S* < *s* and *e* < *s* | stores the larger of *e* and *S*: this leader may have values whose tombstones another has removed |
+//!
+//! These rules never empty a replica that has every committed record. All replicas have compacted up to *S*, so everything below
+//! it is committed, and such a replica ends at *S* or later. The settled end is durable before any record that depends on it, so
+//! a replica that is being filled goes on after a start. One that is elected uncleanly lowers *s* to its log end before it
+//! appends, because no replica has compacted the records that will go there.
+//!
+//! # Truncation and unclean elections
+//!
+//! A truncation must not remove a record because of which a pass has removed an older one, or the log would have neither. So
+//! before a pass removes anything, it durably stores the *witness end*, the offset after all such records and their transaction
+//! markers. Only an unclean election calls for a truncation below it, and the replica is then rebuilt instead.
+//!
+//! After an unclean election, only the keys that were written since are sure to have their newest value, or to stay deleted. Any
+//! other key may have an older value or none, and replicas can differ in it until it is written again. The elected replica may
+//! also lack the last batches of a producer, and then does not recognize its retries. Offsets never have gaps.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,17 @@
 //! Which records and batches a pass removes.
+//!
+//! Besides the newest record of each key, a pass keeps:
+//!
+//! - Records without a key, which were written before the topic was compacted.
+//! - Batches whose records cannot be read, or are too many. All tombstones after such a batch stay too, because it may hold a
+//!   value of any key.
+//! - The last record of the finished segments, even if it is a tombstone.
+//! - The last five batches of each producer, if need be without their records, so that a replica that is rebuilt from this log
+//!   recognizes the same retries (`known_batches`).
+//!
+//! A batch keeps its first and last offset, its leader epoch, its producer and its sequence numbers, however many records it
+//! loses. Where whole batches go, a *filler* covers their offsets. That is an empty batch without a producer, and each leader
+//! epoch gets its own. So every check for contiguous offsets holds for compacted logs as well.
 
 use std::collections::HashSet;
 

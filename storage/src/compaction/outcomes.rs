@@ -4,6 +4,14 @@
 //! would wait for the end of the transaction for ever. When the last batch has gone, the marker gets a *delete horizon*,
 //! because another replica may have that batch already, and must be able to fetch the marker. For the same reason the marker
 //! waits until all replicas have compacted as far as this one had at that time: then none has the batch any more.
+//!
+//! A pass covers only segments below the last stable offset, so it knows the result of each transaction. Aborted records replace
+//! no others, and are removed. A marker goes in the same step as its entry in `.aborted`.
+//!
+//! One case remains. Replicas forget silent producers at different times, so one may keep an empty batch of a transaction for
+//! longer than the others keep the marker. A new replica can then get the batch without the marker. It notices that when it
+//! reaches the high watermark: the transaction is open in its log, but has ended in the leader's. If the transaction began below
+//! the settled end, the replica empties its log and is filled anew. Until then, it is not in sync.
 
 use std::collections::HashMap;
 

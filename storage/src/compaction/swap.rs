@@ -1,4 +1,11 @@
 //! Replaces segments by their compacted successor.
+//!
+//! The copy is the next *generation* of the first segment that it replaces, and has the generation in its file names. So a name
+//! never stands for other bytes than it did before. The copy is synced, then sealed, and only then are the old files unlinked.
+//! After a crash, the seal decides which generation counts (`recovery::generations`).
+//!
+//! A reader that has an old segment mapped keeps using that map. One that finds an old file unlinked looks at the new list of
+//! segments.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,10 @@
 //! Records which logs have existed in a data directory, so that a start can tell a lost log from one that was never
 //! created. Only the latter may be replaced by an empty log.
 //!
+//! The metadata may assign a replica whose log has never existed, because the topic was created while the broker was down or its
+//! disk was full. Without an empty log, that partition would stay offline. Without a valid file, every missing log counts as
+//! lost.
+//!
 //! `known-logs` names a partition after the directory of its log is durable, and before anything can be appended to the
 //! log. So a log that is not named has never had a record.
 //!

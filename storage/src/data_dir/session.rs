@@ -39,6 +39,15 @@
 //!   matters.
 //! - The record names the sessions that went on to register. The controller may know the registration of any of them as
 //!   the latest, and learns from the evidence that it never led to `begin_life`.
+//!
+//! # Proof that the process has ended
+//!
+//! That is a weaker statement than how it ended, and is known before any log is opened (`Engine::ended_incarnation`). If
+//! `broker-epoch` names the present boot and directory, the last incarnation held the lock that this engine holds now, so it
+//! cannot be running. The engine locks the directory itself as well as the file `lock`, because somebody could remove that file.
+//!
+//! A start proves nothing if the file system cannot lock directories, or if it had to create `lock`: a process of an older build
+//! locks only that file, and may still be running. This rule protects only the first start after the file was removed.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -5,6 +5,15 @@
 //! keeps failing, every rebuilt replica fails as well, and most of them contain next to nothing.
 //!
 //! They must not preserve what their topic deletes, so they lose their segments as it does ([`Engine::expire_set_aside`]).
+//!
+//! Each check of retention removes the oldest segments of such a log, and its directory with the last of them, as long as one of
+//! these holds:
+//!
+//! - The topic was deleted.
+//! - The segment ends at or before the start of the partition's replica on this broker. If the partition has moved away, the
+//!   start of its leader counts.
+//! - That replica is compacted up to the end of the segment, and has the same leader epoch there. With another epoch, the segment
+//!   has records that the replica never had, and it stays.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,15 @@
-//! Creates logs. All logs of a call take each step together, so that they share the commits of the file system's journal,
-//! the sync of the data directory and the write of `known-logs`. `docs/internals/SYNCING.md` has the state after a crash at each step.
+//! Creates logs. All logs of a call take each step together, so that they share the commits of the file system's journal, the
+//! sync of the data directory and the write of `known-logs`. A crash at any step is harmless:
+//!
+//! 1. The directories are created. One without `partition.toml` is not a log, and the next attempt reuses it.
+//! 2. Each gets `partition.toml` and the empty file of its first segment. A crash leaves a directory as in step 1, or an empty
+//!    log that may lack that file.
+//! 3. Each directory is synced, and then the data directory. A crash leaves an empty log, which the next start syncs and adds to
+//!    `known-logs`.
+//! 4. One write names all logs in `known-logs`.
+//!
+//! So the name of the first segment is durable before the log is in use, and the first record needs only the sync of its bytes. A
+//! start cannot know whether the name of an empty first file is durable, so the first sync after it includes the directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,6 +1,21 @@
 //! Limits the disk space that all logs together allocate ahead, and takes it back when the disk fills.
 //!
 //! The engine does not measure the disk: its owner calls [`Engine::fit_to_room`]. Until then there is no limit.
+//!
+//! The *room* is the free space above `storage.min.free.bytes`. It limits the space that holds no data:
+//!
+//! | space | limit | given back |
+//! |---|---|---|
+//! | ends of open segments, prepared segments | a sixteenth of the room | near the limit, and when an append finds no space |
+//! | the journal | a sixteenth of the room when it begins | when it exceeds an eighth of the room |
+//! | the end of the metadata log | 1 MiB for each open file, beside its share | at a start |
+//!
+//! Near the limit, each file is cut to its even share. A cut holds the log's lock `writer` and ends at a page after the published
+//! end, so no access to the map meets it.
+//!
+//! If there is no space for a whole step, a log allocates only what the append needs. If that fails too, all logs give back what
+//! they hold ahead, and the append is repeated once. Only then does it fail with `DiskFull`, and appends nothing. A full disk
+//! does not take the log offline: reads and syncs go on, and the next append tries again.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

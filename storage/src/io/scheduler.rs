@@ -10,6 +10,22 @@
 //!
 //! The first two are pure. The holder of a permit must not wait for anything but the disk, because a thread may wait for its permit
 //! while it holds the locks of a log.
+//!
+//! Commits are urgent, and so are the reads that an acknowledgement or the metadata waits for. The other kinds of work share the
+//! bytes by weight. Write-back and catching up must keep pace with the producers, so each has four shares, and every other kind
+//! has one. Rates that an operator has set apply in addition, as upper limits.
+//!
+//! No work starves. The window is at least one *piece* of 256 KiB, and at least a quarter of the urgent bytes in flight. If no
+//! permit is released for a second, the next one is granted all the same.
+//!
+//! # Limits
+//!
+//! - The scheduler does not see other processes on the same disk. Their traffic lengthens its transfers, so its window shrinks.
+//! - Checkpoints, indexes, seals and the file system's own journal need no permits, and neither do the headers that the first
+//!   read of a cold segment needs.
+//! - The kernel may write dirty pages back by itself, above all when `replicated` topics get more than the disk can write.
+//! - A log without a file descriptor of its own is written back with a single permit.
+//! - Nothing here paces the network or the processor.
 
 mod pace;
 mod paced_file;

@@ -2,6 +2,13 @@
 //! second with each whole segment, and every sync waits meanwhile.
 //!
 //! The name is removed as usual, and only an open file remains. Closing it frees the rest, so giving up is always safe.
+//!
+//! The engine gives up after 30 s, and at once if the disk is short of space. So `df` may show more used space than `du`, by up
+//! to 30 s of writes. Deleting a topic frees its files at once.
+//!
+//! A file is not cut if it has another hard link, if pages are larger than 4 KiB, or while somebody holds a shared `flock` on it.
+//! Every map of a segment holds such a lock, and so do `highwater log dump` and `highwater log verify`. Other programs, such as
+//! `cp`, may find that a deleted segment is cut short while they read it.
 
 use std::fs::{File, TryLockError};
 use std::io;

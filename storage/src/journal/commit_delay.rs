@@ -3,6 +3,18 @@
 //! A commit costs a page and a sync however little it holds. But a writer that sends more as soon as it is answered loses
 //! throughput with every delay. So its requests are *urgent*, and only those of writers with a pace of their own are *patient*.
 //! The thread lingers only while all waiting requests are patient, and such requests are so frequent that more will join them.
+//!
+//! With *L* for `storage.journal.linger.max`, the first matching row applies:
+//!
+//! | situation | the next commit begins |
+//! |---|---|
+//! | An urgent request waits. | at once |
+//! | Patient requests are on average more than *L*/2 apart, or follow a silence of 4 *L*. | at once |
+//! | The waiting requests nearly fill a page, or more. | *L*/2 after the last commit, with the next request; at the latest after *L* |
+//! | otherwise | *L* after the last commit |
+//!
+//! So with the default of 2 ms, patient requests cause at most about 1,000 commits a second. No record counts as durable before
+//! its commit. The broker decides which requests are patient (`broker/src/net/connection/commit_pacing.rs`).
 
 use std::time::{Duration, Instant};
 

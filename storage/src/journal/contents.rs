@@ -3,6 +3,9 @@
 //! The valid header with the highest position is the *newest*. It says up to where the blocks were synced, so a bad or missing
 //! one from its tail up to there is damage. The blocks after that were in flight. The first of them that is bad or missing was torn.
 //! Commits are acknowledged in order, so neither its records nor those of later blocks count.
+//!
+//! So damage to the blocks that were last in flight looks like a torn write until another block follows them. An idle journal
+//! gets an empty block for that within about 2 s.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -2,6 +2,9 @@
 //!
 //! An entry continues the one before it, which may still be in flight. So a commit waits for all earlier ones before it advances
 //! any durable end, and fails with them.
+//!
+//! Commits overlap only on a *distant* disk, whose least latency is 0.4 ms or more (`io::scheduler::pace`). There, up to three
+//! blocks are in flight, so that a request does not wait out the commit before it.
 
 use std::io;
 use std::path::Path;

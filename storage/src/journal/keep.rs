@@ -1,4 +1,8 @@
 //! Begins and ends the journal. While `data-dir` may name it, its file is whole and the engine writes its fences.
+//!
+//! A journal needs ext4 or XFS, and begins only on demand, so that an idle broker does not take the space. Its size is
+//! `storage.journal.bytes`, but at most a sixteenth of the free space above `storage.min.free.bytes`. The file is allocated and
+//! synced before `data-dir` names it, and is removed only after `data-dir` no longer does.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

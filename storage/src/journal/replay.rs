@@ -1,6 +1,18 @@
 //! Writes the entries of an earlier session's journal to their segments. It covers every directory, also unknown and damaged
 //! logs, and can be repeated until the journal is ended. No log may be opened while its entries count: recovery may truncate
 //! it, and a later replay would overwrite its new records.
+//!
+//! A replay can fail in three ways:
+//!
+//! - Disk space, descriptors or memory are lacking, or the journal cannot be opened. The start fails, and the journal stays.
+//! - One log cannot be written or synced. It is not opened, and `data-dir` keeps the journal for such logs alone, until the next
+//!   start or until they are set aside or deleted. No new journal begins in the meantime.
+//! - The journal is damaged or missing, or a fence is unreadable. The start replays the valid entries and goes on. It also
+//!   removes `broker-epoch`, so that it cannot prove that nothing was lost (`data_dir::session`).
+//!
+//! After damage to the journal, any log may lack the records since its last write-back, which is up to 10 s ago. That is the
+//! price of fewer write-backs. The broker's replicas keep their data, but are not eligible to lead until they have caught up. A
+//! partition with several replicas, of which this was the only complete one, waits for an unclean election.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

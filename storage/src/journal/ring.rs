@@ -2,6 +2,9 @@
 //!
 //! Invariant: a block never reaches the tail of the newest *synced* block, because that block is the newest one if this one is
 //! torn. Blocks with entries leave one more page free, so that an empty block can always move the tail.
+//!
+//! Even an offline log is synced to release its pins. Only a failed sync leaves them in place, until the log is set aside or
+//! deleted, or the broker restarts. The journal then fills up, and all logs are synced directly.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

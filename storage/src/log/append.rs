@@ -1,4 +1,21 @@
 //! Appends: the only code that adds batches to a log.
+//!
+//! Under the lock `writer`, an append stores its batches after the *published end*, which is the end of the bytes that readers
+//! may see. It fills in their offsets and leader epoch, and publishes the new end last. Either all batches of a call go into one
+//! segment, or none is appended. The usual path allocates no memory.
+//!
+//! Small appends are copied into the map, and large ones are written to the file (`io::disk`). Both ways go through the same page
+//! cache, so readers of the map see the bytes of both.
+//!
+//! # Who verifies a batch
+//!
+//! The log reads only headers. Its caller on a leader has verified the checksum and the records, because a batch with invalid
+//! records would stop every consumer at its offset. A follower verifies checksum, offsets and epochs, but not the records:
+//!
+//! - It must append every batch that its leader has, or it could never be in sync again. For the same reason the log accepts any
+//!   record count, whatever the size of the batch.
+//! - The checksum proves that the bytes are those that the leader has verified.
+//! - A batch that an older build accepted must not stop the replicas of a newer one.
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;

@@ -2,6 +2,20 @@
 //!
 //! Each batch carries its epoch, so the file only saves reading the log. It is on disk before the recovery point passes
 //! the start of an epoch; epochs after the recovery point are rebuilt from the batches.
+//!
+//! So a new epoch needs no sync. The file must be durable only before something lets recovery skip batches: a new recovery point,
+//! a seal, a truncation or a trim. On a full disk a trim removes the file instead, because an outdated one would name a wrong
+//! epoch for a log that has no batches left.
+//!
+//! # Epochs without records
+//!
+//! An epoch in which nothing was appended is in no batch, so a crash can lose it. That is safe: the replica then looks like one
+//! of its own followers, which do not know the epoch either, and no broker leads in the same epoch again after it has restarted.
+//!
+//! Only an unclean election depends on such an epoch. Without it, the election may prefer a shorter log whose epoch is later than
+//! that of the former leader's last record. So the next checkpoint writes it if its leader begins with uncommitted records, or
+//! was elected uncleanly (`Log::keep_epoch`). Other empty epochs are not written, because removing a written epoch costs syncs. A
+//! former leader removes those of all its idle partitions within one fetch, for which the commits of its other partitions wait.
 
 use std::path::Path;
 

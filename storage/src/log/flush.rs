@@ -1,5 +1,10 @@
 //! Making a log durable: group commit, checkpoints, seals.
 //!
+//! The *durable end* is the end of the records that survive a power loss. With `durability = synced`, acknowledgements wait for
+//! it. With `replicated` they do not, and the log is synced in the background. The durable end advances when the journal has a
+//! copy of the bytes (`journal`), or by a *direct sync* of the log's own files, which this module makes. Only a direct sync
+//! advances the *synced end*, which the recovery point, the seals and the log start never pass.
+//!
 //! One sync serves all requests that arrived before it read the log end; appends continue meanwhile. Order in which
 //! data becomes durable:
 //!
@@ -12,6 +17,9 @@
 //!
 //! **A failed sync is never retried.** The kernel has marked the pages clean, so a second sync would succeed and prove
 //! nothing. The log goes offline, and a note tells the next startup not to trust the page cache.
+//!
+//! Thousands of logs can be created, get their first record, or change their leader at the same moment. So each of these steps
+//! waits for as few syncs as it can (`engine::creation`, `log::epoch_checkpoint`).
 
 use std::path::Path;
 use std::sync::Arc;

@@ -3,6 +3,31 @@
 //! Bytes that this process has neither written nor verified are verified when they are first read, and so are all bytes that
 //! come from the disk again (`segment::loads`). Other bytes may have changed in the page cache, so they are verified at each read for
 //! which nobody else does that ([`Log::recheck`]).
+//!
+//! # What is verified
+//!
+//! Verification covers the length, the CRC-32C, the offsets and the leader epoch of each batch. A slice with unverified bytes
+//! does not count as resident, so it passes through `Log::bring_in`. A *warm* read is one of verified bytes that are in memory.
+//! Bytes that this process appended in the last second are exempt, so readers at the tail pay nothing.
+//!
+//! | reader | which warm reads are verified |
+//! |---|---|
+//! | Kafka's clients, and coordinators that load their state | all |
+//! | Highwater's consumers, followers and queues, which verify checksums themselves | about 50 MB/s for the whole broker |
+//!
+//! Some changes escape these checks. Bytes may change within a second of their append, or between a read and its response, and
+//! the allowances of `header_checks` may be used up. A client that verifies checksums notices changed records, but no checksum of
+//! a batch covers its offset or its leader epoch. The scrubber finds all three in the file.
+//!
+//! # What a reader gets
+//!
+//! Damage is a bad header or checksum, zeros in place of a batch, a segment that is missing or too short, or an unreadable
+//! sector. A lack of descriptors or memory is not damage, and neither is a read that times out or is interrupted.
+//!
+//! A client whose read meets damage gets `PartitionOffline`, and retries. If the log stays online as an only copy, the batches
+//! before and after the damage can still be read. A consumer of Highwater's own protocol then gets a batch with a wrong checksum
+//! as it is, because it needs the batch in order to skip it. Kafka's clients, followers, queues and coordinators never get such a
+//! batch.
 
 use std::io::ErrorKind;
 use std::ops::Range;

@@ -1,4 +1,27 @@
 //! Selects the segments that retention deletes: a pure function, and its input.
+//!
+//! Every replica applies retention to its own log. It deletes segments from the oldest on, while the time of the segment
+//! (`segment::times`) is more than `retention.ms` ago, or the rest of the log still has `retention.bytes`. It never deletes past
+//! the high watermark. A check keeps no deadline, so a new setting or a jump of the time counts in the next one.
+//!
+//! The active segment expires like any other, and deleting it needs no free space. A log that has become empty still knows its
+//! producers, its open transactions and its last leader epoch.
+//!
+//! As in Kafka, a timestamp in the future keeps its segment and all later ones, until it has expired, `retention.bytes` applies,
+//! or the log is trimmed. `message.timestamp.after.max.ms` limits how far ahead a timestamp may be.
+//!
+//! # Parts of a segment
+//!
+//! In a slow partition, a large segment could keep records far beyond the retention settings. These rules prevent that:
+//!
+//! - The broker finishes the active segment after an eighth of `retention.ms`, so a record stays about an eighth too long at
+//!   most. With `compact,delete` it can stay for twice `retention.ms`, because compaction merges segments that span up to that
+//!   time.
+//! - When a log reaches twice `retention.bytes`, retention moves the log start into the first segment. The compactor then copies
+//!   the rest of that segment, if that frees at least half of the log (`compaction::reclaim`).
+//! - Trimmed records must leave the disk even if that frees next to nothing. So the same copy follows a trim into a segment,
+//!   after one check of retention, and one more for each 8 MiB of the segment. It keeps the batch that contains the log start
+//!   whole. There is no such copy in a tiered log, or if retention is about to remove the segment.
 
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};

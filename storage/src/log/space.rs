@@ -1,4 +1,12 @@
 //! Space for appends: the active segment, its disk space, and the next segment.
+//!
+//! Disk space is allocated ahead of the appends, in steps (`segment::tail`), and within a limit for all logs together
+//! (`engine::preallocation`). What a segment has not used is freed at its seal and at an orderly close. A busy log prepares its
+//! next segment as `prepared-N.next`, so that a roll is only a rename.
+//!
+//! A file for which there is no space never has the name of a segment. It could reappear after a power loss, and recovery would
+//! end the log there, before records that the previous segment has received since. The first segment of a log has no records
+//! before it, so it has its final name from the beginning.
 
 use std::path::Path;
 use std::sync::Arc;

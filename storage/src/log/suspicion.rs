@@ -7,6 +7,29 @@
 //!
 //! Each mark is a file in the directory of the log. It is durable before the evidence goes, so a start that is killed leaves
 //! the next one the same doubt.
+//!
+//! # What leads to a mark
+//!
+//! | what the start finds | mark |
+//! |---|---|
+//! | The log ends before its last entry in the journal. | incomplete |
+//! | The log start, the log end or the length of the last segment differs from that at the orderly close. | incomplete |
+//! | The log starts later than it did at the orderly close. | suspect |
+//! | The log has no checkpoint and starts after offset 0, and no orderly close confirms that log start. | suspect |
+//! | The last batch before the recovery point has another epoch than `leader-epochs` says. | suspect |
+//! | A whole batch after the recovery point has an earlier epoch than the batch before it. | suspect |
+//!
+//! Neither a kill nor a power loss can cause any of these findings. A torn tail alone leads to no mark.
+//!
+//! # What the broker does
+//!
+//! It reports an incomplete log as damaged when it registers, so the replica leaves the ISR and the ELR. The replica keeps its
+//! records and catches up. An only copy leads again, in a new leader epoch.
+//!
+//! As a leader, a suspect log would pass its wrong start or epochs on to the other replicas. So the broker sets it aside and
+//! rebuilds it as soon as another broker responds as the leader. The metadata alone is not enough, because it may name a leader
+//! that is lost. If the replica is elected instead, the broker removes the mark. Until then the replica knows no high watermark,
+//! because a wrong log start does not prove that the records before it were committed.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,6 +6,16 @@
 //!
 //! Expired segments are never reused, although overwriting them is cheaper than getting fresh pages: producers choose
 //! the old bytes, so recovery could take them for a batch.
+//!
+//! A trim makes the new log start durable in both slots of the checkpoint before it unlinks anything, so the log start never
+//! moves back. It leaves most of the unlinking to the background (`trimmed`).
+//!
+//! A truncation first syncs the log, fences its entries in the journal, and allocates the space for all files that it will write.
+//! So a full disk leaves the log unchanged. It unlinks all its segments before it returns, because new segments may get the same
+//! names, and recovery would take a leftover for a part of the log.
+//!
+//! `retention` selects what expires, `restart` empties a log, and `data_dir::set_aside` says when a damaged log that was set
+//! aside loses its records.
 
 use std::io;
 use std::path::PathBuf;

@@ -21,6 +21,11 @@
 //!   for a producer that would have to wait.
 //! - Producers with an open transaction are never removed. So at the hard limit, no new producer begins a transaction in a
 //!   partition whose open ones take its share of the bound.
+//!
+//! The bound is `EngineOptions::producers_max`, and a producer takes about 0.4 KB in each of its logs. Each partition also has
+//! limits of its own (`state::table`). Whatever the budget, retention removes producers that have been silent for a day.
+//!
+//! Invented ids are accepted at all because, after a cluster was wiped, running producers still use the ids of the old one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};

@@ -3,6 +3,8 @@
 //! The coordinator must know of every partition with records of a transaction, or nobody would end it there. So before the
 //! first batch, the leader takes a guard and asks the coordinator to add the partition. Then the batch is appended only if
 //! the guard is still there: a marker of a later epoch removes it, because the transaction has ended in the meantime.
+//!
+//! A change of leaders voids all guards. Without guards, a late batch could begin a transaction that nobody ends.
 
 use std::collections::BTreeMap;
 

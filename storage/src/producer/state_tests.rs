@@ -519,8 +519,8 @@ fn a_full_producer_state_table_evicts_idle_producers_before_active_ones() {
     assert_eq!(budget.active_removed(), 30);
 }
 
-/// `EngineOptions::producers_max` and docs/internals/PRODUCER-STATE.md say how much memory a producer takes: a hash table is
-/// about two thirds full on average.
+/// `EngineOptions::producers_max` and `producer::budget` say how much memory a producer takes: a hash table is about two
+/// thirds full on average.
 #[test]
 fn a_producer_takes_no_more_memory_than_documented() {
     let bytes = size_of::<(ProducerId, Entry)>();

@@ -1,6 +1,17 @@
 //! Writes the files of a sealed segment again that follow from its batches: indexes, aborted transactions and the seal.
 //!
 //! Readers do not wait for this: they rebuild in memory what they need.
+//!
+//! The engine survives the loss, the damage or an older version of each file that follows from the batches:
+//!
+//! | file | what happens |
+//! |---|---|
+//! | indexes and `.aborted` of a sealed segment | A start, a read or the scrubber finds the fault, and it is written again. |
+//! | the indexes of the last segment | A start verifies the whole segment, and writes them again. |
+//! | `.seal` | A start or the scrubber finds the fault, and it is written again. |
+//! | `checkpoint` | A start reads more of the log. It may also mark the log (`log::suspicion`). |
+//! | `leader-epochs` | A start reads the epochs from the batches. An older version of the file makes the log suspect. |
+//! | `.producers` | A start uses an older snapshot, and the batch headers after it. |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,6 +2,10 @@
 //!
 //! No descriptor is kept: a sender opens the file for each burst of calls, which takes a few µs. So slow readers cannot
 //! use up descriptors.
+//!
+//! Two rules make `sendfile` send the same bytes as the map has. The file is used only if it is the one that is mapped, and a
+//! truncation does not shorten a file from which anything was sent. The next start frees that space. So a socket that outlives
+//! the process may deliver zeros in place of truncated records, which the client detects by the checksum of the batch.
 
 use std::fs::File;
 use std::ops::Range;

@@ -3,6 +3,10 @@
 //! A seal is written after the segment's bytes were synced, so it also proves that all of them are durable. Recovery
 //! trusts a sealed segment without reading it. The file may be *longer* than the seal says, if a suffix was truncated
 //! while readers still used it: the rest is not part of the log.
+//!
+//! In a seal of version 2, the checksum of the segment is combined from those of its batches, so it stands for the bytes that the
+//! leader has verified. If they changed on their way to the disk, the scrubber finds that. A checksum that was computed from the
+//! file would confirm the changed bytes.
 
 use std::path::Path;
 

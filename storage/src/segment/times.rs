@@ -5,6 +5,10 @@
 //! a time by a broker's clock, the *floor*, in its file `.time`. A follower takes the floor of its leader, so that a copy is as
 //! old as its original.
 //!
+//! The later of the newest timestamp and the floor counts. A batch is *late* if it reaches the leader more than a minute after
+//! its newest timestamp, or more than a hundredth of `retention.ms` if that is less. Its arrival is then the floor, so a replay,
+//! a restore or an import stays for `retention.ms`, and a segment of timely records needs no floor.
+//!
 //! The file is written when the segment first needs one, before a start could skip the batch that shows the need. After
 //! that each retention check brings it up to date. A start that finds it out of date counts from the first check: a time
 //! that is not known is never taken for an early one.

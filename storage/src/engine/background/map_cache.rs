@@ -3,6 +3,15 @@
 //! The page tables of a map take 2 MiB for each GiB that was written or read, and the kernel cannot reclaim them while the map
 //! lives. So maps are limited by their number, by their memory, and by the time since their last use. Readers check only the
 //! number. A thread does the rest, because the memory grows while a map is read, and dropping a large map takes milliseconds.
+//!
+//! | limit | what is unmapped, with its indexes and aborted transactions |
+//! |---|---|
+//! | time | a segment that nobody has used for 5 s |
+//! | memory | what exceeds a 64th of the broker's memory, the least recently used segments first |
+//! | number | what exceeds `storage.mapped.segments.max` |
+//!
+//! The next read maps the segment again. Data that a reader still holds stays mapped, and so does a segment that is being
+//! written.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::Ordering;
