@@ -1,4 +1,4 @@
-//! Consumer groups: their members, the partitions that members own, and committed offsets. `docs/internals/GROUPS.md` has the rules.
+//! Consumer groups: their members, the partitions that members own, and committed offsets.
 //!
 //! [`Groups`] has the groups of one shard of `__offsets`. A decision about a group begins with an [`Effects`], which collects
 //! its records and responses, and usually a [`Draft`](draft::Draft), the next state of the group.
@@ -15,6 +15,33 @@
 //! | `describe`, `rebalances` | what operators see |
 //! | `queues` | the requests for [`Queues`], which share the names and the log of groups |
 //! | `consistency` | what always holds, for tests |
+//!
+//! # Terms
+//!
+//! The coordinator speaks two protocols. In that of KIP-848, which Highwater's own clients and Kafka's newer ones use, it assigns
+//! the partitions itself. Kafka's older clients use the *classic* protocol.
+//!
+//! - A *static member* has an instance id, which survives its restarts.
+//! - The *group epoch* grows when members, subscriptions, topics or partitions change.
+//! - A member's *target* is the set of partitions that the latest assignment gives it. The *target epoch* is the group epoch for
+//!   which that assignment was computed, and the *member epoch* is the target epoch that a member has reached.
+//! - A member *owns* a partition from the decision that assigns it until the member has given it up. The partitions that it still
+//!   owns but has to give up are *revoked*. A partition that nobody owns is *free*.
+//! - A member's *report* is the list of partitions that it says it owns.
+//! - A member's *session* is the time for which the coordinator waits for its next heartbeat before it removes the member.
+//! - A request is *held* if the coordinator delays its response.
+//!
+//! # One reader for each partition
+//!
+//! No two members read the same partition at the same time (G4), with three exceptions. In each of them, the coordinator accepts
+//! only the commits of the new owner.
+//!
+//! - The numbers by which late heartbeats are recognized are not in the log. So a heartbeat that is delayed while the coordinator
+//!   moves to another broker and back still counts, unless a later one has arrived. The overlap lasts until the member's next
+//!   heartbeat. Kafka has the same gap.
+//! - `JoinGroup` has no number, so a delayed copy from a classic member of a consumer group counts as a new report. The overlap
+//!   lasts until that member has joined again.
+//! - Classic members know a topic only by its name, so the same can happen when a topic is deleted and created again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,5 +1,45 @@
-//! The state of the schema registry (`docs/internals/SCHEMA-DESIGN.md`). The machine never parses a schema, so none can stall
-//! it or keep its log from loading. `change` has its decisions.
+//! The state of the schema registry, whose log is the only partition of `__highwater_schemas`. The machine never parses a schema,
+//! so none can stall it or keep its log from loading. `change` has its decisions, and `broker/src/service/schemas.rs` the requests.
+//!
+//! # Invariants
+//!
+//! - **C1: An id never means two schemas.** Each coordinator takes new blocks of ids from the controller, and never continues the
+//!   block of its predecessor. A restore or a recovery skips at least 2^20 ids. When a schema is removed, its hash stays under its
+//!   id.
+//! - **C2: Registering is idempotent.** A known schema is found by its hash, and keeps the id that it got first.
+//! - **C3: Every version was checked against its real predecessors, at the level in force.** The check runs outside the machine,
+//!   which therefore compares what the check has seen with its present state. If they differ, the check begins again.
+//! - **C4: An acknowledged schema can be read at every broker.** Reads and refusals wait for the high watermark and the lease just
+//!   as changes do. A broker that does not know the topic asks the controller before it says that the registry is empty.
+//! - **C5: Every reference resolves.** If a registration races with the deletion of a version that it refers to, the machine
+//!   refuses whichever comes second.
+//! - **C6: An acknowledged registration has the version that it named.** The machine adds only the next number, except in an
+//!   import.
+//!
+//! # Limits of unique ids
+//!
+//! C1 does not hold in three cases:
+//!
+//! - If the cluster has lost the record of a schema, an import can claim that id for another schema.
+//! - A copy of a data directory has the id counter from the time when it was made. After such a copy is put back, the registry can
+//!   give out ids a second time. To prevent that, raise `nextId` with `PUT /highwater/state`.
+//! - A permanently deleted Protobuf schema has no text to compare. If release 0.2.0 stored it, a schema that shares its hash can
+//!   get its id.
+//!
+//! # Stored records
+//!
+//! `protocol/src/schema_record.rs` encodes them, and has the numbers of types, levels and modes. Each key begins with its kind, and
+//! each value with its version, which is 1. Both are `u16`. The empty subject stands for the defaults.
+//!
+//! | kind | rest of the key | rest of the value |
+//! |---|---|---|
+//! | 1, schema | id `u32` | type `u8`, text `bytes`, an array of references, hash and GUID of 16 bytes each |
+//! | 2, version | subject `string`, version `u32` | id `u32`, whether it is soft-deleted `bool` |
+//! | 3, settings | subject `string` | level `option<u8>`, mode `option<u8>` |
+//! | 4, `normalize` | subject `string` | `bool` |
+//!
+//! A reference is a name `string`, a subject `string` and a version `u32`. The record of a schema never gets a tombstone: when no
+//! version uses it any more, its text becomes empty and the other fields stay.
 
 mod change;
 #[cfg(test)]

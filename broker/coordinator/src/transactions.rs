@@ -21,6 +21,42 @@
 //!   need not ask again and again, and begins its next transaction without a delay.
 //! - *Epochs end.* After the epoch [`Settings::epoch_max`] the producer gets a new producer id. The epoch after it is
 //!   used for markers only.
+//!
+//! # Terms
+//!
+//! - The *transactional id* is the name of a producer, which it keeps across restarts. An *identity* is a producer id together with
+//!   a producer epoch.
+//! - Version 2 is the *second protocol* of the manual. Highwater's own clients and version 4 of the Java client use it.
+//! - A *marker* is the batch that ends a transaction in one partition. It carries the producer's next epoch, so it also fences
+//!   records that arrive late. All markers of a transaction have the time of the decision as their timestamp, by which a backup
+//!   recognizes that they belong together.
+//!
+//! # Failures
+//!
+//! - **A producer vanishes.** The coordinator aborts its transaction after the timeout.
+//! - **The coordinator fails.** The record of a transactional id has its complete state, so the next coordinator continues every
+//!   transaction. It gives each open one at least 5 more seconds, and sends the markers of decided ones again.
+//! - **The leader of a partition fails.** The next leader asks the coordinator again before a first batch, and gets the missing
+//!   markers.
+//! - **A partition has no leader, or too few replicas in sync.** Its marker waits, and so does the producer's next transaction. The
+//!   other partitions get their markers.
+//! - **A disk is nearly full, or a storage quota is reached.** The leader refuses records but accepts markers, so open transactions
+//!   can end. If less than a quarter of `storage.min.free.bytes` is free, coordinators and followers wait too.
+//! - **A topic is deleted.** Its partitions no longer belong to the transaction. A new topic of that name is a different one.
+//! - **Records of an open transaction are deleted.** The remaining ones stay hidden until it ends. A replica that is filled after
+//!   all of them were deleted does not know the transaction. As a leader it refuses further records of version 2, and the producer
+//!   must abort.
+//! - **A disk has lost the coordinator's log.** A partition can then have an open transaction that no coordinator knows. `highwater
+//!   txn hanging` shows it, and `highwater txn abort` ends it (`broker/src/api/abort_hanging.rs`).
+//!
+//! # Limits
+//!
+//! A coordinator holds at most 100,000 transactional ids, or fewer with little memory. An id counts once for every 255 bytes of its
+//! length, rounded up. All its transactions together can have 1,000,000 partitions.
+//!
+//! An unused id expires after `transactional.id.expiration`, towards which only the shard's uptime counts. No id expires within 10
+//! minutes after the cluster's time has jumped. At the limit, a new id *displaces* one that has been unused for at least 10 minutes
+//! (`idle`). If there is none, the new producer gets an error that clients retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

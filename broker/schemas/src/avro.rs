@@ -1,7 +1,7 @@
 //! Avro. A schema becomes a table of [`Node`]s that name each other by position.
 //!
-//! `apache-avro` is not used: it refuses schemas that registries have stored, and copies a type for each alias and each record
-//! around it.
+//! `apache-avro` is not used: it refuses schemas that registries have stored, and does not bound its work on untrusted ones. It
+//! copies a type for each alias and each record around it. `benches/schema-libraries` compares the speed of the two.
 
 mod branches;
 mod compare;

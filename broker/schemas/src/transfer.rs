@@ -1,6 +1,21 @@
 //! Copies a registry through its API, with the same ids: for imports, mirrors, backups and recovery.
 //!
 //! [`dump`], [`load`] and [`restore`] take everything or fail. [`copy`] takes what it can, and names the rest.
+//!
+//! # The format of a copy
+//!
+//! A backup has a [`Dump`] in the field `schemas` of its manifest, from format 3 on. The tier's store has it as the `bytes` of an
+//! envelope. Both use this JSON:
+//!
+//! ```text
+//! {"state": {"revision": "0.2", "nextId": 101, "settings": [["orders-value", "FULL", null]]},
+//!  "versions": [{"subject": "orders-value", "version": 1, "id": 1, "guid": "01234567-89ab-cdef-0123-456789abcdef",
+//!                "schemaType": "AVRO", "schema": "\"int\"", "deleted": false}]}
+//! ```
+//!
+//! Each entry of `settings` is a subject, its level and its mode, and the empty subject has the defaults. Each version comes after
+//! those that its `references` name. If any subject has the setting `normalize`, `state` also has a field such as `"normalize":
+//! {"orders-value": true}`.
 
 mod copying;
 pub mod input;

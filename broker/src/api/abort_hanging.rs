@@ -1,4 +1,8 @@
 //! AbortHangingTransaction: ends a transaction that a partition has open, and that no coordinator knows.
+//!
+//! The leader must be sure that no coordinator knows the transaction, which could otherwise still be committed in its other
+//! partitions (X10). A deposed coordinator may still respond, and have no record of it. So the leader first applies all committed
+//! metadata, and then accepts only responses from the coordinators' epochs that this metadata names, or from later ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! DescribeAcls.
+//! `DescribeAcls`: lists the rules of access.
 
 use std::sync::Arc;
 

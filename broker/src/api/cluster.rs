@@ -1,4 +1,5 @@
-//! DescribeCluster.
+//! `DescribeCluster`: the brokers and the state of the cluster. The controller responds if it can, and otherwise this broker does,
+//! from its own metadata.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! api/authenticate.rs, kafka/sasl.rs   a message of the client
-//!   -> Login::step       a future that judges it (judge.rs); the connection reads nothing meanwhile
+//!   -> Login::step       a future that checks it (validation.rs); the connection reads nothing meanwhile
 //!   <- Login::settle     before the response is sent: the connection has its caller
-//! connection.rs          asks `has_ended` at every tick, and closes
+//! the connection         asks `has_ended` at every tick, and closes
 //! ```
 //!
 //! A client learns only that its login has failed, and an id; the log has the reason under that id. Users and passwords

@@ -1,4 +1,4 @@
-//! DescribeThrottles.
+//! `DescribeThrottles`: the limits on the rate of reassignments.
 
 use highwater_protocol::messages::{DescribeThrottlesRequest, DescribeThrottlesResponse};
 

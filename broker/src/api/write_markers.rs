@@ -1,5 +1,8 @@
 //! WriteMarkers: ends transactions in the partitions that this broker leads. `broker/coordinator/src/transactions/markers/write.rs` has the
 //! decisions.
+//!
+//! A repeated marker of version 1, or for a group's offsets, is written again and must be committed again. So such a transaction
+//! does not end for as long as every commit in one of its partitions takes longer than `FIRST_COMMIT_TIMEOUT`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

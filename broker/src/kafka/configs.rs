@@ -1,4 +1,4 @@
-//! Settings. [`highwater_config::kafka`] converts those of topics.
+//! Kafka's requests that describe and change settings. [`highwater_config::kafka`] converts those of topics.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

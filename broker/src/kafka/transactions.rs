@@ -2,6 +2,9 @@
 //!
 //! Older clients add partitions to their transactions themselves (AddPartitionsToTxn, AddOffsetsToTxn) and keep their epoch
 //! when a transaction ends. Newer ones leave both to the broker, as Highwater's own clients do.
+//!
+//! A topic that is deleted and created again counts as a different one. So with an older client, a record for the new topic makes a
+//! transaction fail if that transaction included the old topic.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -5,6 +5,13 @@
 //!  -> the coordinator, on a thread that may block: `routes` reads the machine, `identity` parses, `check` compares
 //!  -> the machine: the change, or a confirmation of what was read -> committed -> lease -> response
 //! ```
+//!
+//! The first change creates the registry's topic. `broker/coordinator/src/schemas.rs` has the invariants, of which this module
+//! keeps C4.
+//!
+//! Each broker caches the schemas that it has looked up by id, and checks the caller's permissions on every use. So it may serve a
+//! permanently deleted schema for a minute, and for longer while no coordinator is available. A look-up that finds nothing is never
+//! cached, so a new schema is visible at once.
 
 mod check;
 mod fields;

@@ -1,4 +1,6 @@
 //! Assignors: they decide which member reads which partition. The same input gives the same result on every broker.
+//!
+//! A group uses the assignor that most of its members prefer. Members are served in the order of their instance ids or member ids.
 
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{PartitionId, TopicId};

@@ -4,6 +4,16 @@
 //! The stored state of a group is always a complete generation: its members, and their assignments once the leader has
 //! written them. That members are joining the next generation is not stored. After a change of the coordinator they join
 //! again.
+//!
+//! | state | the coordinator | it ends |
+//! |---|---|---|
+//! | Empty | has no members | with a join |
+//! | Preparing | holds each `JoinGroup` | when all members have joined, or without the rest after the longest rebalance timeout |
+//! | Completing | holds each `SyncGroup`, and refuses commits | when the leader's `SyncGroup` brings all assignments |
+//! | Stable | returns the stored assignments | when a member leaves, the leader joins again, or a join has something new |
+//!
+//! A static member stays until its session ends, even if it misses a rebalance. After a restart it gets its old assignment, and its
+//! predecessor is fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What holds for the groups of a shard after every step (`docs/internals/INVARIANTS-CLIENTS.md`): checked by the random histories of this crate
-//! and by the simulation.
+//! What holds for the groups of a shard after every step (`docs/internals/INVARIANTS-CLIENTS.md`). The random histories of this
+//! crate and the simulation check it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

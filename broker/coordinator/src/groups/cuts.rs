@@ -1,6 +1,10 @@
 //! Unclean elections cut logs, and new records reuse the offsets. A commit above the cut would skip those, so it is lowered.
 //!
 //! Only such an election is a reason to doubt a commit: clients name no leader epoch, or a wrong one.
+//!
+//! An offset, also a pending one, is lowered if it was committed before this broker saw the election, unless it names the new
+//! leader epoch. A broker that was away does not know when the election was, so it lowers only offsets that name an earlier epoch.
+//! A consumer that has fetched its offset already must notice the cut itself.
 
 use std::collections::BTreeMap;
 

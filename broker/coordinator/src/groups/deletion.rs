@@ -2,6 +2,16 @@
 //!
 //! A consumer without an offset skips or repeats records. So the offsets of an unused group expire only when the logs have
 //! moved past all of them, or when the coordinator needs their room.
+//!
+//! - A group is *unused* when it has had no member and no commit for `offsets.retention`. Only the shard's uptime counts
+//!   (`shard::uptime`). An offset whose leader does not tell its log start is kept.
+//! - A coordinator needs room when it has more than 37,500 groups, or they use more than three eighths of their memory. It then
+//!   deletes unused groups wherever their offsets point, the oldest first, and logs a warning for each.
+//! - Nothing expires for 10 minutes after the cluster's time has jumped or the coordinator has changed, which leaves time to
+//!   correct a wrong clock.
+//! - A group without members and offsets is forgotten 10 to 11 minutes after its last member has left. Until then its generation
+//!   goes on. A coordinator keeps at most 5,000 such groups, and forgets further ones within a minute.
+//! - A group cannot be deleted while it has members or pending offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -2,6 +2,10 @@
 //!
 //! A new assignment is only a target. Each member goes towards it at its own pace: it first gives up what it shall not own
 //! any more, and then gets what nobody owns. So a partition has one owner at most at any time.
+//!
+//! A member keeps its epoch until it owns nothing outside its target. If it keeps revoked partitions for longer than its rebalance
+//! timeout, those become free. Unlike in Kafka, the member is not removed: it may not have received the revocation, and still reads
+//! its other partitions.
 
 use highwater_protocol::group_record::{OwnedPartition, TopicPartition};
 use highwater_protocol::messages::{GroupHeartbeatResponse, PartitionsOfTopic};

@@ -1,4 +1,10 @@
 //! The heartbeats of members: joining, staying and leaving (KIP-848).
+//!
+//! - Members number their heartbeats. By that number, the coordinator recognizes one that arrives after a later one, from a
+//!   connection that the client has given up. It recognizes a second copy of a join in the same way.
+//! - A client that joins although it is still a member is taken to have given up all its partitions.
+//! - A static member can leave temporarily, and then keeps its partitions until its session ends. A new member with the same
+//!   instance id takes them over without a new assignment, and the earlier one gets `FencedInstance` from then on.
 
 use std::sync::Arc;
 

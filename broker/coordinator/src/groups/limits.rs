@@ -1,4 +1,25 @@
 //! Limits of what groups accept, so that everything that has to change at once fits into one batch of the shard's log.
+//!
+//! # One group
+//!
+//! - The subscriptions of all members may have 5 MiB together, and so may the assignments of a classic group.
+//! - A group assigns at most 130,000 partitions, and each topic counts as two more. Topics are taken in the order of their names,
+//!   and those that no longer fit are left out. `DescribeGroups` says when that has happened.
+//! - Every record repeats the group's id, so an id of more than 455 bytes lowers the limit of 5,000 members. The limit is then
+//!   1,000,000 divided by the number of bytes by which the id exceeds 255, which makes 30 members with the longest id. The id also
+//!   counts towards the size of a commit, once for each partition.
+//!
+//! # One coordinator
+//!
+//! - It holds at most 100,000 groups. A group counts once for every 255 bytes of its id, rounded up.
+//! - The members, assignments and offsets of its groups share a part of the broker's memory (`docs/operating/SIZING.md`).
+//!
+//! Commits without a member may use only half of these two limits, because anybody can invent groups. Offsets in transactions may
+//! exceed the limit on memory by an eighth.
+//!
+//! When a coordinator is full, any request that would add to its groups gets `Busy`. Existing members go on, and still take over
+//! the partitions of members that have left. Commits still replace existing offsets. New partitions are assigned only when there is
+//! room again.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, MemberValue, OffsetValue, PendingOffsetValue};

@@ -1,4 +1,26 @@
 //! Committed offsets: written by the owner of a partition, or while the group has no members.
+//!
+//! A request stores all of its offsets, or none. An acknowledged commit is not undone by one that arrives late (`origin`).
+//!
+//! # Who may commit
+//!
+//! - A member may commit for a partition that it owns, even a revoked one, if it has owned it since the epoch that the commit
+//!   names. A client that repeats a commit must name the same epoch again. It may have lost the partition and got it back, and with
+//!   the newer epoch it would undo what the owner in between has committed.
+//! - In a classic group, any member of the present generation may commit for any partition.
+//! - While a group has no members, anybody can commit for it. This is how offsets are reset.
+//! - Kafka's older clients name no member when they commit in a transaction. As in Kafka, such offsets are accepted although the
+//!   group has members. Only the transactional id then keeps a former owner out, so all successive owners of a partition must use
+//!   the same id.
+//!
+//! # Negative offsets
+//!
+//! Kafka's clients can commit a negative number and read it back. `KafkaJS`, for example, resets a group by committing -2. For
+//! Highwater's own clients, the lag and backups, that partition has no offset.
+//!
+//! # Deletion
+//!
+//! `deletion` says when offsets expire, when a coordinator deletes unused groups to make room, and when it forgets an empty group.
 
 use std::collections::BTreeSet;
 

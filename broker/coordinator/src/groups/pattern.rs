@@ -1,4 +1,7 @@
 //! Regular expressions that select topics.
+//!
+//! A pattern has to match the whole name of a topic. `subscription` leaves out the internal topics, and `sight` those that the
+//! member's user may not describe.
 
 use regex_automata::dfa::{StartKind, dense};
 use regex_automata::hybrid::dfa as lazy;

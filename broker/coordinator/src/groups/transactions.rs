@@ -1,4 +1,12 @@
 //! Offsets that are committed by a transaction. They are pending until the marker of the transaction arrives.
+//!
+//! - While an offset is pending, a request for stable offsets gets `UnstableOffset`.
+//! - The member must own the partition at the moment when the pending offset is written. An earlier check does not count.
+//! - A commit in a producer's next transaction waits until the marker of the previous one has arrived.
+//! - A commit that arrives after the marker of its own transaction is refused, because no marker would ever end it.
+//! - A later commit without a transaction, such as a reset, discards a pending offset of the same partition. So does a deletion.
+//! - The markers of several producers can arrive in any order. The offset of the last committed transaction counts all the same
+//!   (`origin`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

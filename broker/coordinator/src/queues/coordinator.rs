@@ -6,6 +6,22 @@
 //! - `holds` what retention must keep
 //! - `state` the loads and writes of partition leaders
 //! - `describe` what operators see
+//!
+//! # Stored records
+//!
+//! `protocol/src/queue_record.rs` encodes them. Each key begins with its kind, and each value with its version, which is 1. Both
+//! are `u16`. A partition is a topic id `uuid` and a `u32`, and `docs/reference/MESSAGES-QUEUES.md` defines the named types.
+//!
+//! | kind | rest of the key | rest of the value |
+//! |---|---|---|
+//! | 6, queue | name | `QueueDefinition`, an array of topics (name, id `uuid`, partitions `u32`), `array<RedrivePosition>` |
+//! | 7, partition | name, partition | generation `u64`, token `u64`, leader epoch `u32`, serial `u64`, `QueueProgress` |
+//! | 8, page | generation `u64`, number `u64` | `bytes`, as in `queues::page` |
+//! | 9, handled letters | name, partition, number `u64` | `bytes`, the bits of `HandledLetters` |
+//! | 10, member | name, member id | rack `option<string>`, client name, client host, topics `array<string>` |
+//!
+//! Fields without a type are a `string`. A generation is the first token that a partition got after its last reset. The pages of a
+//! generation that no partition has are deleted in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,14 @@
 //! u16, UTF-8      0x20  the record is dead, for this reason
 //! ```
 //!
-//! The last `failures` of the records may follow the runs.
+//! Page *n* covers the offsets from 1,024 × *n* on. Entries at or after the partition's `next` are ignored. The fields are
+//! big-endian. For example, the bytes `07 0028 0001 0001` in page 0 stand for the offsets 40 and 41, which are ready after one
+//! attempt.
+//!
+//! The hash of a key is its 32-bit FNV-1a, with 0 stored as 1. A reason has at most 512 bytes. That of an expired record is
+//! `(expired)` or `(compacted)`, and with `(expired N)` the record stands for *N* offsets.
+//!
+//! The byte `0x80` and the last `failures` of the records may follow the runs. Pages in backups and catalogs have no failures.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -1,12 +1,22 @@
 //! The state of a queue in one partition, as its leader has it.
 //!
-//! `next` is the first offset that the queue has not looked at. Every record before it is done, unless it has an entry.
+//! `next` is the first offset that the queue has not looked at. Every record before it is done, unless it has an entry. So the
+//! state grows with the number of unfinished records, and not with the backlog.
 //!
 //! - here: new records, leases, and the passing of time
 //! - `settle` the verdicts of workers, and dead records
 //! - `expiry` records that the log loses before they are done
 //! - `peek` what operators see
 //! - `store` the load from the coordinator, and the writes to it
+//!
+//! # Order by key
+//!
+//! Keys are compared by a 32-bit hash, so two keys with the same hash are ordered as one. The next record of a key becomes ready
+//! only when its predecessor is committed as done.
+//!
+//! A change of leader must not let two workers have the same key. So a record with a key is stored before it is first leased, and a
+//! new leader holds all stored keys back for one `lease`. It uses the present value of that setting. If the setting was lowered
+//! just before the failover, an earlier and longer lease can outlast the hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;

@@ -1,4 +1,5 @@
-//! The registry's decisions.
+//! The registry's decisions. Each sees the present state, so this is where a race between two changes is settled (C3, C5 and C6 in
+//! `schemas`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Random histories of the registry, checked for C1, C2, C3, C5 and C6 of its design. The text of a
+//! Random histories of the registry, checked for C1, C2, C3, C5 and C6 in `schemas`. The text of a
 //! schema includes that of its reference, so that equal texts have the same meaning.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

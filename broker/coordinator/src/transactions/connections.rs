@@ -8,6 +8,9 @@
 //! | this one, or an earlier one | counts |
 //! | a later one | is refused, and the broker closes its connection |
 //! | unknown, and the request would end a transaction of version 1 | is refused once: only a producer that reads the response asks again |
+//!
+//! This covers `EndTxn`, `AddPartitionsToTxn` and `AddOffsetsToTxn`. A new coordinator knows no connections, which is the third
+//! case. Nobody repeats a late request, because its client has given that connection up and never reads the error.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{Transaction, TransactionState, TransactionVersion};

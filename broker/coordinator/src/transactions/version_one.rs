@@ -19,6 +19,15 @@
 //! concern the wrong one: an `End` of one transaction ends the next one, and a batch opens a transaction that nobody
 //! ends. These flaws are part of the protocol, and the reason for version 2; `connections.rs` recognizes a late `End` by
 //! its connection. A timeout or another producer raises the epoch, as in version 2.
+//!
+//! # A commit by another producer
+//!
+//! Flink stores a producer's identity in its checkpoint, and may commit again after each restore of that checkpoint. The repetition
+//! succeeds if the transaction had that result. Otherwise, as after a timeout, it gets `PRODUCER_FENCED`. If Java's producer then
+//! sends `InitProducerId` with the stored identity, it gets the epoch that the commit has begun. The epoch does not rise again, so
+//! the commit can still be repeated.
+//!
+//! The opposite case works too: an `End` of version 2 ends a transaction of version 1 with the next epoch.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{

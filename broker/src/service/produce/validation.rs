@@ -5,6 +5,13 @@
 //! anything else:                `validator`, on a thread that may block -> append, or refuse
 //!                                -> `look_up` what is missing -> `validator` again
 //! ```
+//!
+//! - An id is refused only by a look-up that began after the request arrived. That look-up sees every acknowledged version (C4), so
+//!   a version that was just registered passes.
+//! - Only a response of the registry replaces or evicts what is known, so known ids pass during an outage. Unknown ids are not
+//!   stored.
+//! - The broker's own appends are not checked, because a refused dead letter would stop its queue.
+//! - Only topics have the settings, so brokers cannot disagree, and no default shuts out topics without schemas.
 
 mod look_up;
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! The query parameters and body fields of each route. None is ignored in silence: it is honored, or refused because the
 //! result would be wrong without it, or named in a warning.
+//!
+//! The broker that has accepted the HTTP request derives the header `Warning` from the same tables, so relayed and cached responses
+//! need not carry it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,14 @@
 //! Which stored schema a request means, however it is spelled.
+//!
+//! These spellings are tried in order:
+//!
+//! 1. The text as it came, parsed leniently. This finds a stored schema that would be refused as a new one. An import stops here.
+//! 2. The text as `Schema::parse_new` respells it. A new schema is stored in this spelling.
+//! 3. For Avro, and only within the subject: the normal form with references written out, if exactly one side has references.
+//!
+//! Different schemas can share a stored hash: that of Protobuf from release 0.2.0, and up to 0.4.0 that of a JSON Schema with
+//! integers beyond 64 bits. So a schema of these types counts only if its normal form is the request's. A new schema whose hash is
+//! taken gets a second one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! JoinGroup.
+//! `JoinGroup`: a member joins the next generation.
+//!
+//! A join that only repeats an earlier one gets the same response again, unless it comes from the leader of a stable group. A
+//! static member that has restarted can take the place of its predecessor without a rebalance.
 
 use std::sync::Arc;
 

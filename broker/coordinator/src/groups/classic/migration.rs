@@ -1,5 +1,28 @@
 //! A running group changes its protocol: it is upgraded when the first member of KIP-848 joins, and downgraded after the last
 //! one has left. Each is a single decision, so a later coordinator finds the group wholly in one protocol.
+//!
+//! As in Kafka, a group that uses KIP-848 is called a *consumer group* here. `mixed` serves its classic members during the change.
+//!
+//! # Upgrade
+//!
+//! The generation becomes the group epoch. Each classic member owns its last assignment, and also any partition that it reported
+//! when it joined and that the leader assigned to nobody.
+//!
+//! The join gets `InconsistentGroupProtocol`, and the classic group goes on undisturbed, if the coordinator cannot take over the
+//! leader's work:
+//!
+//! - The members are not consumers.
+//! - A subscription or an assignment is malformed, or a partition is assigned twice.
+//! - The group is too large to be converted in one decision.
+//! - The members' assignor sends data of its own, as that of Kafka Streams does. Sticky assignors are exempt.
+//!
+//! While a member has a partition that the coordinator does not know, the join gets `CoordinatorLoading`. That lasts until the
+//! metadata has caught up or, if the topic was deleted, until the next rebalance.
+//!
+//! # Downgrade
+//!
+//! When only classic members are left and each has reached its target, the group epoch becomes the generation. That generation has
+//! no leader, so this coordinator or any later one makes the members join again, and their own assignor takes over.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,10 @@
 //! any other: JoinGroup is its report, SyncGroup tells it what it owns, and Heartbeat tells it when to join again.
 //!
 //! Its partitions change only when it joins, so they are never taken from it on the strength of an old report.
+//!
+//! A classic member sees its member epoch as the generation. A static member takes over the partitions of its predecessor,
+//! whichever protocol each uses. A classic predecessor is fenced, but one that uses KIP-848 must have left, or the join gets
+//! `InstanceInUse`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Single histories of members: every rule of `docs/internals/GROUPS.md` that random histories would break too rarely.
+//! Single histories of members: every rule of `groups` that random histories would break too rarely.
 
 use std::collections::BTreeMap;
 

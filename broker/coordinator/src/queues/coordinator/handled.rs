@@ -1,4 +1,10 @@
 //! Dead letters that were redriven or discarded out of turn: one bit for each, in pages at or after the redrive position.
+//!
+//! Every letter before that position was handled, so bits are dropped as the position passes them. A letter is marked only after
+//! its job is listed again, so an interrupted redrive can repeat jobs, but loses none.
+//!
+//! After an unclean election, the position or a bit can lie beyond the end of the log. The next redrive corrects that, but it
+//! cannot notice the cut once the log has grown past them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

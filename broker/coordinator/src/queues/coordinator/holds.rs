@@ -1,4 +1,18 @@
 //! The records that queues still need, and that the default retention must therefore keep.
+//!
+//! A `retention.ms` that the topic has not set itself stops at the partition's *hold*, the first offset that any queue needs:
+//!
+//! | partition | a queue needs it from |
+//! |---|---|
+//! | with a stored state | its first unfinished record |
+//! | without one | offset 0, unless `start=latest` applies to it |
+//! | of the dead-letter topic | the queue's redrive position |
+//!
+//! Every replica deletes by itself, so its broker asks all coordinators before a pass of retention. If a response is missing, that
+//! pass deletes nothing by default age. A queue that is created or reset takes effect with the next pass. A broker whose disk is
+//! too full for producers ignores the holds of partitions without a tier.
+//!
+//! A hold does not cover the original of a dead letter, which has a copy.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,15 @@
 //! A member that names its topics is stored, so that it outlasts its coordinator. That covers share consumers, some of which
 //! drop their acknowledgements when they have to join again, and a redrive, whose list is empty and whose membership keeps a second
 //! one out. Highwater's own workers serve all topics: they join a new coordinator again, and keep their leases meanwhile.
+//!
+//! # Assignments
+//!
+//! Every worker gets all partitions of its topics, as long as there are at most 256 partitions, or at most 65,536 pairs of a worker
+//! and a partition. Workers with different subscriptions are counted apart.
+//!
+//! Beyond that, each worker gets its share of those pairs, but no less than about 256 partitions, and the workers together cover
+//! all partitions. Each moves on to the following partitions every 30 seconds, or every two heartbeats if that is longer, and keeps
+//! its leases. Workers move at their own heartbeats, so a partition can be without a worker for up to one `heartbeat.interval`.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 

@@ -1,6 +1,13 @@
 //! A poll's pass over the log of one partition: the batches of ready records, and then new ones.
 //!
 //! Batches go out as slices of the log. They are opened only for keys, times or gaps, and to thin them.
+//!
+//! To *thin* a batch is to build one of only the leased records, if they are a small part of it. If a read fails, the queue waits:
+//! a failed read never makes a record dead.
+//!
+//! A fixed delay needs no state for each record, because `next` stops at the first batch that is too young. A timestamp in the
+//! future would then hold up all later batches. So a batch that is more than `AHEAD_MS_MAX` ahead of the cluster's time counts as
+//! appended now, and its records wait as entries.
 
 use std::num::NonZeroU32;
 use std::ops::Range;

@@ -2,6 +2,18 @@
 //!
 //! Highwater's own workers do that themselves. Kafka's clients know nothing of suspects, and fetch ahead while they work, so a
 //! crash would cost an attempt of every record that they hold.
+//!
+//! A record is a *suspect* if its last attempt may have failed because of another record: its lease expired, or its worker was
+//! lost, left, or let go of it without blaming it. A good record dies of another's crashes only if it shares all of them, so it is
+//! enough to deliver a suspect alone for its last two attempts. It gets no extra attempt, so `attempts=1` gives no protection.
+//!
+//! A share consumer gets a suspect only while it holds no other record, and then gets nothing else. For the first `lease` in which
+//! a suspect is ready, members that hold records get no further ones, so that one of them comes free.
+//!
+//! Brokers do not know what a member holds at other brokers. So when a share consumer first asks for the last attempt of a suspect,
+//! the record waits once more. The pause is 1 second at the broker with the lowest id and 2 seconds longer at each following one,
+//! and the ninth begins at 1 again. A member that has had the previous attempt itself has not crashed, and causes only the pause of
+//! 1 second. The pauses do not help if a job takes longer than 2 seconds.
 
 use std::collections::BTreeSet;
 

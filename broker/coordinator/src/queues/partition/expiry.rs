@@ -1,4 +1,7 @@
 //! Records that the log loses before they are done. Each is counted as expired, and gets a dead letter if the queue has them.
+//!
+//! The leader learns of the loss afterwards, so the letter has no copy of the record. Nor can it tell whether an offset that it has
+//! never read held a job, a marker or an aborted record.
 
 use std::ops::RangeInclusive;
 

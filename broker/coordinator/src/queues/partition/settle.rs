@@ -1,4 +1,7 @@
 //! The verdicts of workers, and dead records.
+//!
+//! A record is dead when a worker rejects it or its last attempt fails. It is done only once its dead letter is committed, or if
+//! the queue has no dead-letter topic. A record that a worker returns untried does not lose an attempt.
 
 use std::sync::Arc;
 

@@ -5,6 +5,9 @@
 //! | a later leader epoch | it names its own, and is written in no other |
 //! | the same leader epoch, and so the same process | a request that was sent later has arrived from its coordinator |
 //!
+//! If a later coordinator has sent the repetition, the leader knows of that coordinator, and `write` refuses the markers of the
+//! earlier one.
+//!
 //! A broker that starts again leads in a later epoch, as a leader and as a coordinator. So nothing here is stored, and only
 //! readings of one clock are compared.
 
