@@ -3,17 +3,17 @@
 //! ```text
 //! hw-control   owns everything below; its runtime accepts connections, serves the admin endpoint
 //!   |          and keeps house
-//!   +- hw-net-0..n    one runtime each: connections (connection.rs), requests (api)
+//!   +- hw-net-0..n    one runtime each: connections (net/connection.rs), requests (api)
 //!   |    +- hw-net-i-block   short-lived: cold reads, changes of topics
 //!   +- hw-http        one runtime, with http.listen: producers that use HTTP (admin/produce.rs)
 //!   +- hw-disk-turn   a few threads: look-ups of timestamps, trims (resources/disk_slices.rs)
 //!   +- hw-cluster     one runtime: Raft, the controller, heartbeats, what images change here
 //!   |                 (cluster_tasks.rs)
 //!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by a few more threads
-//!   |                 (coordinators.rs)
+//!   |                 (tasks/coordinators.rs)
 //!   +- hw-replica     one runtime: fetching from the leaders of followed partitions
 //!   +- hw-catch-up    the same for the replicas that are not in sync
-//!   +- hw-compact     compaction of logs, with low priority (compactor.rs)
+//!   +- hw-compact     compaction of logs, with low priority (tasks/compactor.rs)
 //!   +- hw-tier        one runtime, with a store or a tiered topic: rounds, eviction, loads (tasks/tier.rs)
 //!   +- hw-upload      one runtime: large uploads, with low priority (shared/tier/store.rs)
 //!   +- storage threads       group commit, segments prepared ahead (crate storage)

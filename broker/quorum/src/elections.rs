@@ -5,6 +5,9 @@
 //! leader. Here a voter first probes the others, and stands only if a majority receives nothing
 //! from a leader either, and has no entry that this voter lacks.
 //!
+//! The probe is Kafka's pre-vote (KIP-996), and takes the place of openraft's. It needs no disk, and also tells how far a voter's
+//! log is proven.
+//!
 //! The second condition is what lets an election end. openraft's voters do not adopt the term of a
 //! candidate that they reject, so a candidate whose log is too short would stay one term ahead of
 //! the only voter that can win, and defeat it again and again. Such a candidate can still stand,

@@ -1,5 +1,9 @@
 //! Watches openraft's state: whether this node may decide as the controller, whether it has failed,
 //! and when a snapshot is due.
+//!
+//! A leader decides once it has applied an entry of its own term. Whatever Raft's state says, it stops when no majority has
+//! responded for two election timeouts, and while one of its proposals has an unknown outcome. It also stops while the disk blocks
+//! openraft's task, because what it knows of the responses is then out of date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -25,7 +25,12 @@
 //! - `proposals`: changes; `leadership`: whether this node may decide; `confirmation`: the proof
 //!   that it still leads; `members`: voters and learners
 //!
-//! Every broker runs a node, as a voter or as a learner. A single broker is a quorum of one.
+//! Every broker runs a node, as a voter or as a learner, so there is no second protocol by which metadata travels. A single broker
+//! is a quorum of one. In this crate, *leader*, *follower* and *candidate* have their meanings in Raft.
+//!
+//! A broker's id is also its Raft id, and belongs to one data directory at a time. The node has cast votes and acknowledged
+//! entries. So a directory that is empty or has lost its log takes no part under that id before the other voters have made up for
+//! them (`floor`). Every message names the node that it is meant for, and another node at the same address rejects it.
 //!
 //! No type of openraft leaves this crate, and public functions return boxed futures: an `async fn` would be compiled, with
 //! all the generic code of openraft that it uses, in the crate that awaits it.

@@ -1,4 +1,9 @@
 //! Voters and learners of the metadata quorum.
+//!
+//! A node is a learner before it votes. It gets a vote once the leader has seen it store the log for a whole election timeout
+//! (`followers`). A longer wait would make nothing safer, and would leave a new cluster with a single voter for longer.
+//!
+//! Every change of voters goes through a joint configuration. If a change is interrupted, the next leader completes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -5,6 +5,9 @@
 //!
 //! It therefore demands only that a candidate has the joint configuration. Such a candidate also needs a majority of the new
 //! voters, and every later entry was committed with a majority of them.
+//!
+//! If only one voter remains, those later entries depend on its disk alone. If two leaders in a row fail during one change of
+//! voters, the latest entry may be on a learner only, and the election then waits until a missing voter returns.
 
 use parking_lot::Mutex;
 

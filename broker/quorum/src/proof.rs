@@ -3,6 +3,32 @@
 //! Its disk may have lost entries that it acknowledged, and a majority with this node may then lack a committed entry. So
 //! it asks that one more voter is compared (`pre_vote_tally`), for a time that grows with the doubt. It also supports no log that
 //! is shorter than one it has seen, or than its `floor`.
+//!
+//! A dropped write or an older file leaves no trace. So every voter is *unproven* from its start until it has all entries that a
+//! leader has committed, or leads itself. If all voters run, nobody waits. Nor does anybody wait after the controller is killed,
+//! because the other voters are proven.
+//!
+//! # The waits
+//!
+//! | How the voter started (`trust`) | Its wait, from its start | File in `raft/` |
+//! |---|---|---|
+//! | after an orderly stop or a kill, with nothing cut | two election timeouts | none |
+//! | after a loss of power or a remount, or in a copy of a running broker's directory | six election timeouts | `unproven` |
+//! | in one of the cases below | `heal.after`, and at least 30 s | `unproven-cut` |
+//!
+//! 1. Its start has cut the metadata log, or the log is shorter than `clean-shutdown` or `raft/committed` says.
+//! 2. Another voter has provably lost entries, so both may lack committed ones.
+//! 3. It has the file `unproven`, and only a missing voter could confirm its last entries, because those that respond were all
+//!    fenced or stopped. This rule misses a fencing that the voter's disk has lost too.
+//!
+//! Starting the missing voter ends the wait. So does `highwater quorum stop-waiting`, which removes the file, at the risk of losing
+//! the latest metadata.
+//!
+//! # Limits
+//!
+//! A fault that leaves no trace can only be noticed by another voter, so it does harm if that voter is not heard. The broker that
+//! formed the cluster may return to the time when it was the only voter, and get no call during its wait. Or `raft/vote` may return
+//! to an older state while a deposed leader is cut off from its successor.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,11 @@
 //!
 //! The image is in memory; the snapshots and the log after them are durable. Applying uses neither
 //! a clock nor randomness, so every node gets the same image.
+//!
+//! An entry holds the records that result from a decision, and not a command, so it gives the same result in every version. It is
+//! applied as a whole or not at all. It also carries the term in which it was decided, and can end up in the log under another one
+//! if the controller lost the leadership and won it again meanwhile. Every node then ignores its records, and the proposer gets an
+//! error.
 
 use std::fs::File;
 use std::io;

@@ -1,9 +1,21 @@
-//! Starts a new quorum after the old one was lost permanently: offline, in the data directory of
-//! one node.
+//! Starts a new quorum after the old one was lost permanently: offline, in the data directory of one node.
 //!
-//! `docs/internals/QUORUM.md` describes the protocol. The new files are written beside the old ones, and
-//! the rename of the `identity` file is the commit point: after a crash either the old quorum or
-//! the new one is in force.
+//! This guarantees nothing about committed changes. It guarantees that the cluster works again, that no epoch and no producer id is
+//! used twice, and that nodes which come back later do no harm (`succession`). Ids of nodes that the recovered metadata does not
+//! mention may be assigned again.
+//!
+//! Each quorum of a cluster has a *generation*, which is stored in `identity`. It consists of a counter, which every recovery
+//! increments, and a random part, which tells independent recoveries apart. Brokers name their generation in Hello, so no Raft
+//! message, heartbeat, ISR proposal or fetch passes between two generations. Each has its own log, vote and snapshots.
+//!
+//! The recovery reads the newest snapshot and every entry after it, because any of them may have been committed. It writes a
+//! snapshot in which this node is the only voter, beside the old files. The rename of `identity` is the commit point: after a crash
+//! either the old quorum or the new one is in force.
+//!
+//! The node may have missed the latest changes, so partitions are left without a leader
+//! (`broker/cluster/src/controller/quorum_recovery.rs`). An operator orders the elections, because only the operator knows when
+//! every broker that can come back is back. Epochs continue far above the known ones. So wherever another replica diverges from the
+//! new leader, it does so in an earlier epoch, and is set aside as after any unclean election.
 //!
 //! A clone is a recovery under a new cluster id. Brokers, clients and the tier's store then all keep it apart from its original.
 

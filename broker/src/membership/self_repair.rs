@@ -1,6 +1,35 @@
 //! A start without a vote and a metadata log that it can rely on does by itself what `highwater quorum rejoin` does: after
 //! damage, on an empty disk, and on a disk that comes back after another one has replaced it. It waits until the other brokers
 //! can make up for the loss.
+//!
+//! # What a start does about damage
+//!
+//! A start that needs a rejoin ends, and a second one in the same process begins with it. It fails if it knows of no other node.
+//!
+//! | Damaged, missing or too old | Result |
+//! |---|---|
+//! | `raft/committed`, or a snapshot while the log is complete | The broker starts without it. |
+//! | `broker-epoch` | The broker starts, and its replicas count as restored from a backup. |
+//! | `raft/purged` | It is written again from the snapshot. |
+//! | the metadata log after its recovery point | The end is cut off, and the leader sends those entries again. |
+//! | `data-dir` | It is written again, and the replicas count as restored from a backup. |
+//! | `data-dir`, beside a journal | The node rejoins without the journal, but only when an empty directory could replace it. |
+//! | `identity` is missing | It is written again from the metadata, if the directory has only one generation of the quorum. |
+//! | `identity` cannot be parsed, or contradicts the metadata | The node rejoins. |
+//! | `raft/vote`, a snapshot that is needed, or the rest of the metadata log | The node rejoins. |
+//!
+//! Damage to the quorum's files says nothing about the replicas, so after such a rejoin they count as at any other start. But if
+//! the metadata log was missing or too short, the last stop counts as unclean, because other logs may have lost records too.
+//!
+//! The command `highwater quorum rejoin` also serves directories that were put back, so its replicas always count as restored from
+//! a backup. They are then not eligible until they have caught up, unless a replica is the only copy of its partition.
+//!
+//! # A directory that was replaced
+//!
+//! It lacks the votes and entries of its successor. So before a node sends a Raft message on a connection, it compares the
+//! directory that responds there with its applied metadata. The old directory cannot win an election either, because every majority
+//! has a voter with the entry that replaced it. The comparison misses a replacement on a voter that has stored that entry, but has
+//! not yet learned of its commit.
 
 use std::time::{Duration, Instant};
 

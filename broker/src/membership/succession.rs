@@ -4,6 +4,18 @@
 //! (`recovery.rs`). The other nodes learn of it from their seeds, which they ask at every
 //! start and periodically. Only the seeds from the configuration are trusted, because a broker that
 //! learns of a newer quorum stops serving.
+//!
+//! - A starting node joins the new quorum under its old id, with an empty Raft log, because it has no vote there to remember.
+//! - A running broker ends its part in the old quorum, so that the others cannot go on there with its vote. It stores the new
+//!   generation in `identity`, so that its next start waits for a node of the new quorum.
+//! - If two nodes were recovered, their generations have the same counter. They refuse each other, and stop serving when they meet.
+//!
+//! A majority of the old voters that is cut off, or that starts while the recovered node is down, cannot know of the recovery. It
+//! continues as the old cluster until one of its seeds belongs to the new quorum. What it acknowledges meanwhile is lost where the
+//! logs differ.
+//!
+//! In a recovered quorum, a replica may be newer than the metadata. So a starting broker sets aside, instead of removing, a replica
+//! that the metadata assigns to other brokers or calls deleted.
 
 use std::time::Duration;
 

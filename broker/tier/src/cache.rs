@@ -3,6 +3,11 @@
 //! A read never waits. It notes what is missing, and the caller runs the loads that [`Cache::take_loads`] hands out.
 //! A load belongs to no request: all readers of its blocks share it, and it wakes them when it ends.
 //!
+//! The first evicted record takes two GETs: one for the index of its piece, and one for its block. A new leader first loads the
+//! manifest, with one GET for the head and one for each page, one after the other. A sequential reader gets up to 96 MiB of
+//! read-ahead. The read-ahead of all readers shares half of `tier.cache.bytes`, so one reader needs a cache of 192 MiB for its full
+//! speed.
+//!
 //! - `slots` what is in memory or wanted, whose turn it is, and what makes room
 //! - `streams` how far to read ahead
 

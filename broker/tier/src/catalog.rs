@@ -1,7 +1,11 @@
 //! What a recovery needs besides records: topics, group offsets, queues, rules and quotas. No passwords or tokens.
 //!
-//! A catalog is an envelope named `catalog/<claim>.<serial>.<time>.<nonce>.<cluster id>`. The first two order the catalogs, whatever
-//! the clocks say.
+//! A catalog is an envelope named `catalog/<claim>.<serial>.<time>.<nonce>.<cluster id>`. The first two order the catalogs,
+//! whatever the clocks say. It is written in the lowest version that can hold it, so that older builds read as many as possible.
+//!
+//! The controller's broker writes one every `tier.catalog.interval`, and soon after topics change. It writes none while a recovery
+//! is under way, so a failed attempt hides nothing from the next one. Catalogs also show that a cluster is alive, and reveal a copy
+//! of it (`owner`).
 //!
 //! - `stale_metadata` what may be older than the catalog in a broker's metadata; `merge` what a catalog keeps of the one before
 

@@ -1,5 +1,16 @@
 //! The `restore.id` of a topic that is being filled with another topic's stored records. It is all that an interrupted run
 //! leaves for the next one.
+//!
+//! The recovery of one topic is safe beside a running cluster for these reasons:
+//!
+//! - It writes only to a topic with its own lock, so another topic that takes the name is not harmed.
+//! - The cluster's own purge of the source waits for the lock. A lost object stops the copy before it writes a gap.
+//! - The lock has a digest of a compacted source's manifests. A later run refuses another digest, because the source may have
+//!   dropped a tombstone.
+//! - If two runs overlap or a response is lost, one creation wins, and appends count only at the log end. At worst, an idle group
+//!   is set back.
+//! - Deleting a locked copy purges only its own id. A topic that has got its old id back is not purged while it is locked.
+//! - The controller refuses the id of a deleted topic, so a late DELETE cannot hit a topic that has got its id back.
 
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::TopicId;

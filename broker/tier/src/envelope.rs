@@ -1,8 +1,12 @@
-//! The frame of an index, a manifest or a page. It names its object, so that a copy under another name is refused.
+//! The frame of everything in the store but batches and claims. It names its object, so that a copy under another name is refused.
+//! So is an envelope of more than 64 MiB, unless it has schemas, and one of a later version than this build knows.
 //!
 //! ```text
-//! kind (4 letters) | version (u16) | topic id | partition | round, index, nonce | payload | CRC-32C of all before
+//! kind (4 letters) | version u16 | topic id | partition u32 | round u64, index u32, nonce u64 | payload | CRC-32C of all before
 //! ```
+//!
+//! The kinds are `HWti` (index), `HWtf` (manifest), `HWtp` (page), `HWtc` (catalog) and `HWts` (schemas). Values are big-endian, in
+//! the encoding of the protocol. A struct in `stored!` is written as its fields in their order, so its declaration is the format.
 
 use bytes::Bytes;
 use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};

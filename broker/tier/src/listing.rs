@@ -1,4 +1,7 @@
 //! What the store has of a partition, whatever its pointer says.
+//!
+//! A decision that gives up what is not listed takes two listings. A head is chosen only after the batches in it were read, because
+//! an attempt whose read-back has failed leaves its head in the store. No object is deleted whose name no broker would write.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

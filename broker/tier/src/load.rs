@@ -1,4 +1,7 @@
 //! Reads from the store. Nothing is returned before it is verified.
+//!
+//! An object counts as damaged only if three reads return the same wrong bytes, and as missing or too short only by the rules of
+//! `listing::proof`. Any other wrong response means that the store is failing, and says nothing about the object.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
 //! The manifest: which pieces have the records of a partition. Its older entries are in pages, which never change.
+//!
+//! The entries follow each other without overlap. An entry without an object is a *gap*: its records are lost, and readers get an
+//! empty batch for it. The pointer has the manifest's location and its SHA-256.
 
 use bytes::Bytes;
 use highwater_protocol::compacted_batch::filler;

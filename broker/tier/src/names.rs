@@ -1,6 +1,16 @@
 //! The names of a partition's objects: `<topic id>/<partition>/<round>-<index>-<nonce>.<kind>`.
 //!
 //! They are built from numbers alone, so no object can make a broker read or delete outside its partition.
+//!
+//! Each attempt at a round draws a random nonce, so a delayed PUT of an earlier attempt cannot overwrite anything.
+//!
+//! | Kind | Index | Content |
+//! |---|---|---|
+//! | `head` | 0 | the manifest and a footer; if the round has only one piece, its batches and their index come first |
+//! | `piece` | from 1 | batches as in a `.log` file, their index, and a footer |
+//! | `page` | from 2^31 | older entries of the manifest |
+//!
+//! The footer is two big-endian `u32`: the length of the index and the length of the manifest.
 
 use highwater_protocol::messages::TierObject;
 use highwater_replica::key::Key;

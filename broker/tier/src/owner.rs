@@ -1,6 +1,32 @@
 //! Whose store it is. A claim is an empty object `owners/<number>.<cluster id>.<quorum generation>`, and is never deleted.
 //!
-//! The highest number owns the store. Writes are not conditional, so two claims can have the same number: then neither owns it.
+//! The highest number owns the store, and only the owner uploads, evicts and deletes. Writes are not conditional, so two clusters
+//! can have claims with the same number: then neither owns it.
+//!
+//! If the store is a directory, its mount can vanish at any time, so a broker reads the claims before and after it writes an object
+//! of a partition there. A broker that starts before the cluster's first upload has no claim to look for, and cannot tell that its
+//! mount is missing.
+//!
+//! # Copied clusters
+//!
+//! A clone has a cluster id of its own, so the original's claim excludes it. An unprepared copy that reaches none of the original's
+//! brokers has the same claim as the original, and only their catalogs give them away. If a controller finds new catalogs of
+//! another writer three times during its term, it writes the next claim for the nil cluster id. That stops both clusters from
+//! changing the store.
+//!
+//! With default settings this takes up to 25 minutes, which is soon enough because deletions wait for an hour. It gives no
+//! protection while the original is stopped or cannot reach the store, or if `tier.sweep.delay` is shorter than five catalog
+//! intervals.
+//!
+//! To continue with the original cluster:
+//!
+//! 1. Stop the copy.
+//! 2. Look up the round of each partition with `highwater tier status -o json` in the original, and remove the objects of all later
+//!    rounds. Otherwise the original would adopt them, or report a conflict.
+//! 3. Run `highwater tier recover --take-back` in the original.
+//!
+//! `quorum recover` may have run on a copy too. So the new quorum claims a shared store only if no new catalog appears there for
+//! 1.5 catalog intervals. Meanwhile it reads from the store, but uploads and evicts nothing. `--take-back` ends that wait.
 
 use highwater_protocol::ids::{ClusterId, QuorumGeneration};
 

@@ -1,5 +1,16 @@
 //! What a lost cluster gets back from its store: pointers, the batches of compacted logs, the offsets of groups, and queues.
 //! Nothing here writes to the store.
+//!
+//! Each partition gets its newest manifest that verifies. Passing over a damaged one loses the records that were new in it, so that
+//! needs `--give-up`. So do listings that omit a manifest which can be read, or that have pieces two rounds after the newest
+//! manifest. A recovery cannot notice that both listings omit only the manifests written since the last catalog.
+//!
+//! Groups get their offsets from the newest catalog whose high watermarks are all covered by the store. That makes them repeat the
+//! work whose results were lost. No offset is set beyond the stored records. Queues get their unfinished records in the same way,
+//! but keep their newest settings.
+//!
+//! Compacted topics are filled from their copies, without aborted records. All other logs start empty at the end of the stored
+//! records. `tools/transfer/src/tier/recover.rs` takes the store over and runs the steps.
 
 use std::collections::BTreeMap;
 

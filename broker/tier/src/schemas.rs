@@ -1,5 +1,7 @@
-//! Copies of the schema registry. They are apart from the catalogs, which change far more often.
-//! They are named like heads: the round counts the copies of a cluster, and the nonce stands for the revision.
+//! Copies of the schema registry, as JSON in an envelope. They are apart from the catalogs, which change far more often.
+//!
+//! They are named like heads, `catalog/schemas/<cluster id>/0/<round>-00000000-<nonce>.head`. The round counts the copies of a
+//! cluster, and the nonce stands for the revision.
 
 use bytes::Bytes;
 use highwater_protocol::ids::ClusterId;

@@ -1,4 +1,7 @@
 //! Objects as the files below a directory, which the first write creates.
+//!
+//! An object appears whole or not at all: it is written under a temporary name, synced and renamed, and then its folders are
+//! synced.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};

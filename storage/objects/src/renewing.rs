@@ -1,4 +1,5 @@
-//! A store for a process that outlives its credentials.
+//! A store for a process that outlives its credentials. It reads the files of credentials and trust again when they change. While a
+//! file is refused, its last good content stays in use.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,4 +1,6 @@
 //! The operations, and the rules that hold for every kind of store.
+//!
+//! A write succeeds only after the object was read back. Every name is checked first, and every read and listing has a limit.
 
 use std::collections::BTreeMap;
 use std::fmt;

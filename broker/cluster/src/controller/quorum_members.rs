@@ -1,11 +1,11 @@
 //! The members of the metadata quorum: learners, and voters among them.
 //!
-//! Every node of the cluster learns the log. The number of voters is always odd: a fourth voter makes a
-//! majority larger without making anything safer. Voters are added in one step up to the wanted number, and a
-//! voter that is absent for too long is replaced by a node that is up.
+//! Every node of the cluster learns the log. The controller aims at an odd number of voters, because one more makes a majority
+//! larger without making anything safer. The number can be even after an operator has added or removed a voter. Voters are added in
+//! one step up to the wanted number, and a voter that is absent for `heal.after` is replaced by a node that is up.
 //!
-//! Votes are spread over the racks, so that the quorum outlives any one of three or more. A node that is drained gives up
-//! its vote, and the quorum becomes that of a cluster without it: three voters become one if only two nodes stay.
+//! Votes are spread over the racks, so that the quorum outlives any one of three or more. A node that is drained gives up its vote
+//! after its last replica, and the quorum becomes that of a cluster without it: three voters become one if only two nodes stay.
 
 mod voter_choice;
 

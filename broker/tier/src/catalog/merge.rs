@@ -1,5 +1,8 @@
 //! A catalog carries on what its predecessor knows and the metadata lacks. So older metadata hides nothing from a recovery, and
 //! the newest catalog is all that a broker must read to find the differences.
+//!
+//! It carries tiered topics, partitions, a longer retention, later pointers and deletions. A topic that the metadata lacks is
+//! carried with the state of its groups and queues, until the metadata has its id and the topic is unlocked.
 
 use std::collections::{BTreeMap, BTreeSet};
 

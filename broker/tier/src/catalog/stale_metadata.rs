@@ -2,6 +2,9 @@
 //!
 //! Settings have no version. So a value from the start counts as older than a catalog that keeps more records, and a value that
 //! was set since then counts as newer.
+//!
+//! A restored, shorter retention must not delete what a later one keeps. So after a start, the retention of a topic with stored
+//! records waits until the broker has read the newest catalog, or the topic gets a new limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 

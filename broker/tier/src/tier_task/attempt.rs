@@ -1,4 +1,7 @@
 //! One attempt at the next round: writes pieces, pages and the manifest, in this order, and commits the pointer.
+//!
+//! Nothing that it writes counts before the commit. What a failed attempt leaves behind can be deleted only after a later attempt
+//! has committed that round.
 
 use std::collections::VecDeque;
 use std::ops::Range;

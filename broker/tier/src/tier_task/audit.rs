@@ -1,5 +1,18 @@
 //! Compares the store with the pointer. After `quorum recover`, or from a restored directory, the pointer may be older
 //! than the store; rounds and sweeps on it would destroy the only copy of later records.
+//!
+//! A leader audits before its first round or sweep, again after `tier.sweep.delay`, and then every 24 such delays.
+//!
+//! The pointer is *stale* if the store has a manifest two or more rounds ahead of it. A manifest that is one round ahead normally
+//! comes from a failed attempt. The pointer is then stale only if a catalog shows that round as committed, or if the manifest is
+//! not that of a compacted topic's copy and one of the following holds:
+//!
+//! - The local log has been evicted into the range that only this manifest covers.
+//! - Objects that the pointer leads to are missing.
+//! - The manifest has other records than the log, and was not written in an earlier leader epoch.
+//!
+//! A leader with a stale pointer adopts the newest manifest that verifies, if its own log has that manifest's last batch or starts
+//! after it. Otherwise the partition is in *conflict*: nothing is uploaded or deleted until an operator chooses a side.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Finds missing and damaged objects, and replaces them: from the local log, or with gaps if the operator gives them up.
+//!
+//! A piece is replaced as a whole. So giving it up leaves a gap for all its records that are not local, even those in intact
+//! blocks. A lost head or page is rebuilt from memory or by `salvage`, and the copy of a compacted topic is written anew.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
 //! Uploads on request. A flush only makes rounds due. Its caller asks again until they are done, so it can follow a new leader.
+//!
+//! The caller has a catalog written before the uploads, and another one after them. The first has offsets of groups that the
+//! uploads then cover. The second has the pointers, and proves that the cluster still owns the store.
 
 use highwater_config::Tiered;
 use highwater_protocol::error_code::ErrorCode;

@@ -1,4 +1,25 @@
 //! What the next round uploads, and when it is due.
+//!
+//! A round takes the batches up to the last stable offset, or up to the durable end of the log if that is lower. All transactions
+//! in them have ended, so the list of aborted ones is final. If the local log starts after the stored records, the round records a
+//! gap.
+//!
+//! A partition with little traffic would collect many small pieces. So a new piece *absorbs* small pieces before it, by uploading
+//! their records again while they are still local. Evicted records expire only in whole pieces, so the retention limits both the
+//! size of a piece and the span of its segments' ages.
+//!
+//! # Copies of compacted topics
+//!
+//! Every replica of a compacted topic must compact its whole log, so it can evict nothing. The store holds only a *copy* of the
+//! log, for recovery. Normally a round appends to it. A single round replaces the whole copy in these cases:
+//!
+//! - The settled end of compaction has passed the copy's end, so a tombstone may be gone that the copy would never get.
+//! - The log lacks the copy's last offset in the same leader epoch, as after an unclean election or a recovery.
+//! - The copy is more than twice as large as the log, or it is a day old and compaction has removed something since.
+//! - One of the copy's objects is lost.
+//!
+//! After an unclean election, even an empty log replaces the copy. Otherwise no later write could be stored, and a recovery would
+//! bring back keys that have been deleted since. A copy is not changed while a restore or a recovery has locked the topic.
 
 use highwater_config::Tiered;
 use highwater_protocol::ids::{Offset, Timestamp};

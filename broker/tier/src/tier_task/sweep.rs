@@ -1,7 +1,9 @@
-//! Deletes dead objects. A round knows which ones it has replaced, so only orphans need the listing of an audit.
+//! Deletes dead objects, `tier.sweep.delay` after the leader has found them dead. An object is *dead* if its round has been
+//! committed and the pointer does not lead to it. A round knows which ones it has replaced, so only orphans need the listing of an
+//! audit.
 //!
-//! A manifest names only objects of its predecessor and of its own round. So dead objects stay dead, and the sweep of a
-//! former leader does no harm.
+//! A manifest names only objects of its predecessor and of its own round. So dead objects stay dead, and the sweep of a former
+//! leader does no harm.
 
 use highwater_cluster::moment::Moment;
 use highwater_protocol::messages::TierObject;

@@ -1,4 +1,12 @@
-//! Retention over both tiers, and eviction. Neither waits for the store.
+//! Retention over both tiers, and eviction. Neither waits for a request to the store.
+//!
+//! The leader applies retention to the pieces and to its segments after them, and moves the pointer's start through the controller.
+//! That works while the store is down, with two exceptions. A leader that has not read the manifest does not know how old the
+//! evicted records are. And after a start, retention may wait for the catalog (`catalog::stale_metadata`).
+//!
+//! A replica evicts only records below the end of a manifest that it has read itself. So if the brokers do not really share the
+//! store, a follower keeps its records. A leader evicts nothing during a conflict, or while its log has records of a piece that it
+//! knows to be lost.
 
 use std::sync::Arc;
 
