@@ -6,6 +6,10 @@
 //!
 //! A placement outlasts the restart during which it is made. So a broker that is away gets replicas of new partitions where
 //! they would otherwise have fewer replicas, or fewer racks.
+//!
+//! Such a replica is neither in sync nor eligible until it has caught up. If fewer than `min.insync.replicas` would be active, the
+//! racks are crowded instead. If that does not help, and most replicas of a partition would be away, the request gets `Busy`,
+//! which clients retry.
 
 pub mod balance;
 pub(crate) mod balance_board;

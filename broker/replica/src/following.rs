@@ -1,4 +1,8 @@
 //! The partitions that this broker follows, by leader.
+//!
+//! A replica that is not in sync belongs to the fetcher that catches up. It moves to the other one when it has reached the high
+//! watermark of an answer, and back if it falls behind before it has joined the ISR. Nothing in the fetcher of in-sync replicas is
+//! throttled, because acknowledgements may wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A partition on this broker: its log, and the decisions about it as leader or follower.
 //!
 //! Every method is synchronous, so no await can separate a check from the write that it guards. Waiting
-//! happens in `api` and in the replica fetchers, on the results of these methods.
+//! happens in the broker's `service` and in the replica fetchers, on the results of these methods.
 //!
 //! There are two locks, taken in this order: `transition`, held while the role changes or the log is
 //! truncated, which may wait for the disk; and `state`, held for every decision, which must never wait. The

@@ -14,6 +14,9 @@
 //! have been given more replicas since, or lost some. Until it has seen its own registration it leads nothing
 //! (in an epoch that an earlier incarnation led, it could append other records at the same offsets), removes
 //! nothing, and rebuilds nothing.
+//!
+//! A full disk is not damage, nor is a shortage of file descriptors. Such a replica has lost nothing, and if it went offline, disks
+//! that fill up together would leave no replica. So whatever needs room waits, and is retried.
 
 mod rebuild;
 

@@ -1,5 +1,8 @@
 //! Replicas whose logs have opened although the disk has lost or changed a part of them: what the controller learns of them,
 //! and whether they are used.
+//!
+//! A suspect log is rebuilt only after another broker has answered as the leader, because it may be the last copy. Its fetch names
+//! a future epoch, so the leader records no progress for it.
 
 use highwater_protocol::messages::PartitionsOfTopic;
 use highwater_storage::Engine;

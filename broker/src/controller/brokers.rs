@@ -1,5 +1,8 @@
 //! Requests about brokers to the controller: founding the cluster, joining, registering, heartbeats,
 //! draining, removal.
+//!
+//! A heartbeat is answered only after the quorum has confirmed that this node still leads, because the answer renews a lease. A
+//! routine heartbeat waits for Raft's next heartbeats instead of getting a round of its own.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The broker's side: the medians from the controller, carried forward on the monotonic clock.
+//!
+//! While the controller waits for more clocks, the broker stamps and releases by the last time that it got from several. A broker
+//! that starts alone waits a moment for a second clock, and then uses its own.
 
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;

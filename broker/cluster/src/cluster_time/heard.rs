@@ -1,4 +1,7 @@
 //! The controller's side: the clocks that it has heard, and their medians.
+//!
+//! A heartbeat that arrives late makes its sender's clock seem behind. While another clock is wrong, timestamps can be too early by
+//! that delay. A broker of release 0.2 sends no clock, and a controller of that release answers with no medians.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,32 @@
 //! The lifecycle of a broker: registration, heartbeats, fencing, controlled shutdown.
 //!
 //! Each decision sees the effect of all decisions before it.
+//!
+//! # What is trusted after a crash
+//!
+//! A broker that starts tries to prove how its last incarnation ended: cleanly, or by the death of the process alone, after which
+//! the page cache still has everything. So all brokers may be killed at once and come back without an operator. The result decides
+//! whether its replicas stay eligible. A *removed* replica is in neither the ISR nor the ELR until it has caught up.
+//!
+//! | The start finds | Replicas of `synced` topics | Replicas of `replicated` topics |
+//! |---|---|---|
+//! | a clean end, or that only the process died | stay eligible | stay eligible |
+//! | no proof of either | stay eligible, but are *unproven* | are removed |
+//! | a log that is damaged, missing, incomplete or suspect | that replica is removed | that replica is removed |
+//! | a damaged journal, or a directory from before its last active incarnation | are removed | are removed |
+//!
+//! A proof shortens the wait for other candidates, but the log is still compared with theirs (`active::empty_isr`). A backup that
+//! was made during the last incarnation cannot be recognized. It counts as a wrong disk, which only that comparison finds. The only
+//! copy of a partition stays eligible without a proof: see [`register_broker`].
+//!
+//! # Controlled shutdown
+//!
+//! 1. The broker's leaderships move to other in-sync replicas. Where there is none, it goes on leading until one has joined. A
+//!    member of the ELR is not enough, because its disk may be wrong, whereas joining the ISR compares its log with the leader's.
+//! 2. It leaves the ISRs of other leaders once it has applied these elections, and the replicas that remain have been heard.
+//! 3. It may stop when every active broker has applied these changes, so that none sends clients to it any more.
+//!
+//! After `shutdown.timeout` the broker stops anyway, which the cluster treats like a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
 //! Elections on request: of preferred leaders, of a given leader, and unclean ones.
+//!
+//! An unclean election may lose committed records. So an operator must name its partitions, which must have no leader and no
+//! protected records. It elects the longest log, and does not take place while an active replica has not reported its log.
 
 use std::collections::BTreeMap;
 

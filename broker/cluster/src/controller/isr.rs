@@ -1,4 +1,7 @@
 //! Decisions about the in-sync replicas that leaders propose (KIP-497, KIP-903).
+//!
+//! A proposal is accepted only from the leader, in the present leader epoch and partition epoch. Every member must have its present
+//! broker epoch. Unlike in Kafka, no value skips that check.
 
 use std::collections::{BTreeMap, BTreeSet};
 

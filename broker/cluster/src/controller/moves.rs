@@ -1,5 +1,6 @@
 //! Moves of replicas. A move first only adds replicas. The old ones are removed by the change in which all
 //! added replicas and enough replicas overall are in sync (`PartitionChange` completes the move).
+//! A move never puts a replica into the ISR: the new ones catch up like any follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,6 +11,12 @@
 //! Every step leaves all that the next one needs in the metadata, so another controller can go on. A lowering that is
 //! cancelled is undone by the last row. Where the topic has no `min.insync.replicas` of its own, the minimum falls with
 //! the factor at once, and rises when the new replicas are in sync.
+//!
+//! The factor cannot be raised above the number of brokers that are not being drained, or lowered below a `min.insync.replicas`
+//! that the topic or the brokers set. `placement::surplus` chooses the replicas that a lowering drops. A number in
+//! `default.replication.factor` counts as named, and a request that sets the factor or a move that lowers it ends a topic's growth.
+//!
+//! A single partition can have more replicas than the factor, and healing keeps that number. Only its list of replicas records it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //! A controller that has just become active does not know yet which brokers are up. And if many brokers
 //! disappear at once, they will probably come back. Moving their data would be in vain, and would burden the
 //! remaining brokers.
+//!
+//! Elections go on, because they depend on the metadata log, and not on the controller's view of the brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
 //! Creating, deleting and enlarging topics, and changing their settings.
+//!
+//! A topic stores the durability that is in force when it is created. Leaders acknowledge by that value and the controller judges
+//! replicas by it, so both must have the same one when the default changes. [`alter_topic_config`] says how a topic becomes
+//! `synced`.
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::internal_topics::InternalTopic;

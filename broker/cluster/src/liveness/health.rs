@@ -10,6 +10,37 @@
 //!
 //! All of this is suspicion, and may be wrong. It only chooses among steps that are safe at any time: epochs, leases and
 //! handovers do not depend on it.
+//!
+//! Nothing about health is stored, so these rules need no `metadata.version`.
+//!
+//! # Conditions
+//!
+//! Sessions and witnesses do not find a broker that sends heartbeats while its disk hangs, or while others cannot call it. So twice
+//! a second by default, each broker syncs one byte and calls every other broker. A link has the worse condition of its two
+//! directions.
+//!
+//! - *Down*: there was no answer for the probe timeout, which is a third of `cluster.session.timeout` and at least 2 s.
+//! - *Slow*: for three rounds, the usual latency has been above 100 ms, ten times the part's own best, and ten times that of
+//!   comparable parts. A disk that takes more than 250 ms, or a link that takes more than 500 ms, need not have been faster before.
+//! - *Held*: the part works again, but is not trusted for 5 s. Each relapse doubles that, up to 40 s.
+//! - *Sound*: none of these.
+//!
+//! A broker that is behind the metadata or cut off stops directing clients, and soon falls silent (`presence`).
+//!
+//! # Limits
+//!
+//! These cases are exceptions to the promise that writes resume within 10 s:
+//!
+//! - A leader that gets no metadata must be fenced before its successor can commit. Where the witnesses cannot give it up
+//!   (`liveness::witness`), that takes a whole session, and the failover can take a little more than 10 s.
+//! - If both healthy replicas have left the ISR, and the one with the longer log has missed a deletion of records, electing it
+//!   would bring those back. Writes then wait until its own retention has run, or after a trim until the fault ends.
+//! - A part that stays below the thresholds goes on slowing its partitions. So does the only link of a cluster of two.
+//! - A link that loses a tenth of its packets usually stays below them. With a fifth, detection can take half a minute. If the
+//!   links are the controller's, it may replace a healthy leader before it finds itself at fault.
+//! - A disk that hangs in a write can hold up the threads that answer probes, so the links to its broker are blamed too.
+//! - A disk that is far busier than the others can count as slow.
+//! - A fault that shows only under the load of a leader returns each time that the broker is trusted again.
 
 mod gauge;
 mod monitor;

@@ -4,8 +4,12 @@
 //! moment at which the heartbeat was *sent*, and is shorter than the session, which the controller counts from
 //! the moment at which the heartbeat *arrived*.
 //!
-//! A *watched* broker also needs recent vouches of other brokers ([`crate::liveness::witness`]), or of the controller. Without them its
-//! lease *lapses*: it ends, and returns with the next vouch.
+//! A *watched* broker also needs recent vouches of other brokers ([`crate::liveness::witness`]), or of the controller. Without them
+//! its lease *lapses*: it ends, and returns with the next vouch.
+//!
+//! Leases never compare the clocks of different machines, but the rates of those clocks must be within 20% of each other. If a
+//! hypervisor freezes a guest together with its clock until the broker is replaced, the broker can answer with outdated data for
+//! the rest of its lease: by default up to 1 s if it is watched, and otherwise up to 5 s.
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::BrokerHeartbeatResponse;

@@ -5,7 +5,7 @@
 //! | Time | Length | Default | What happens after that much silence |
 //! |---|---|---|---|
 //! | the session | the setting | 6 s | The controller fences a broker. |
-//! | the time limit | a third of it, at least 2 s | 2 s | A link or a disk is down ([`crate::liveness::health`]). |
+//! | the probe timeout | a third of it, at least 2 s | 2 s | A link or a disk is down ([`crate::liveness::health`]). |
 //! | the failover timeout | a fifth of it, if any | 1.2 s | The witnesses give a broker up ([`crate::liveness::witness`]). |
 //!
 //! A rule that waits for exactly a session or a failover timeout has no entry here. The tests state the order that the timers
@@ -30,10 +30,10 @@ pub const HEARTBEATS_PER_SESSION_MIN: u32 = 6;
 /// derive from the session, but a shorter interval of balancing shortens it.
 pub(crate) const LEADERSHIPS_RETURN_MS: u64 = 60_000;
 
-/// A shorter time limit would take the stalls of an ordinary busy machine for faults.
+/// A shorter probe timeout would take the stalls of an ordinary busy machine for faults.
 const TIME_LIMIT_MIN_MS: u64 = 2000;
 
-/// Rounds of probes within the time limit. A broker counts its own rounds, so one that has stood still accuses nobody.
+/// Rounds of probes within the probe timeout. A broker counts its own rounds, so one that has stood still accuses nobody.
 pub const ROUNDS_PER_PROBE_TIMEOUT: u64 = 4;
 
 /// The measurements of another broker count for this many rounds, so that they outlast the wait for a verdict on its link.
@@ -51,7 +51,7 @@ pub(crate) const HOLD_ROUNDS_MAX: u64 = 80;
 /// A fault is a relapse within this many times the last hold after its end. A later one probably has another cause.
 pub(crate) const PROBATION_HOLDS: u64 = 4;
 
-/// A broker whose registration takes this many times the time limit begins to probe, because a link may be the cause.
+/// A broker whose registration takes this many times the probe timeout begins to probe, because a link may be the cause.
 pub const STUCK_TIME_LIMITS: u32 = 3;
 
 /// Rounds of pings in one failover timeout. A vouch lasts for several, so a single lost ping costs no lease.
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
     use crate::liveness::lease::lease_ms;
 
-    /// The bounds of the setting, both sides of the least time limit, and lengths that divide with a remainder.
+    /// The bounds of the setting, both sides of the least probe timeout, and lengths that divide with a remainder.
     const SESSIONS_MS: [u64; 8] = [200, 1000, 5999, 6000, 6007, 9000, 45_001, 3_600_000];
 
     #[track_caller]

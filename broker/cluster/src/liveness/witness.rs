@@ -1,13 +1,34 @@
 //! Every broker is a witness of the others: it vouches for those that ping it, and gives up those that are silent.
 //!
-//! A watched broker has a lease only while enough other brokers have vouched for it lately ([`vouches_needed`]). So the
-//! controller may fence a broker before its session ends once so many have given it up that the rest are too few. To give a
-//! broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease.
+//! With sessions alone, a failover takes a session. A shorter session would end all leases during every election of a controller.
+//! So the session stays long, and the brokers also watch each other.
+//!
+//! A watched broker has a lease only while the controller, or enough other brokers ([`vouches_needed`]), have vouched for it
+//! lately. So the controller may fence a broker before its session ends once so many have given it up that the rest are too few. To
+//! give a broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease. Any majority of
+//! the brokers keeps its leases without a controller, and the brokers of a lost zone cannot keep each other's alive.
 //!
 //! A witness can make that promise only about a broker that has pinged it, or that the controller has *introduced* to it
 //! ([`Witness::introduction`]). A witness that has started since the broker fell silent needs the introduction.
 //!
 //! The caller keeps a [`Witness`] under one lock, and reads the clock while it holds that lock.
+//!
+//! # Times and limits
+//!
+//! A broker is given up after the *failover timeout*, a fifth of `cluster.session.timeout`. A vouch lasts a sixth of the session.
+//! If that would be less than 1 s, two heartbeat intervals or the election timeout, there is no failover timeout, and only the
+//! session counts. The same holds in a cluster of one or two brokers. The times below are those of the defaults.
+//!
+//! - A pause of 0.5 s changes nothing. After 0.8 s a broker's lease may lapse for a round trip, and after 1 s its leaderships may
+//!   move.
+//! - A broker that reaches neither the controller nor enough others stops serving after 1 s. So while one of three brokers is down,
+//!   a pause of the second stops the third for a moment.
+//! - If more brokers vanish together than a lease needs vouches, they are replaced only after a session, because they may still
+//!   reach each other. Brokers that have left within the last session count among them.
+//! - A witness that has started since the failure delays the fencing by a failover timeout. If it is a new node, or the
+//!   controller's own broker has started since, the fencing takes a session.
+//! - Brokers that are registered but down raise the number of vouches that a lease needs, and give none. So operators should remove
+//!   brokers that are gone for good.
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,9 @@
 //! up with producers that write faster than the rate. The advance of the leader's high watermark between two answers is a
 //! *credit*, in offsets, because a follower does not know the size of records that it has not fetched.
 //!
-//! A leader stops its high watermark for a follower that is only some seconds behind, and comes no closer. Producers then wait for that follower, so
-//! the rest of its backlog is free too.
+//! A leader stops its high watermark for a follower that is only some seconds behind, and comes no closer. Producers then wait
+//! for that follower, so the rest of its backlog is free too. The throttles of moves still apply, so producers can wait for some
+//! seconds near the end of a throttled move.
 
 use std::collections::VecDeque;
 

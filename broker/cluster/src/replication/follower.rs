@@ -7,6 +7,9 @@
 //!
 //! Only an answer that found the logs in agreement may advance the high watermark: before that, the records
 //! that the leader has committed may differ from the local ones at the same offsets.
+//!
+//! A follower never truncates below its own high watermark, nor any records from before an unclean election, because its high
+//! watermark may lag. Where Kafka would truncate, it quarantines the log with all its data.
 
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
 use highwater_protocol::messages::EpochEnd;

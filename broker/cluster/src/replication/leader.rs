@@ -2,8 +2,12 @@
 //! replicas.
 //!
 //! All ends are exclusive. `high_watermark <= log_end` and `durable_end <= log_end` hold after every
-//! event. What counts as written on a replica depends on the topic's durability (docs/internals/SYNCING.md): with
+//! event. What counts as written on a replica depends on the topic's durability: with
 //! `synced`, what `fdatasync` covered; with `replicated`, what is in the page cache.
+//!
+//! The high watermark never moves back, and never advances while fewer than `min.insync.replicas` are in sync. The eligible
+//! replicas depend on that. A new leader's high watermark may be behind its predecessor's. Until it has reached the start of the
+//! leader epoch, it is not given to clients as the end of the partition, and reaching it takes no follower into the ISR.
 //!
 //! - `follower` the leader's knowledge of one follower; `isr` changes of the in-sync replicas
 //! - `healthy_set` followers whose link or disk is in trouble

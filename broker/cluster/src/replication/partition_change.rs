@@ -4,14 +4,15 @@
 //! in one place:
 //!
 //! - `partition_epoch` grows with every change; `leader_epoch` grows with every change of the leader, with
-//!   every removal of a replica, with an unclean election, and before a replica is recreated empty.
+//!   every removal of a replica, with an unclean election, before a replica is recreated empty, and when the topic
+//!   becomes `synced`.
 //! - While fewer replicas are in sync than `min.insync.replicas`, nothing commits. So every replica that was
 //!   in sync when that began stays complete, and moves to the ELR when it leaves the ISR (KIP-966). As soon
 //!   as enough replicas are in sync again the ELR is emptied, because its members now fall behind.
 //! - Only a complete replica (one that has all committed records) is elected. The one exception is an unclean
 //!   election, which an operator must ask for.
 //! - One disk may be wrong, so a member of the ELR is elected only after its log was compared with the others, or if it is
-//!   the only one (`controller/active/comparisons.rs`).
+//!   the only one (`controller/active/empty_isr.rs`).
 //! - A running broker may have led the partition a moment ago, and may not know yet that it was replaced. While it is in
 //!   the ISR, its successor commits nothing without it. So a move hands the leadership over first, and removes in-sync
 //!   replicas only when the leader has confirmed that they follow it.

@@ -2,6 +2,23 @@
 //!
 //! A follower refuses only with `NotLeader`. Clients reset their offsets at `OffsetOutOfRange`, and a follower cannot know whether
 //! the leader has the records that it lacks.
+//!
+//! A consumer asks the leader first. Only the leader looks at `follower.reads`, so brokers that differ in it do not send a consumer
+//! back and forth. Each reason for which a follower refuses has a counterpart that keeps the leader from choosing it:
+//!
+//! | The follower serves a consumer of its rack if | The leader redirects if |
+//! |---|---|
+//! | it has a lease, and is in the ISR of its image | the follower is in the ISR, and its broker is active |
+//! | its last fetch had an answer that agrees with its log | the follower has caught up lately, and is neither slow nor down |
+//! | the offset is within its local log | the offset is committed, and within the log that the follower has reported |
+//! | the topic is not compacted | the topic is not compacted, and the offset is not in a part that once was |
+//!
+//! A follower serves up to its own high watermark or last stable offset, and never reads the tier. These limits remain:
+//!
+//! - A follower that is cut off serves its old range until its fetch fails, its lease ends, or it learns that it has left the ISR.
+//!   Until then consumers get no new records, and may get some that were trimmed since.
+//! - Leader and follower learn of a change at different times. In between, a consumer can be sent back and forth.
+//! - A leader cannot tell that a consumer does not reach a healthy follower, and keeps sending it there.
 
 use std::sync::Arc;
 

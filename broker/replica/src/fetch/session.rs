@@ -6,6 +6,9 @@
 //! them advanced, and reads only those. A partition that the follower omits is unchanged. From time to time
 //! the leader examines all partitions: the fetch proves that the follower is alive, and high watermarks have
 //! moved. Such a *round* is skipped while nothing has changed on the broker (`partition/rest.rs`).
+//!
+//! Each fetch counts as a fetch of every partition of the session. So a follower that keeps fetching stays in sync, and a silent
+//! one does not. A follower has one session. A request that is out of order is refused, because a lost answer may have had news.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

@@ -1,5 +1,7 @@
 //! Reports to a leader how far `synced` logs are durable, as soon as that changes: beside the fetch that waits for
 //! records. So an acknowledgement only takes one sync and one round trip.
+//!
+//! A report is a fetch that does not wait and asks for no bytes. If it is lost or refused, the next ordinary fetch makes up for it.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,7 @@
 //!
 //! One thread appends all records of a partition. So an answer keeps many threads busy only if it has many partitions, and
 //! two partitions with a backlog must not fill it.
+//! So while the answers of a session are full, the limit for each partition falls from 4 MiB towards 1 MiB.
 
 use super::request::PARTITION_BYTES_MAX;
 

@@ -260,7 +260,7 @@ impl Partition {
     /// Whether this log may be continued with the leader's, which may lack tombstones below its settled end. `false`: this
     /// log may have values that such a tombstone has deleted, and would not get the tombstone.
     ///
-    /// `docs/internals/COMPACTION.md` has the cases.
+    /// A complete replica always may: everything below the leader's settled end is committed, so its log ends there or later.
     fn check_settled(&self, leaders: Offset) -> Result<bool, StorageError> {
         let own = self.log.position();
         let settled = self.log.settled_end();

@@ -1,5 +1,14 @@
 //! What the leader of a partition does: it appends for producers, answers its followers, and proposes the
 //! in-sync replicas.
+//!
+//! # Retries across a failover
+//!
+//! Sequence numbers are checked in the same critical section as the append. What a replica knows about a producer follows from the
+//! batches in its log, so every later leader recognizes a retry. A duplicate waits for the high watermark like its first attempt.
+//!
+//! One retry cannot be recognized: that of a batch which was committed and then deleted, at a leader whose replica was created
+//! after the deletion. If that leader has later batches of the producer, it refuses the retry with `OutOfOrderSequence`. If it does
+//! not know the producer at all, it appends the batch a second time.
 
 use std::sync::Arc;
 

@@ -1,4 +1,15 @@
 //! A replica whose older records are in the tier: its pointer, its log start, and eviction.
+//!
+//! Each replica's local log begins at an offset of its own, but clients and followers see the pointer's start as the log start.
+//! Retention moves that start, and no replica applies `retention.*` by itself. For a compacted topic the tier holds only a copy,
+//! and none of this applies.
+//!
+//! *Eviction* removes local segments that the tier has. It stays below the replica's own high watermark, and below the end of a
+//! manifest that this broker has read itself. A follower also waits until its present leader has agreed with its log, because
+//! eviction removes the epochs that would show a divergence.
+//!
+//! A transaction's marker may come after the end of the tier. In a log that begins after its first record, the transaction stays
+//! open, and holds the last stable offset at the local start until the marker is committed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

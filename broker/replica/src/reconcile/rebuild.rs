@@ -1,4 +1,21 @@
 //! Replaces a log that cannot be used with an empty one. The old log is set aside, because it may be the last copy of some records.
+//!
+//! Damage takes only one partition offline, and the broker reports it in a heartbeat. A log that the metadata still requires is
+//! never replaced, because an empty log would pass for a complete one. Every rebuild costs the partition a leader epoch, so a
+//! replica that fails again waits longer each time.
+//!
+//! # Why a rebuild needs a later leader epoch
+//!
+//! The broker epoch stays the same. So a late fetch about the old log, or an ISR proposal that is based on one, could be taken for
+//! one about the new log, which is shorter. The leader epoch separates the two logs:
+//!
+//! 1. The broker notes the leader epoch E in which it found the log unusable. All reports about that log are from E or before.
+//! 2. The heartbeat names E. The controller removes the replica from the ISR and the ELR, and begins a later epoch, once.
+//! 3. In that epoch the leader starts without any recorded progress and rejects fetches of E. The controller rejects proposals of
+//!    E.
+//! 4. The broker creates the new log only when metadata of a later epoch shows that the old one is not required.
+//!
+//! If a log is found damaged or missing at a start, the new registration has the same effect as the later leader epoch.
 
 use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_cluster::metadata::image_changes::LocalRole;

@@ -1,4 +1,8 @@
 //! Fetches from one leader.
+//!
+//! After a quick commit of the journal, the fetching thread makes the next one itself, which saves the round trip of a report. But
+//! a disk that stalls in that commit holds up the thread's fetches. So a broker that follows any `replicated` partition always
+//! leaves commits to the journal's thread.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! How many threads the fetchers have on a machine.
+//!
+//! One thread for every four cores receives answers, and up to one for every two cores appends a large answer. Both numbers are 1
+//! on up to two cores, and otherwise at least 2.
 
 /// The numbers of threads for fetching from all leaders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,6 +5,8 @@
 //! apart, because the heartbeats of a dead process may arrive late. So the controller writes an entry to the metadata
 //! log when it first refuses a process. If the registered incarnation applies that entry, both ran at the same time,
 //! and the lock of a directory admits only one.
+//!
+//! A copy that is first started after the original's last heartbeat cannot be told from a backup.
 
 use highwater_protocol::ids::{IncarnationId, StartNumber};
 use highwater_protocol::messages::RegisterBrokerRequest;

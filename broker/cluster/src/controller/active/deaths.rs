@@ -3,6 +3,17 @@
 //! A session exists to outlast the lease of a broker that may still answer clients. A dead process answers nobody, so it
 //! is fenced at once, unless others may have failed with it (`joint_fencing`). The report says nothing about what the
 //! process has lost: the registration decides that.
+//!
+//! The new process reports the death before it recovers its logs, so the failover waits neither for the session nor for that
+//! recovery. Only a report that names the registered incarnation counts. So a late or repeated one is harmless, and a lost one
+//! costs only time.
+//!
+//! The proof is that the last incarnation held the lock in this boot and in this very directory. After a reboot or in a copy of the
+//! directory there is no report, because the disk may have been cloned from a broker that still runs. A virtual machine that is
+//! cloned with its memory defeats the proof.
+//!
+//! A death is remembered only in memory. That is enough, because a later controller unfences a broker only if it has applied its
+//! own fencing, which the dead process never saw.
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{ReportDeathRequest, ReportDeathResponse};

@@ -13,6 +13,9 @@
 //!    starting counts as back for a limited time.
 //!
 //! A partition with a single candidate needs none of this: [`crate::replication::partition_change`] elects it as soon as it is active.
+//!
+//! Only the first rule is safe with a wrong disk. The others pass over a log that lacks records below another candidate's high
+//! watermark, but that may lag.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,13 @@
 //!
 //! A successor in the ELR must first have its log compared, which takes an empty ISR. For the same reason that needs two
 //! steps: the partition loses its leader, and once the ISR has applied that, the ISR is emptied.
+//!
+//! The controller also removes a follower that holds its leader up, once that follower has applied the present leader epoch. This
+//! ends a handover in which the former leader cannot fetch from its successor. It removes nobody while the leader is overdue: the
+//! leader may be on the far side of a network split, and the follower the only replica that can take over.
+//!
+//! A new controller passes over a broker from which it has had no heartbeat. That broker may have restarted, and would lose the
+//! leadership again as soon as it registers.
 
 use std::collections::BTreeMap;
 

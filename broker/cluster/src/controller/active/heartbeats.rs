@@ -1,4 +1,8 @@
 //! Sessions: heartbeats, registrations, removals.
+//!
+//! The answer to a heartbeat renews a lease. So it is given only after a round of the quorum that began after the heartbeat
+//! arrived, and never to a broker whose fencing is decided but not yet durable. A fenced broker keeps its broker epoch, its data
+//! and its place in the ELR, and is unfenced when a heartbeat shows that it has applied its own fencing.
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{

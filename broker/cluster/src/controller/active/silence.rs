@@ -7,6 +7,19 @@
 //! Two things can renew the broker's lease, and the turn rules out both: a heartbeat, and enough vouches. Those could come from
 //! witnesses that have not given it up, and from brokers that are no witnesses any more. No step depends on how long a
 //! message, the turn or the commit takes.
+//!
+//! The turn counts the *missing* brokers, which might still vouch, and needs fewer of them than the lease needs vouches:
+//!
+//! - An active broker is missing unless it has said yes under its present broker epoch. One that has restarted has forgotten its
+//!   bans.
+//! - A broker that stopped being active less than a session ago is missing too. It may have been fenced early without knowing it.
+//!
+//! So the suspect has no lease when its fencing is committed. The vouches that a witness gave before its yes have run out, and its
+//! ban outlasts the suspect's lease from heartbeats. A broker that becomes active after the turn applies the fencing before it may
+//! vouch.
+//!
+//! An early fencing does not end the session. The broker may only have paused, so a copy of its directory must not take its place
+//! yet. Removals of nodes, healing, safe mode and handovers also still go by the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! A verdict always rests on a comparison: what is equally slow everywhere is nobody's fault. Calls and answers both carry
 //! all measurements of their sender, so a broker knows those of another one if either of them can call the other.
+//!
+//! Probes are padded, so that a link which loses only large packets counts as down. With the defaults that costs about 20 KB/s for
+//! each pair of brokers, so the traffic grows with the square of the cluster's size.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +37,7 @@ static ZEROS: [u8; PADDING_BYTES_MAX] = [0; PADDING_BYTES_MAX];
 /// What to do in a round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Round {
-    /// The calls to make. Each ends in [`Monitor::on_answer`] or [`Monitor::on_failure`], or is given up after the time limit.
+    /// The calls to make. Each ends in [`Monitor::on_answer`] or [`Monitor::on_failure`], or is given up after the probe timeout.
     pub probes: Vec<(NodeId, Probe)>,
     /// Whether to write and sync a file, which ends in [`Monitor::on_synced`].
     pub syncs: bool,

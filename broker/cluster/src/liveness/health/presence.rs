@@ -3,6 +3,11 @@
 //! A broker is *behind* while it has not applied a position of the metadata log that the answer to a heartbeat has named. It
 //! gets no lease then, but its heartbeats and pings would keep it from being fenced. So it falls silent, and the controller
 //! fences it like a broker that has died. That needs no further rule of safety, because silence is possible at any time.
+//!
+//! A broker whose heartbeats are not answered stops only its pings, and only if the fault seems to be its own. Probes always go on.
+//!
+//! A broker with outdated metadata would send clients to the wrong brokers. So it names no leaders, and does not name itself as a
+//! coordinator or as the controller. It still names the other brokers, so that clients can ask those.
 
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 

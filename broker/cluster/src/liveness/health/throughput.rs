@@ -1,4 +1,11 @@
 //! Tells a disk that is *busy* from one that is slow. The probes of both take long, but only the busy one completes much work.
+//!
+//! A volume at its limit makes the probe wait behind the broker's own writes. Moving the leaders would not help, because their load
+//! would move with them. So a disk becomes neither slow nor down while it completes 16 MiB or 250 operations a second, measured
+//! over the probe timeout. Only commits, write-back and catching up count, because other reads may come from the page cache.
+//!
+//! A faulty disk that still reaches one of these rates is not avoided. Being busy excuses only the disk: a follower that lags for
+//! `replica.lag.time.max` still leaves the ISR.
 
 use std::collections::VecDeque;
 
@@ -22,7 +29,7 @@ pub struct Completed {
 /// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Throughput {
-    /// The totals at the last rounds, the oldest first. They span the time limit. A shorter span could fall between the ends of two
+    /// The totals at the last rounds, the oldest first. They span the probe timeout. A shorter span could fall between the ends of two
     /// large syncs, and with a longer one, work from before a hang would delay its verdict.
     samples: VecDeque<(Moment, Completed)>,
     is_busy: bool,

@@ -1,4 +1,7 @@
-//! A leader's knowledge of one of its followers.
+//! A leader's knowledge of one of its followers: its progress, its lag, and how long the high watermark waits for it to join the
+//! ISR.
+//!
+//! Progress counts only for the leader epoch and the broker epoch in which the follower has reported it.
 
 use highwater_protocol::ids::{BrokerEpoch, Offset};
 

@@ -5,6 +5,26 @@
 //! epoch. So no such replica may leave the ISR before its lease is over.
 //!
 //! A leader does not know who led before it: its broker may have skipped images. It suspects every in-sync replica.
+//!
+//! # Answers without a write
+//!
+//! An answer that waits for the commit of its own write needs neither a lease nor this rule, because a former leader commits
+//! nothing. Every other answer must be right for one of two reasons, except that `acks=1` promises nothing.
+//!
+//! Some answers state a fact about committed records that no later leader can undo:
+//!
+//! - fetched records and aborted transactions, and the end of an earlier epoch;
+//! - a duplicate, which waits until its first attempt is committed;
+//! - a marker that is skipped, which waits until the producer's later epoch is committed in this log;
+//! - a trim to the present log start, which every replica that may be elected has reported.
+//!
+//! The others are given under a lease, and so at a time when no later leader has committed anything:
+//!
+//! - the end of the partition or of the present epoch, the last stable offset, "out of range", and the offset for a time;
+//! - the refusal of a batch for its sequence number or epoch. A batch that was appended never gets an error that means "not
+//!   stored";
+//! - the open transactions, and a restore's duplicate or log end, which waits until the whole log is committed;
+//! - a coordinator's reads, refusals, heartbeats and repeated decisions, which wait until all that it has decided is committed.
 
 use highwater_protocol::ids::NodeId;
 

@@ -3,6 +3,9 @@
 //! A follower whose disk or link is slow or down would hold up every write until `replica.lag.time.max` has passed, and a slow
 //! one for ever. So it leaves the ISR at once, and does not return while it is held. But a poor follower is better than none:
 //! neither rule applies to one that the ISR needs to reach `min.insync.replicas`.
+//!
+//! A leader that is ill itself drops nobody by this rule. The fault may be its own, and then every follower should be able to
+//! succeed it.
 
 use highwater_protocol::ids::NodeId;
 

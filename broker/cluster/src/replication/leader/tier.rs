@@ -1,4 +1,12 @@
 //! Which logs can be continued when the first records of a partition are in the tier.
+//!
+//! A follower does not copy records that are in the tier, but *resumes* after them. It must do so if its log ends before the
+//! leader's local start. Outside the maximal ISR it also must if it is empty, or if it ends exactly at that start and its last
+//! epoch does not confirm it. While the topic is paused the tier may be about to be dropped, so followers resume at the leader's
+//! local start.
+//!
+//! A new leader must continue the tier. If its log ends before the tier does, or contradicts it after an unclean election, the log
+//! restarts at the end of the tier, without any state of producers.
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::TierPointer;
