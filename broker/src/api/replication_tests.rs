@@ -275,7 +275,7 @@ async fn a_produce_interrupted_by_a_lapse_in_heartbeats_succeeds_only_if_leaders
     assert_eq!(errors, [ErrorCode::NotLeader]);
     let shared = broker.shared();
     let errors = errors_after_lapse(&broker, || {
-        shared.membership.heartbeats.end(&shared.cluster.lease)
+        shared.membership.heartbeats.end(&shared.cluster.lease);
     })
     .await;
     assert_eq!(errors, [ErrorCode::NotLeader]);

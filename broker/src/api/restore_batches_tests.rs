@@ -336,7 +336,6 @@ async fn describe_configs_hides_the_mirror_id_setting_from_kafka_clients() {
             resource_type: 2,
             resource_name: "orders".to_owned(),
             configuration_keys: None,
-            ..Default::default()
         }],
         ..Default::default()
     };

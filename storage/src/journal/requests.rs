@@ -4,7 +4,6 @@
 //! the thread, or another one that commits beside it. Every request is announced, also if its log was queued already, because it may have to end a linger.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};

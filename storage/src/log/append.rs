@@ -18,7 +18,6 @@
 //! - A batch that an older build accepted must not stop the replicas of a newer one.
 
 use std::io::{self, IoSlice};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};

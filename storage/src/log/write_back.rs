@@ -6,7 +6,6 @@
 use crate::log::jobs::Waiter;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;

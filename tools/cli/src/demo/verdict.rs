@@ -41,7 +41,7 @@ pub(crate) struct DemoReport {
     pub(crate) kill: Kill,
     pub(crate) consumer: KilledConsumer,
     pub(crate) moved: Moved,
-    pub(crate) judged: highwater_verify::DemoReport,
+    pub(crate) judged: highwater_verify::Verdict,
 }
 
 impl DemoReport {
