@@ -1,4 +1,4 @@
-//! A voter that is not fit stands later than the others.
+//! A voter with a failing disk or network delays its candidacy, so that a healthy voter wins.
 //!
 //! The delay counts from the first probe that found a majority for this voter, and not from its last contact with a leader:
 //! a voter that nobody can call misses the leader all the time, and would be the first to stand. A longer log does not

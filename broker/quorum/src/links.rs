@@ -6,14 +6,7 @@
 //! A single entry, which has at most 8 MiB, is never split. If it takes longer than an election timeout to reach a majority, the
 //! leader may be replaced. A response counts from the time at which its request was sent, so a slow link never extends a lease.
 //!
-//! # Slow links
-//!
-//! The round trip between voters must stay below half of `cluster.election.timeout`, which makes 500 ms by default. When ten round
-//! trips in a row reach two thirds of that limit, the leader logs the warning `slow link`. To allow slower links, raise the setting
-//! on all brokers, and raise `cluster.session.timeout` in proportion. Opening a connection takes two round trips, or three with
-//! TLS, and its time limit grows with both settings.
-//!
-//! A link that has always been this slow is not a fault. If a link becomes far slower than the others, the cluster works around it.
+//! `docs/operating/FORMING.md` has the limit on the round trip between voters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

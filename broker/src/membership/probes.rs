@@ -1,4 +1,6 @@
 //! The rounds in which this broker probes its disk and all other brokers, and passes the verdicts on to those who act on them.
+//!
+//! Probes have connections of their own, so that a large probe that is stuck cannot hold up heartbeats.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

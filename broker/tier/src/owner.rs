@@ -18,13 +18,6 @@
 //! protection while the original is stopped or cannot reach the store, or if `tier.sweep.delay` is shorter than five catalog
 //! intervals.
 //!
-//! To continue with the original cluster:
-//!
-//! 1. Stop the copy.
-//! 2. Look up the round of each partition with `highwater tier status -o json` in the original, and remove the objects of all later
-//!    rounds. Otherwise the original would adopt them, or report a conflict.
-//! 3. Run `highwater tier recover --take-back` in the original.
-//!
 //! `quorum recover` may have run on a copy too. So the new quorum claims a shared store only if no new catalog appears there for
 //! 1.5 catalog intervals. Meanwhile it reads from the store, but uploads and evicts nothing. `--take-back` ends that wait.
 

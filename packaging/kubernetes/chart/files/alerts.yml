@@ -349,7 +349,7 @@ groups:
           description: "The storage of replicas has failed or is damaged."
           remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If no replica is left of a tiered topic, continue with its stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted one `highwater tier recover --topic TOPIC --as NEW`. If no other replica is left, restart the broker, which then offers a damaged log for election. If the log does not open and the topic is not tiered, save what can be read, and delete the topic."
           command: "highwater partition list --only under-replicated"
-          documentation: "docs/internals/LOG-RECOVERY.md#scrubbing"
+          documentation: "docs/operating/FAILURES.md#what-repairs-itself"
       - alert: HighwaterOnlyCopyDamaged
         expr: "highwater_damaged_segments > 0"
         for: 5m
@@ -607,7 +607,7 @@ groups:
           description: "A transaction has been open for more than 5 minutes. Readers of committed records get nothing new from its partitions."
           remedy: "Look at its producer. `highwater txn abort ID` ends the transaction before its timeout does."
           command: "highwater txn list --older 5m"
-          documentation: "docs/internals/TRANSACTIONS.md"
+          documentation: "docs/guides/TRANSACTIONS.md#costs-and-limits"
       - alert: HighwaterTransactionHanging
         expr: "max by (job, topic, partition) (highwater_partition_oldest_transaction_seconds) > 1200"
         for: 1m
@@ -619,7 +619,7 @@ groups:
           description: "A partition has had an open transaction for more than 20 minutes, so probably no coordinator knows it. Readers of committed records wait, and compaction stops there."
           remedy: "List the transactions that no coordinator knows, and end each with `highwater txn abort --partition TOPIC/N --producer ID`."
           command: "highwater txn hanging"
-          documentation: "docs/internals/TRANSACTIONS.md"
+          documentation: "docs/guides/TRANSACTIONS.md#costs-and-limits"
       - alert: HighwaterQueueDeadLettersFailing
         expr: "max by (job, queue) (highwater_queue_dead_letters_failing) > 0"
         for: 2m

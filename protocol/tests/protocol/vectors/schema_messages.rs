@@ -44,7 +44,7 @@ fn bytes(hex: &str) -> Bytes {
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
-/// The bytes follow the tables of `docs/internals/SCHEMA-DESIGN.md`.
+/// The bytes follow the tables of `broker/coordinator/src/schemas.rs`.
 #[track_caller]
 fn check_stored(record: &SchemaRecord, key: &str, value: Option<&str>) {
     let (key, value) = (bytes(key), value.map(bytes));

@@ -42,7 +42,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap())
 }
 
-/// The entries of the blocks `HWjo` from the tail of the newest block on. This follows docs/internals/SYNCING.md and does not
+/// The entries of the blocks `HWjo` from the tail of the newest block on. This follows docs/internals/DISK-FORMATS.md and does not
 /// use the engine's reader, which is under test.
 fn overlapping_entries(node: &Path) -> Vec<Entry> {
     let ring = std::fs::read(node.join("journal")).unwrap_or_default();

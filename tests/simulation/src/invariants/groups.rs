@@ -1,4 +1,4 @@
-//! Consumer groups (`docs/internals/GROUPS.md`). The members themselves check G3, G4 and G7 (`members.rs`).
+//! Consumer groups (`docs/internals/INVARIANTS-CLIENTS.md`). The members themselves check G3, G4 and G7 (`members.rs`).
 //!
 //! - G1: a partition is owned by one member at most, whoever is asked.
 //! - G2: the owners in the map of a coordinator are those that follow from the members.

@@ -1,4 +1,4 @@
-//! Transactions (`docs/internals/TRANSACTIONS.md`), as the committed batches of all partitions and the responses to producers show
+//! The invariants of transactions, as the committed batches of all partitions and the responses to producers show
 //! them. A transaction is named by the identity of its producer; with the first protocol, which keeps the identity, also by a
 //! number.
 //!

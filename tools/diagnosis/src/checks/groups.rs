@@ -166,7 +166,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A transaction has been open for more than 5 minutes. Readers of committed records get nothing new from its partitions.",
         remedy: "Look at its producer. `highwater txn abort ID` ends the transaction before its timeout does.",
         command: Some("highwater txn list --older 5m"),
-        see: Some("internals/TRANSACTIONS.md"),
+        see: Some("guides/TRANSACTIONS.md#costs-and-limits"),
         alert: alert("highwater_transaction_oldest_seconds > 300", 1),
         judge: Judge::ClusterSnapshot(|snapshot| {
             let all = snapshot.transactions.as_ref()?;
@@ -189,7 +189,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "A partition has had an open transaction for more than 20 minutes, so probably no coordinator knows it. Readers of committed records wait, and compaction stops there.",
         remedy: "List the transactions that no coordinator knows, and end each with `highwater txn abort --partition TOPIC/N --producer ID`.",
         command: Some("highwater txn hanging"),
-        see: Some("internals/TRANSACTIONS.md"),
+        see: Some("guides/TRANSACTIONS.md#costs-and-limits"),
         alert: alert(
             "max by (job, topic, partition) (highwater_partition_oldest_transaction_seconds) > 1200",
             1,

@@ -116,7 +116,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The storage of replicas has failed or is damaged.",
         remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`). If no replica is left of a tiered topic, continue with its stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted one `highwater tier recover --topic TOPIC --as NEW`. If no other replica is left, restart the broker, which then offers a damaged log for election. If the log does not open and the topic is not tiered, save what can be read, and delete the topic.",
         command: Some("highwater partition list --only under-replicated"),
-        see: Some("internals/LOG-RECOVERY.md#scrubbing"),
+        see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_offline > 0", 5),
         judge: Judge::Broker(|reading| {
             let offline = reading.load.replicas_offline;

@@ -25,6 +25,9 @@
 //!   stored";
 //! - the open transactions, and a restore's duplicate or log end, which waits until the whole log is committed;
 //! - a coordinator's reads, refusals, heartbeats and repeated decisions, which wait until all that it has decided is committed.
+//!
+//! That holds for `ListGroups` and `ListTransactions` only in what they list. So a broker reports the coordinators that it has not
+//! loaded yet as missing, and the active broker with the lowest id adds those without a leader.
 
 use highwater_protocol::ids::NodeId;
 
