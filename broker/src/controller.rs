@@ -33,7 +33,6 @@ mod throttles;
 mod tier;
 mod topics;
 
-use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -335,22 +334,22 @@ impl Controller {
     }
 
     /// [`Self::change`] for a decision of the policy.
-    #[track_caller]
     fn change_by_policy<R, D>(
         self: &Arc<Self>,
+        work: &'static str,
         decide: D,
     ) -> impl Future<Output = Result<(R, u64), ChangeError>>
     where
         R: Send + 'static,
         D: FnOnce(&mut ActiveController, &Situation<'_>) -> Decided<R> + Send + 'static,
     {
-        let (this, caller) = (Arc::clone(self), Location::caller());
+        let this = Arc::clone(self);
         self.change(move |now| {
             let mut policy = this.policy.lock();
             policy.configure(policy_settings(&this.agreed.at(now.image)));
             let decided = this
                 .stalls
-                .time_decision(caller, || this.with_fast_path(&mut policy, now, decide));
+                .time_decision(work, || this.with_fast_path(&mut policy, now, decide));
             Ok(decided?)
         })
     }

@@ -59,8 +59,9 @@ impl Controller {
         request: JoinClusterRequest,
     ) -> Result<Option<JoinClusterResponse>, ChangeError> {
         let directory = request.directory;
-        let change =
-            self.change_by_policy(move |policy, now| policy.decide_replacement(now, &request));
+        let change = self.change_by_policy("brokers", move |policy, now| {
+            policy.decide_replacement(now, &request)
+        });
         let (replaced, _) = change.await?;
         if let Some(replaced) = &replaced {
             warn!(node = %replaced.node_id, %directory, "the data directory of a node was replaced; its replicas are rebuilt");
@@ -71,7 +72,7 @@ impl Controller {
     /// Removes a node that joined and never registered if there is no room for another one.
     async fn make_room_for(self: &Arc<Self>, directory: DirectoryId) -> Result<(), ChangeError> {
         let quorum = Arc::clone(&self.quorum);
-        let change = self.change_by_policy(move |policy, now| {
+        let change = self.change_by_policy("brokers", move |policy, now| {
             policy.decide_room_for(now, directory, |node| quorum.stored_index(node) > 0)
         });
         if let (Some(node), _) = change.await? {
@@ -125,7 +126,7 @@ impl ControllerRequest for RegisterBrokerRequest {
         controller.check_newcomer(self.node_id)?;
         let settings = controller.topic_settings();
         let request = self.clone();
-        let change = controller.change_by_policy(move |policy, now| {
+        let change = controller.change_by_policy("brokers", move |policy, now| {
             let is_synced = |topic: &TopicImage| settings.is_synced(topic);
             policy
                 .decide_registration(now, &request, &is_synced)
@@ -134,8 +135,9 @@ impl ControllerRequest for RegisterBrokerRequest {
         let decided = change.await;
         if let Err(ChangeError::Refused(ControllerError::DuplicateBroker { .. })) = &decided {
             let request = self.clone();
-            let claim =
-                controller.change_by_policy(move |policy, now| policy.decide_claim(now, &request));
+            let claim = controller.change_by_policy("brokers", move |policy, now| {
+                policy.decide_claim(now, &request)
+            });
             claim.await?;
         }
         let ((registered, fenced), metadata_index) = decided?;
@@ -217,7 +219,7 @@ fn last_life(registration: Option<BrokerEpoch>, end: SessionEnd) -> &'static str
 impl ControllerRequest for ReportDeathRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let report = self.clone();
-        let change = controller.change_by_policy(move |policy, now| {
+        let change = controller.change_by_policy("brokers", move |policy, now| {
             policy.decide_death(now, &report).map(with_fenced)
         });
         let ((response, fenced), _) = change.await?;
@@ -255,7 +257,9 @@ pub(super) async fn answer_heartbeat(
     }
     let heard = request.clone();
     let (judged, index) = controller
-        .change_by_policy(move |policy, now| policy.decide_heartbeat(now, &heard))
+        .change_by_policy("brokers", move |policy, now| {
+            policy.decide_heartbeat(now, &heard)
+        })
         .await?;
     info!(
         node = %request.node_id, fenced = judged.fenced(), stops = request.wants_shutdown,
@@ -282,7 +286,7 @@ impl ControllerRequest for RemoveNodeRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let request = self.clone();
         let quorum = Arc::clone(&controller.quorum);
-        let change = controller.change_by_policy(move |policy, now| {
+        let change = controller.change_by_policy("brokers", move |policy, now| {
             let decision = policy.decide_removal(now, &request)?;
             let (voters, _) = quorum.members();
             // During a change, a majority of all voters need not be a majority of both sets.

@@ -94,7 +94,7 @@ impl Controller {
         open: Vec<LogQuestion>,
         counters: &ReplicationCounters,
     ) -> bool {
-        let change = self.change_by_policy(move |policy, now| {
+        let change = self.change_by_policy("comparisons", move |policy, now| {
             let before = policy.awaited_brokers(now.image);
             let decision = policy.decide_comparisons(now, &answers, &open)?;
             let mut awaited = policy.awaited_brokers(now.image);

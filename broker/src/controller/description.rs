@@ -174,7 +174,8 @@ impl ControllerRequest for BalanceRequest {
                 Ok(status)
             }
             BalanceAction::Cancel => {
-                let end = controller.change_by_policy(ActiveController::decide_end_of_balancing);
+                let end = controller
+                    .change_by_policy("description", ActiveController::decide_end_of_balancing);
                 end.await?;
                 let left = controller
                     .ask_copy(|policy, now| policy.moves_in_doubt(now))

@@ -106,7 +106,8 @@ impl Controller {
     async fn tick(self: &Arc<Self>, tick: Tick, is_brief: bool) -> Result<(), ChangeError> {
         let mut next = Some(if is_brief { tick.brief() } else { tick });
         while let Some(tick) = next {
-            let change = self.change_by_policy(move |policy, now| policy.on_tick(now, tick));
+            let change =
+                self.change_by_policy("upkeep", move |policy, now| policy.on_tick(now, tick));
             let (ticked, _) = change.await?;
             ticked.events.iter().for_each(log);
             next = ticked.next;

@@ -53,7 +53,9 @@ impl Controller {
     }
 
     async fn fence_given_up(self: &Arc<Self>, answers: Vec<Inquired>) {
-        let change = self.change_by_policy(move |policy, now| policy.decide_silence(now, &answers));
+        let change = self.change_by_policy("silence", move |policy, now| {
+            policy.decide_silence(now, &answers)
+        });
         match change.await {
             Ok((fenced, _)) => {
                 for node in fenced {

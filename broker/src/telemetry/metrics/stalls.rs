@@ -3,9 +3,6 @@
 //! A turn of a connection costs two readings of the clock. Nothing that threads share is touched unless the turn was long.
 
 use std::cell::Cell;
-use std::ffi::OsStr;
-use std::panic::Location;
-use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
@@ -98,16 +95,10 @@ impl Stalls {
         output
     }
 
-    /// Runs a decision that has the heartbeats' lock. It is named after the controller's file that has asked for it.
-    pub(crate) fn time_decision<T>(
-        &self,
-        caller: &'static Location<'static>,
-        decide: impl FnOnce() -> T,
-    ) -> T {
+    /// Runs a decision that has the heartbeats' lock. `work` becomes a label of the metrics.
+    pub(crate) fn time_decision<T>(&self, work: &'static str, decide: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let output = decide();
-        let file = Path::new(caller.file()).file_stem();
-        let work = file.and_then(OsStr::to_str).unwrap_or_default();
         self.note("heartbeat_lock", work, began, Instant::now());
         output
     }
@@ -175,7 +166,7 @@ mod tests {
         });
         assert_eq!(latest, "Metadata");
         stalls.time_turn(&mut latest, || std::thread::sleep(LONG));
-        stalls.time_decision(Location::caller(), || std::thread::sleep(LONG));
+        stalls.time_decision("stalls", || std::thread::sleep(LONG));
         for (held, work) in [("network_thread", "Metadata"), ("heartbeat_lock", "stalls")] {
             let labels = [("held", held), ("work", work)];
             assert!(stalls.count.get_or_create(&labels).get() > 0, "{held}");
