@@ -1,4 +1,4 @@
-//! Accepts connections to one of the HTTP listeners, and limits their number (`slots.rs`), size and time.
+//! Accepts connections to one of the HTTP listeners, and limits their number (`net/connection_limits.rs`), size and time.
 
 use std::future::poll_fn;
 use std::io;

@@ -5,7 +5,7 @@
 //! drives. Responses are sent as they become ready, several in one vectored write. Nothing is read
 //! while too much is in flight, so a client that does not read its responses is not read from
 //! either. The connection reserves the memory that it holds (`admission.rs`), and a client that is
-//! too slow is closed (`pace.rs`).
+//! too slow is closed (`slow_clients.rs`).
 
 mod checks;
 mod commit_pacing;

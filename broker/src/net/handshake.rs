@@ -2,7 +2,7 @@
 //!
 //! A handshake costs as much as hundreds of requests, and strangers can ask for one. So each thread starts only so many in a
 //! second. A limit on the handshakes in progress would let a few slow strangers block all clients; there is one only for each
-//! address (`slots.rs`).
+//! address (`connection_limits.rs`).
 
 use std::io;
 use std::sync::Arc;
