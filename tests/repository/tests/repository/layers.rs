@@ -192,10 +192,17 @@ fn top_level_broker_modules_import_only_from_those_listed_earlier_in_lib_rs() {
 #[test]
 fn components_of_the_shared_broker_state_do_not_import_the_struct_that_holds_them() {
     let sources = sources();
-    let shared = sources.iter().find(|one| one.path == "shared.rs").unwrap();
-    let (_, fields) = shared.code.split_once("struct Shared {").unwrap();
-    let (fields, _) = fields.split_once('}').unwrap();
-    let held: BTreeSet<_> = words(fields).collect();
+    let fields_of = |name: &str| {
+        let head = format!("struct {name} {{");
+        let of_shared = sources.iter().filter(|one| one.module[0] == "shared");
+        let mut bodies = of_shared.filter_map(|one| one.code.split_once(&head));
+        let fields = bodies.next().and_then(|(_, body)| body.split_once('}'));
+        words(fields.map_or("", |(fields, _)| fields))
+    };
+    // The parts of `Shared`, and what those hold.
+    let held: BTreeSet<_> = fields_of("Shared")
+        .flat_map(|part| fields_of(part).chain([part]))
+        .collect();
     let is_shared = |path: &Vec<String>| *path == ["shared", "Shared"];
     let mut checked = 0;
     for source in &sources {
@@ -209,7 +216,7 @@ fn components_of_the_shared_broker_state_do_not_import_the_struct_that_holds_the
             checked += 1;
         }
     }
-    assert!(checked > 10, "the types of the fields were found");
+    assert!(checked > 30, "the types of the fields were found");
 }
 
 #[test]
