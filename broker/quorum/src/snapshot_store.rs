@@ -49,7 +49,7 @@ impl SnapshotStore {
     /// nothing behind.
     pub(super) async fn unnamed_file(&self) -> Result<File, SnapshotError> {
         let dir = self.dir.clone();
-        self.with_time_limit(move || Ok(tempfile::tempfile_in(reach(&dir))?))
+        self.with_retries(move || Ok(tempfile::tempfile_in(reach(&dir))?))
             .await
     }
 
@@ -62,7 +62,7 @@ impl SnapshotStore {
     ) -> Result<Loaded, SnapshotError> {
         let (store, expected) = (Arc::clone(self), meta.clone());
         let received = Arc::new(Mutex::new(received));
-        self.with_time_limit(move || {
+        self.with_retries(move || {
             let mut received = received.lock();
             let loaded = snapshot_file::read_announced(&mut received, &expected, &store.known)?;
             let written = snapshot_file::copy(&store.dir, &loaded.meta, &mut received)?;
@@ -106,7 +106,7 @@ impl SnapshotStore {
     /// Returns the newest snapshot if its checksum is correct.
     pub(super) async fn open_verified(self: &Arc<Self>) -> Result<Option<Snapshot>, SnapshotError> {
         let store = Arc::clone(self);
-        self.with_time_limit(move || {
+        self.with_retries(move || {
             let Some(mut snapshot) = store.open()? else {
                 return Ok(None);
             };
@@ -117,7 +117,7 @@ impl SnapshotStore {
     }
 
     /// Runs a blocking operation, and repeats it while the machine lacks a resource.
-    async fn with_time_limit<T: Send + 'static>(
+    async fn with_retries<T: Send + 'static>(
         &self,
         work: impl Fn() -> Result<T, SnapshotError> + Send + Sync + 'static,
     ) -> Result<T, SnapshotError> {
@@ -150,7 +150,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (meta, image) = (self.meta.clone(), Arc::clone(&self.image));
         let store = Arc::clone(&self.store);
-        let built = self.store.with_time_limit(move || {
+        let built = self.store.with_retries(move || {
             let written = snapshot_file::write(&store.dir, &meta, &image)?;
             store.place(written, &meta, false)?;
             store.open()?.ok_or(SnapshotError::Damaged("there is none"))

@@ -175,7 +175,7 @@ impl<T: Send + 'static> Eventual<T> {
         self
     }
 
-    /// Runs the work up to its first wait. No wake-up is lost, because whoever awaits it polls it again.
+    /// Polls the future once, with a no-op waker. No wake-up is lost, because the task that awaits the result polls it again.
     pub(crate) fn polled_once(mut self) -> Self {
         if let Self::Pending(pending) = &mut self
             && pending.offload.is_none()

@@ -1,5 +1,5 @@
-//! The state of a group that is not in the log: sessions, and requests that wait for their response. After a change of the
-//! coordinator it begins anew, so every member has a full session.
+//! The state of a group that is not in the log: sessions, and requests that wait for their response. A new coordinator starts
+//! without this state, so the session timeout of every member starts again.
 
 use std::collections::BTreeMap;
 
