@@ -46,7 +46,7 @@ mod metadata;
 pub(crate) mod nodes;
 pub(crate) mod offload;
 mod open_transactions;
-mod outcome;
+
 mod peer;
 pub(crate) mod produce;
 pub(crate) mod queues;
@@ -91,7 +91,7 @@ use highwater_replica::api_error::ApiError;
 use tokio::sync::oneshot;
 
 pub(crate) use self::metadata::{knows_leaders, reachable_host};
-pub(crate) use self::outcome::Answer;
+
 pub(crate) use self::peer::{Client, Peer};
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;
@@ -107,19 +107,19 @@ use crate::telemetry::metrics::Stalls;
 /// An API with its rule and its handler.
 pub(crate) trait Answered: Guarded + 'static {
     /// Answers a request.
-    fn answer(self, call: Call<'_, Self>) -> Answer;
+    fn answer(self, call: Call<'_, Self>) -> Eventual<Response>;
 }
 
 /// An API that every broker answers itself.
 pub(crate) trait Handle: Request {
     /// Answers a request.
-    fn handle(self, call: Call<'_, Self>) -> Answer;
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response>;
 }
 
 macro_rules! answer_each {
     ($( $name:ident $request:ident $answered_by:ident; )*) => {
         /// Passes a request to its handler.
-        fn answer(incoming: Incoming<'_>) -> Answer {
+        fn answer(incoming: Incoming<'_>) -> Eventual<Response> {
             match incoming.api {
                 $( Api::$name => incoming.answer::<m::$request>(), )*
                 api => unreachable!("{api} has no row in the table from which it was made"),
@@ -127,7 +127,7 @@ macro_rules! answer_each {
         }
 
         $( impl Answered for m::$request {
-            fn answer(self, call: Call<'_, Self>) -> Answer {
+            fn answer(self, call: Call<'_, Self>) -> Eventual<Response> {
                 answer_each!(@$answered_by)(self, call)
             }
         } )*
@@ -145,18 +145,18 @@ pub(crate) fn dispatch(
     peer: &mut Peer,
     frame: Bytes,
     received: Instant,
-) -> Answer {
+) -> Eventual<Response> {
     let is_offloaded = offload::is_offloaded(shared, &frame);
     let mut input = Decoder::new(frame).limit_elements(REQUEST_ELEMENTS_MAX);
     let Ok(header) = decode_request_header(&mut input) else {
         // Without a correlation id the response cannot be matched to a request, so the connection
         // ends.
         let message = "a request must start with API key, version and correlation id";
-        return Answer::Last(Response::error(
+        return Eventual::Ready(Response::error(
             ErrorCode::MalformedRequest,
             message,
             CorrelationId::ZERO,
-        ));
+        ).and_close());
     };
     let RequestHeader {
         api: api_code,
@@ -176,15 +176,15 @@ pub(crate) fn dispatch(
             shared.telemetry.foreign.note(remote, &reason);
         }
         let message = "the first request of a connection must be Hello";
-        return Answer::Last(Response::error(
+        return Eventual::Ready(Response::error(
             ErrorCode::HelloExpected,
             message,
             correlation,
-        ));
+        ).and_close());
     }
     let Some(api) = api else {
         let message = format!("unknown API key {api_code}");
-        return Answer::Now(Response::error(
+        return Eventual::Ready(Response::error(
             ErrorCode::UnknownApi,
             &message,
             correlation,
@@ -201,7 +201,7 @@ pub(crate) fn dispatch(
             version.0
         );
         let answer = Response::error(ErrorCode::UnsupportedVersion, &message, correlation);
-        return Answer::Now(answer);
+        return Eventual::Ready(answer);
     }
     let sender = Sender {
         version,
@@ -210,14 +210,14 @@ pub(crate) fn dispatch(
     };
     if let Err(error) = gate::check_login(shared, api, peer) {
         peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
-        return Answer::Last(sender.refuse(api, shared, &error));
+        return Eventual::Ready(sender.refuse(api, shared, &error).and_close());
     }
     if let Err(error) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
         peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
-        return Answer::Last(sender.refuse(api, shared, &error));
+        return Eventual::Ready(sender.refuse(api, shared, &error).and_close());
     }
     if let Err(error) = gate::check(shared, api, peer.node_id()) {
-        return Answer::Now(sender.refuse(api, shared, &error));
+        return Eventual::Ready(sender.refuse(api, shared, &error));
     }
     let held = input.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
@@ -247,7 +247,7 @@ struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    fn answer<R: Answered>(self) -> Answer {
+    fn answer<R: Answered>(self) -> Eventual<Response> {
         let Self {
             shared,
             peer,
@@ -264,13 +264,13 @@ impl Incoming<'_> {
                     code: ErrorCode::MalformedRequest,
                     message: format!("{}: {error}", api.name()),
                 };
-                return Answer::Now(sender.refuse(api, shared, &refusal));
+                return Eventual::Ready(sender.refuse(api, shared, &refusal));
             }
         };
         if let Some(named) = request.sender()
             && let Err(refusal) = gate::check_sender(peer.node_id(), named)
         {
-            return Answer::Now(sender.refuse(api, shared, &refusal));
+            return Eventual::Ready(sender.refuse(api, shared, &refusal));
         }
         // On a link between brokers, the rule of the API decides.
         if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
@@ -279,7 +279,7 @@ impl Incoming<'_> {
                 nodes::check_claim(&shared.metrics, &shared.security, peer, joining.node_id)
         {
             peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
-            return Answer::Now(sender.refuse(api, shared, &refusal));
+            return Eventual::Ready(sender.refuse(api, shared, &refusal));
         }
         let call = Call {
             shared,
@@ -292,7 +292,7 @@ impl Incoming<'_> {
 }
 
 /// A handler, or a variant of one.
-pub(crate) type Handler<R> = fn(R, Call<'_, R>) -> Answer;
+pub(crate) type Handler<R> = fn(R, Call<'_, R>) -> Eventual<Response>;
 
 /// Answers a client with another protocol: `translate` makes the frame from the result, and holds so many bytes until then.
 pub(crate) fn translated<R: Answered>(
@@ -302,10 +302,10 @@ pub(crate) fn translated<R: Answered>(
     handler: Handler<R>,
     request: R,
     translate: impl FnOnce(&Shared, Result<R::Response, ApiError>) -> Response + Send + 'static,
-) -> Answer {
+) -> Eventual<Response> {
     let reply = Reply::translated(translate);
     if let Err(error) = gate::check(shared, R::API, None) {
-        return Answer::Now(reply.refuse(shared, error));
+        return Eventual::Ready(reply.refuse(shared, error));
     }
     let call = Call {
         shared,
@@ -344,7 +344,7 @@ where
         let _ = done.send(result);
         Response::none()
     });
-    answer.into_response().await;
+    answer.await;
     outcome.await.unwrap_or_else(|_| {
         Err(api_error(
             ErrorCode::Internal,
@@ -364,7 +364,7 @@ pub(crate) struct Call<'a, R: Request> {
 
 impl<R: Answered> Call<'_, R> {
     /// Passes to the handler what the rule of the API leaves of the request. A caller's request has no other way there.
-    fn guarded(mut self, handler: Handler<R>, mut request: R) -> Answer {
+    fn guarded(mut self, handler: Handler<R>, mut request: R) -> Eventual<Response> {
         if self.shared.security.mode == SecurityMode::Off {
             return handler(request, self);
         }
@@ -383,20 +383,20 @@ impl<R: Answered> Call<'_, R> {
 
 impl<R: Request + 'static> Call<'_, R> {
     /// Responds at once, for handlers that neither wait nor access the disk.
-    fn now(self, response: R::Response) -> Answer {
-        Answer::Now(self.reply.ok(self.shared, response))
+    fn now(self, response: R::Response) -> Eventual<Response> {
+        Eventual::Ready(self.reply.ok(self.shared, response))
     }
 
     /// Refuses the request at once.
-    fn refuse(self, error: ApiError) -> Answer {
-        Answer::Now(self.reply.refuse(self.shared, error))
+    fn refuse(self, error: ApiError) -> Eventual<Response> {
+        Eventual::Ready(self.reply.refuse(self.shared, error))
     }
 
     /// Responds later, for handlers that wait for other brokers or for the disk.
     fn later(
         self,
         work: impl Future<Output = Result<R::Response, ApiError>> + Send + 'static,
-    ) -> Answer
+    ) -> Eventual<Response>
     where
         R::Response: Send,
     {
@@ -407,11 +407,11 @@ impl<R: Request + 'static> Call<'_, R> {
                 Err(error) => reply.refuse(&shared, error),
             }
         };
-        Answer::later(answer, self.held)
+        Eventual::pending(answer, self.held)
     }
 
     /// Responds when the result is there.
-    fn respond(self, result: Eventual<Result<R::Response, ApiError>>) -> Answer
+    fn respond(self, result: Eventual<Result<R::Response, ApiError>>) -> Eventual<Response>
     where
         R::Response: Send,
     {
@@ -420,7 +420,7 @@ impl<R: Request + 'static> Call<'_, R> {
             Ok(response) => reply.ok(shared, response),
             Err(error) => reply.refuse(shared, error),
         };
-        result.map(self.shared, respond).into()
+        result.map(self.shared, respond)
     }
 }
 

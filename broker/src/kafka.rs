@@ -73,7 +73,7 @@ pub(crate) use self::connection::KafkaConnection;
 use self::rules::Guarded;
 use crate::access::Permissions;
 use crate::api::{
-    Answer, Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders,
+    Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders,
     translated,
 };
 use crate::auth::audit::NOT_LOGGED_IN;
@@ -88,7 +88,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// A request of a Kafka client.
 trait Translate: Guarded {
     /// Answers the request.
-    fn answer(self, call: Call<'_>) -> Answer;
+    fn answer(self, call: Call<'_>) -> Eventual<Response>;
 }
 
 /// A request that is answered later, from any number of requests to this broker's handlers.
@@ -105,19 +105,16 @@ impl<R: Deferred> Translate for R
 where
     R::Response: Send,
 {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         let answer = call.later::<Self>(async move { self.respond(&handlers).await });
-        match Self::BEGINS_AT_DISPATCH {
-            true => Eventual::from(answer).polled_once().into(),
-            false => answer,
-        }
+        if Self::BEGINS_AT_DISPATCH { answer.polled_once() } else { answer }
     }
 }
 
 macro_rules! answer_each {
     ($( $name:ident $module:ident $request:ident $response:ident; )*) => {
-        fn answer(api: ApiKey, body: Reader, call: Call<'_>) -> Answer {
+        fn answer(api: ApiKey, body: Reader, call: Call<'_>) -> Eventual<Response> {
             match api {
                 $( ApiKey::$name => decoded::<k::$module::$request>(body, call), )*
             }
@@ -126,7 +123,7 @@ macro_rules! answer_each {
 }
 highwater_kafka::for_each_kafka_api!(answer_each);
 
-fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
+fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Eventual<Response> {
     match read_body::<R>(body) {
         Ok(request) => guarded(request, call),
         Err(error) => {
@@ -137,7 +134,7 @@ fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
 }
 
 /// Answers a request, unless the rule of its API refuses it.
-fn guarded<R: Translate>(request: R, call: Call<'_>) -> Answer {
+fn guarded<R: Translate>(request: R, call: Call<'_>) -> Eventual<Response> {
     if call.shared.security.mode == SecurityMode::Off {
         return request.answer(call);
     }
@@ -149,7 +146,7 @@ fn guarded<R: Translate>(request: R, call: Call<'_>) -> Answer {
 }
 
 /// Ends the connection: Kafka has no response for a request that cannot be read.
-const CLOSE: Answer = Answer::Now(Response::closing());
+const CLOSE: Eventual<Response> = Eventual::Ready(Response::closing());
 
 /// Reads a frame and answers the request in it.
 pub(crate) fn dispatch(
@@ -158,7 +155,7 @@ pub(crate) fn dispatch(
     connection: &mut KafkaConnection,
     frame: Bytes,
     received: Instant,
-) -> Answer {
+) -> Eventual<Response> {
     if let Some(handshake) = peer.login.handshake.filter(|handshake| handshake.is_bare) {
         return sasl::bare(shared, peer, handshake.mechanism, &frame);
     }
@@ -347,8 +344,8 @@ impl Call<'_> {
     }
 
     /// Responds at once.
-    fn now<R: Request>(self, response: &R::Response) -> Answer {
-        Answer::Now(self.to.respond::<R>(self.shared, response))
+    fn now<R: Request>(self, response: &R::Response) -> Eventual<Response> {
+        Eventual::Ready(self.to.respond::<R>(self.shared, response))
     }
 
     /// Passes a request to this broker's handler, and translates its response.
@@ -356,7 +353,7 @@ impl Call<'_> {
         self,
         request: N,
         translate: impl FnOnce(Result<N::Response, ApiError>) -> R::Response + Send + 'static,
-    ) -> Answer
+    ) -> Eventual<Response>
     where
         R: Request,
         N: Answered,
@@ -370,7 +367,7 @@ impl Call<'_> {
         handler: Handler<N>,
         request: N,
         translate: impl FnOnce(Result<N::Response, ApiError>) -> R::Response + Send + 'static,
-    ) -> Answer {
+    ) -> Eventual<Response> {
         let (to, held) = (self.to, self.held);
         translated(
             self.shared,
@@ -383,13 +380,13 @@ impl Call<'_> {
     }
 
     /// Responds when the work is done.
-    fn later<R: Request>(self, work: impl Future<Output = R::Response> + Send + 'static) -> Answer
+    fn later<R: Request>(self, work: impl Future<Output = R::Response> + Send + 'static) -> Eventual<Response>
     where
         R::Response: Send,
     {
         let (shared, to) = (Arc::clone(self.shared), self.to);
         let answer = async move { to.respond::<R>(&shared, &work.await) };
-        Answer::later(answer, self.held)
+        Eventual::pending(answer, self.held)
     }
 
     /// Makes requests to this broker's handlers after the call has returned.

@@ -13,6 +13,7 @@ pub(crate) mod fetch;
 pub(crate) mod own_registry;
 pub(crate) mod produce;
 pub(crate) mod schemas;
+pub(crate) mod time_slice;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

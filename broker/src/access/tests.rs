@@ -29,8 +29,10 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::EmbeddedBroker;
-use crate::api::{Answer, Client, Peer, dispatch, test_requests as requests};
+use crate::api::Response;
+use crate::api::{Client, Peer, dispatch, test_requests as requests};
 use crate::auth::caller::Caller;
+use crate::service::eventual::Eventual;
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
@@ -121,12 +123,9 @@ pub(crate) fn frame<R: Request>(request: &R) -> Bytes {
 }
 
 /// The response without its length; empty if the connection is closed instead.
-async fn awaited(answer: Answer) -> Bytes {
-    let response = match answer {
-        Answer::Now(response) | Answer::Last(response) => response,
-        Answer::Later(response) => tokio::time::timeout(TIME_LIMIT, response).await.unwrap(),
-        Answer::Never => panic!("no response"),
-    };
+async fn awaited(answer: Eventual<Response>) -> Bytes {
+    let response = tokio::time::timeout(TIME_LIMIT, answer).await.unwrap();
+    assert!(response.closes || !response.is_empty(), "no response");
     let frame = Bytes::from(response.into_slices().concat());
     frame.slice(frame.len().min(4)..)
 }
@@ -139,7 +138,7 @@ pub(crate) fn decoded<R: Request>(response: Bytes) -> Result<R::Response, (Error
     }
 }
 
-fn send<R: Request>(shared: &Arc<Shared>, caller: Caller, request: &R) -> Answer {
+fn send<R: Request>(shared: &Arc<Shared>, caller: Caller, request: &R) -> Eventual<Response> {
     let mut peer = peer(caller, None);
     dispatch(shared, &mut peer, frame(request), Instant::now())
 }
@@ -392,7 +391,7 @@ trait Protocol {
 
     /// The requests of an API, one for each rule that it has.
     fn cases(api: Self::Api, world: &World, names: Names) -> Vec<(Rule, Bytes)>;
-    fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Answer;
+    fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Eventual<Response>;
     /// The response as text.
     fn shown(api: Self::Api, response: Bytes) -> String;
     /// Whether the response refuses for the lack of permissions on this kind of resource, or on any.
@@ -549,7 +548,7 @@ async fn check_every_api<P: Protocol>() {
         };
         let response = match P::dispatch(&world, peer(caller, link), frame.clone()) {
             // It has reached its handler. Carrying out the messages of a made-up broker would disturb the quorum.
-            Answer::Later(_) if link.is_some() => continue,
+            Eventual::Pending(_) if link.is_some() => continue,
             answer => P::shown(*api, awaited(answer).await),
         };
         assert!(!P::refuses(&response, None), "{case}: {response}");

@@ -20,10 +20,12 @@ use highwater_replica::partitions::not_leader;
 use highwater_storage::OpenTransaction;
 use tokio::time::{Instant, timeout};
 
+use super::Response;
 use super::transactions::{self, Leader};
-use super::{Answer, Call, Handle, Peer, coordinated};
+use super::{Call, Handle, Peer, coordinated};
 use crate::service::acknowledgement::{Wait, acknowledged};
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::service::transactions::api_error_of;
 use crate::shared::Shared;
 
@@ -31,7 +33,7 @@ use crate::shared::Shared;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
 impl Handle for m::AbortHangingTransactionRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         call.later(abort(shared, self))
     }

@@ -6,11 +6,13 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use highwater_replica::api_error::ApiError;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::resources::spawn;
+use crate::service::eventual::Eventual;
 
 impl Handle for DescribeAclsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (image, turn) = (
             call.shared.cluster.metadata.image(),
             Arc::clone(&call.peer.disk_turn),

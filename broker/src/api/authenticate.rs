@@ -6,19 +6,21 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::AuthenticateRequest;
 use highwater_protocol::principal::Principal;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle};
 use crate::api::login;
 
 impl Handle for AuthenticateRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, reply) = (Arc::clone(call.shared), call.reply);
         if matches!(call.peer.caller.principal, Principal::Node(_)) {
             let message = "a connection with the certificate of a node cannot log in as a user";
-            return Answer::Last(reply.error(&shared, ErrorCode::AuthenticationFailed, message));
+            return Eventual::Ready(reply.error(&shared, ErrorCode::AuthenticationFailed, message).and_close());
         }
         let step = match login::choose(&shared, call.peer, &self.mechanism) {
             Ok(mechanism) => login::step(&shared, call.peer, mechanism, self.bytes),
-            Err(error) => return Answer::Last(reply.refuse(&shared, error)),
+            Err(error) => return Eventual::Ready(reply.refuse(&shared, error).and_close()),
         };
         let answer = async move {
             match step.await {
@@ -26,6 +28,6 @@ impl Handle for AuthenticateRequest {
                 Err(error) => reply.refuse(&shared, error).and_close(),
             }
         };
-        Answer::later(answer, call.held)
+        Eventual::pending(answer, call.held)
     }
 }

@@ -9,17 +9,19 @@ use highwater_cluster::controller::quorum_members::Members;
 use highwater_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use highwater_replica::api_error::ApiError;
 
+use super::Response;
 use super::metadata::reachable_host;
-use super::{Answer, Call, Handle};
+use super::{Call, Handle};
 use crate::controller::describe_cluster;
 use crate::service::controller::Asker;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// Time limit for the controller's response, which adds last heartbeats and disk space.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Handle for DescribeClusterRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, local) = (Arc::clone(call.shared), call.peer.local);
         let asker = call.peer.asker();
         call.later(describe(shared, local, asker, self))

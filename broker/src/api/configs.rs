@@ -10,13 +10,15 @@ use highwater_protocol::messages::{
     DescribeConfigsResponse, TopicConfigs,
 };
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::controller::ChangeError;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 
 impl Handle for DescribeConfigsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let described = describe(&call.shared.cluster, &call.shared.replicas, &self);
         call.now(described)
     }

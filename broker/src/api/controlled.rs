@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Answer, Call};
+use super::Call;
+use super::Response;
 use crate::access::Guarded;
 use crate::controller::client::ControllerRequest;
 use crate::service::controller::pass_on_for;
+use crate::service::eventual::Eventual;
 
 /// Handles every API that the controller answers.
-pub(super) fn answer<R: ControllerRequest + Guarded>(request: R, call: Call<'_, R>) -> Answer
+pub(super) fn answer<R: ControllerRequest + Guarded>(
+    request: R,
+    call: Call<'_, R>,
+) -> Eventual<Response>
 where
     R::Response: Send + Sync,
 {

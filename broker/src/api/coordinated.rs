@@ -22,7 +22,8 @@ use highwater_protocol::messages::CommitInTransaction;
 use highwater_replica::api_error::ApiError;
 use tokio::time::Instant;
 
-use super::{Answer, Call, Peer};
+use super::Response;
+use super::{Call, Peer};
 use crate::resources::spawn::is_on_worker_pool;
 use crate::service::api_error;
 use crate::service::coordinators::{COMMIT_TIMEOUT, outcomes, until_free};
@@ -66,7 +67,7 @@ pub(super) trait CoordinatorRequest: Request + 'static {
     ) -> Result<Self::Response, ApiError>;
 
     /// Handles the request. Only an API that does more than ask its coordinators needs its own implementation.
-    fn coordinate(self, call: Call<'_, Self>) -> Answer
+    fn coordinate(self, call: Call<'_, Self>) -> Eventual<Response>
     where
         Self::Response: Send,
     {
@@ -75,7 +76,7 @@ pub(super) trait CoordinatorRequest: Request + 'static {
 }
 
 /// Answers a request with the decisions of its coordinators.
-pub(super) fn answer<R: CoordinatorRequest>(request: R, call: Call<'_, R>) -> Answer
+pub(super) fn answer<R: CoordinatorRequest>(request: R, call: Call<'_, R>) -> Eventual<Response>
 where
     R::Response: Send,
 {
@@ -92,7 +93,7 @@ pub(super) fn answer_parts<R: CoordinatorRequest>(
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
     held_max: Duration,
     call: Call<'_, R>,
-) -> Answer
+) -> Eventual<Response>
 where
     R::Response: Send,
 {

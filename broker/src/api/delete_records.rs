@@ -21,9 +21,11 @@ use highwater_replica::{record_protection, storage_error};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::service::api_error;
 use crate::service::coordinators::check_not_internal;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
 
@@ -47,7 +49,7 @@ struct Accepted {
 }
 
 impl Handle for DeleteRecordsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         answer(self, call, true)
     }
 }
@@ -56,7 +58,7 @@ impl Handle for DeleteRecordsRequest {
 pub(crate) fn delete_live_records(
     request: DeleteRecordsRequest,
     call: Call<'_, DeleteRecordsRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     answer(request, call, false)
 }
 
@@ -64,7 +66,7 @@ fn answer(
     request: DeleteRecordsRequest,
     call: Call<'_, DeleteRecordsRequest>,
     may_restore: bool,
-) -> Answer {
+) -> Eventual<Response> {
     let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
     call.later(delete(shared, own, request, may_restore))
 }

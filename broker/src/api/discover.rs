@@ -6,13 +6,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use highwater_protocol::principal::Principal;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
 
 impl Handle for DiscoverRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         // The brokers of the first cluster do not start while a seed belongs to another one.
         if call
             .shared

@@ -16,7 +16,9 @@ use highwater_tier::Miss;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
@@ -41,7 +43,7 @@ struct Found {
 }
 
 impl Handle for EndOfEpochRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, connection) = (Arc::clone(call.shared), call.peer.connection);
         let has_evicted = lookups(&self, connection)
             .filter_map(|lookup| shared.replicas.partitions.online_one(lookup.key))

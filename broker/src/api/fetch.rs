@@ -6,9 +6,10 @@ use highwater_protocol::messages::{
     ConsumerSession, FetchRequest, FetchResponse, FetchTopicResult,
 };
 
-use super::{Answer, Call, Handle, Reply, Response};
+use crate::service::eventual::Eventual;
+use super::{Call, Handle, Reply, Response};
 use crate::service::fetch::{
-    FetchError, FetchLimits, FetchParams, Fetched, SessionParams, fetch, replicate,
+    FetchError, FetchLimits, FetchParams, FetchResult, SessionParams, fetch, replicate,
 };
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
@@ -18,18 +19,17 @@ use crate::shared::topic_ref::TopicRef;
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
 
 impl Handle for FetchRequest {
-    fn handle(mut self, call: Call<'_, Self>) -> Answer {
+    fn handle(mut self, call: Call<'_, Self>) -> Eventual<Response> {
         self.bytes_max = self.bytes_max.min(call.peer.fetch_bytes_max());
         let (reader, reply) = (call.peer.reader(), call.reply);
         let fetched = match self.replica {
             Some(_) => replicate(call.shared, reader, self),
-            None => fetch(call.shared, reader, params(self)).fetched,
+            None => fetch(call.shared, reader, params(self)),
         };
         fetched
             .map(call.shared, |shared, fetched| {
                 respond(shared, reply, fetched)
             })
-            .into()
     }
 }
 
@@ -75,7 +75,7 @@ fn session_params(session: ConsumerSession) -> SessionParams {
 fn respond(
     shared: &Shared,
     reply: Reply<FetchRequest>,
-    fetched: Result<Fetched, FetchError>,
+    fetched: FetchResult,
 ) -> Response {
     let fetched = match fetched {
         Ok(fetched) => fetched,

@@ -11,14 +11,16 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::api_error::ApiError;
 
+use super::Response;
 use super::coordinated::{PARTS_MAX, in_parts};
 use super::metadata::{knows_leaders, reachable_host};
-use super::{Answer, Call, Handle};
+use super::{Call, Handle};
 use crate::service::controller::{Asker, call_controller};
 use crate::service::coordinators::{find, unavailable};
+use crate::service::eventual::Eventual;
 
 impl Handle for FindCoordinatorRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, local) = (Arc::clone(call.shared), call.peer.local);
         call.later(async move {
             if self.ids.len() > PARTS_MAX {

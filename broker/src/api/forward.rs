@@ -12,7 +12,9 @@ use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
 use highwater_replica::api_error::ApiError;
 
-use super::{Answer, Call, Handle, Peer, dispatch};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle, Peer, dispatch};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
 use crate::resources::admission::Budget;
@@ -35,7 +37,7 @@ impl Peer {
 }
 
 impl Handle for ForwardRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         let header = decode_request_header(&mut Decoder::new(self.request.clone()));
         let api = header.ok().and_then(|header| Api::from_code(header.api));
         let Some(api) = api.filter(|api| is_wrapped(*api)) else {
@@ -64,16 +66,15 @@ impl Handle for ForwardRequest {
             client.node_id = None;
         }
         let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
-        if let (Api::Produce, Answer::Later(pending)) = (api, &answer) {
+        if let (Api::Produce, Eventual::Pending(pending)) = (api, &answer) {
             // Batches that are in the log no longer take memory.
             call.held = pending.held_bytes;
         }
         call.later(async move {
-            let response = match answer {
-                Answer::Now(response) | Answer::Last(response) => response,
-                Answer::Later(response) => response.await,
-                Answer::Never => return Err(invalid("the request has no response")),
-            };
+            let response = answer.await;
+            if response.is_empty() {
+                return Err(invalid("the request has no response"));
+            }
             let frame = Bytes::from(response.into_slices().concat());
             let response = frame.slice(size_of::<u32>().min(frame.len())..);
             Ok(ForwardResponse { response })

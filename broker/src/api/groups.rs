@@ -11,10 +11,12 @@ use highwater_protocol::messages as m;
 use highwater_protocol::principal::Principal;
 use highwater_replica::api_error::ApiError;
 
+use super::Response;
+use crate::service::eventual::Eventual;
 use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
 use super::queues::{is_queue, reminders};
 use super::transactions::{first_active, leaders, not_begun};
-use super::{Answer, Call, Handle, Peer};
+use super::{Call, Handle, Peer};
 use crate::access::undescribed::undescribed_group;
 use crate::auth::caller::Caller;
 use crate::service::api_error;
@@ -114,7 +116,7 @@ impl CoordinatorRequest for m::OffsetCommitRequest {
 pub(crate) fn fetch_offsets_classic(
     request: m::OffsetFetchRequest,
     call: Call<'_, m::OffsetFetchRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     let stable_only = request.stable_only;
     let parts = request.groups.into_iter();
     let parts = parts.map(|group| {
@@ -209,7 +211,7 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
         })
     }
 
-    fn coordinate(self, call: Call<'_, Self>) -> Answer {
+    fn coordinate(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         let names = self.groups.iter().take(PARTS_MAX);
         let were_queues: Vec<_> = names
@@ -234,7 +236,7 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
 pub(crate) fn delete_offsets_classic(
     request: m::OffsetDeleteRequest,
     call: Call<'_, m::OffsetDeleteRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     let part = (
         request.group_id.clone(),
         GroupRequest::DeleteOffsetsClassic(request),
@@ -259,7 +261,7 @@ impl CoordinatorRequest for m::OffsetDeleteRequest {
 
 /// Every broker lists the groups that it coordinates itself.
 impl Handle for m::ListGroupsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let mut states = self.states;
         states.sort_unstable_by_key(|state| *state as u8);
         states.dedup();

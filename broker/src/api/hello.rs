@@ -11,7 +11,9 @@ use highwater_protocol::messages::{
     ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse, QuotaLimit,
 };
 
-use super::{Answer, Call, Client, Handle, Peer, Reply};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Client, Handle, Peer, Reply};
 use crate::api::login;
 use crate::auth::audit::NOT_THIS_NODE;
 use crate::shared::Shared;
@@ -25,7 +27,7 @@ const COMMAND_LINE: &str = "highwater-cli";
 const TOOLS: [&str; 2] = [COMMAND_LINE, "highwater-console"];
 
 impl Handle for HelloRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         greet(call.shared, call.peer, &self, call.reply)
     }
 }
@@ -75,21 +77,21 @@ fn greet(
     peer: &mut Peer,
     request: &HelloRequest,
     reply: Reply<HelloRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     if peer.client.is_some() {
         let message = "Hello was already received on this connection";
-        return Answer::Last(reply.error(shared, ErrorCode::HelloExpected, message));
+        return Eventual::Ready(reply.error(shared, ErrorCode::HelloExpected, message).and_close());
     }
     if request.magic != HELLO_MAGIC {
         let message = "the client does not use the Highwater protocol";
-        return Answer::Last(reply.error(shared, ErrorCode::MalformedRequest, message));
+        return Eventual::Ready(reply.error(shared, ErrorCode::MalformedRequest, message).and_close());
     }
     if request.node_id.is_some()
         && let Err(error) =
             super::nodes::check_claim(&shared.metrics, &shared.security, peer, request.node_id)
     {
         peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
-        return Answer::Last(reply.refuse(shared, error));
+        return Eventual::Ready(reply.refuse(shared, error).and_close());
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
     // metadata.
@@ -105,23 +107,23 @@ fn greet(
             "this broker belongs to cluster {}, quorum {}, not to {expected}",
             shared.cluster.cluster_id, shared.cluster.identity.quorum
         );
-        return Answer::Last(reply.error(shared, ErrorCode::WrongCluster, &message));
+        return Eventual::Ready(reply.error(shared, ErrorCode::WrongCluster, &message).and_close());
     }
     if request.node_id.is_some() && request.cluster_id.is_none() {
         let message = "a broker must name its cluster in Hello";
-        return Answer::Last(reply.error(shared, ErrorCode::WrongCluster, message));
+        return Eventual::Ready(reply.error(shared, ErrorCode::WrongCluster, message).and_close());
     }
     if peer.is_beyond_limits && request.node_id.is_none() {
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
         if let Err(error) = super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
         {
             peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
-            return Answer::Last(reply.refuse(shared, error));
+            return Eventual::Ready(reply.refuse(shared, error).and_close());
         }
         if !TOOLS.contains(&request.client_name.as_str()) {
             shared.metrics.connection_refused();
             let message = "too many connections, in total or from this address";
-            return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
+            return Eventual::Ready(reply.error(shared, ErrorCode::Busy, message).and_close());
         }
     }
     if request.node_id.is_none() && !peer.is_encrypted && shared.security.certificates.is_some() {
@@ -153,7 +155,7 @@ fn greet(
             false => Vec::new(),
         },
     };
-    Answer::Now(reply.ok(shared, response))
+    Eventual::Ready(reply.ok(shared, response))
 }
 
 fn api_range(api: Api) -> ApiRange {

@@ -7,11 +7,13 @@ use highwater_protocol::messages::{
     DescribeUsersResponse, ListDeletedUsersRequest, ListDeletedUsersResponse,
 };
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::controller::identities::{describe_token, describe_user};
+use crate::service::eventual::Eventual;
 
 impl Handle for DescribeUsersRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let names: Option<BTreeSet<_>> = self.names.map(BTreeSet::from_iter);
         let users = image.security().identities().users();
@@ -24,7 +26,7 @@ impl Handle for DescribeUsersRequest {
 }
 
 impl Handle for ListDeletedUsersRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let deletions = image.security().identities().deletions();
         let users = deletions.map(|(name, at)| DeletedUser::new(name.to_owned(), at));
@@ -33,7 +35,7 @@ impl Handle for ListDeletedUsersRequest {
 }
 
 impl Handle for DescribeTokensRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let tokens = image.security().identities().tokens();
         let tokens = tokens

@@ -12,15 +12,17 @@ use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::auth::caller::Caller;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// Longest wait for an id. The producer repeats the request afterwards.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 impl Handle for InitProducerIdRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         let caller = Arc::clone(&call.peer.caller);
         call.later(next_id(shared, caller))

@@ -14,8 +14,10 @@ use highwater_protocol::messages::{
     DumpDiagnosticsRequest, DumpDiagnosticsResponse,
 };
 
+use super::Response;
+use crate::service::eventual::Eventual;
 use self::scrape::scrape;
-use super::{Answer, ApiError, Call, Handle, log_level};
+use super::{ApiError, Call, Handle, log_level};
 use crate::resources::spawn;
 use crate::service::api_error;
 use crate::shared::Shared;
@@ -27,7 +29,7 @@ const LOAD_TIME_LIMIT: Duration = Duration::from_millis(500);
 pub(crate) const SCRAPE_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 impl Handle for DescribeLoadRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             if self.metrics {
@@ -39,7 +41,7 @@ impl Handle for DescribeLoadRequest {
 }
 
 impl Handle for DescribeSettingsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let settings = settings(&call.shared.config, &call.shared.origins);
         let log_level = Some(log_level::describe(call.shared));
         call.now(DescribeSettingsResponse {
@@ -50,7 +52,7 @@ impl Handle for DescribeSettingsRequest {
 }
 
 impl Handle for DumpDiagnosticsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             shared.coordinators.ask_for_lags(SCRAPE_TIME_LIMIT).await;

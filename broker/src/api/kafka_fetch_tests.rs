@@ -27,11 +27,7 @@ async fn fetch(shared: &Arc<Shared>) -> Vec<Bytes> {
         }],
         ..FetchRequest::default()
     };
-    match send_frame(shared, Peer::default(), frame_in(VERSION, &request)) {
-        Answer::Now(answer) => answer.into_slices(),
-        Answer::Later(answer) => answer.await.into_slices(),
-        other => panic!("{other:?}"),
-    }
+    send_frame(shared, Peer::default(), frame_in(VERSION, &request)).await.into_slices()
 }
 
 #[tokio::test]

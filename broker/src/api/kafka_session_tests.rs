@@ -43,13 +43,9 @@ fn outline(response: &FetchResponse) -> Vec<Outline> {
     results.collect()
 }
 
-async fn response(answer: Answer, version: i16) -> FetchResponse {
+async fn response(answer: Eventual<Response>, version: i16) -> FetchResponse {
     let time_limit = Duration::from_secs(10);
-    let response = match answer {
-        Answer::Now(response) => response,
-        Answer::Later(response) => tokio::time::timeout(time_limit, response).await.unwrap(),
-        other => panic!("{other:?}"),
-    };
+    let response = tokio::time::timeout(time_limit, answer).await.unwrap();
     let frame = Bytes::from(response.into_slices().concat()).slice(4..);
     let (_, response) = read_response::<FetchRequest>(frame, version, 100).unwrap();
     response
@@ -100,7 +96,7 @@ impl Scene {
         }
     }
 
-    fn send(&self, name: &str, version: i16, request: &FetchRequest) -> Answer {
+    fn send(&self, name: &str, version: i16, request: &FetchRequest) -> Eventual<Response> {
         let sender = peer(user(name), None);
         send_frame(self.shared(), sender, frame_in(version, request))
     }
@@ -178,7 +174,7 @@ async fn a_fetch_session_waits_for_its_minimum_of_bytes() {
     };
     scene.append(0, 10).await;
     let waiting = scene.send("owner", VERSION, &request);
-    assert!(matches!(waiting, Answer::Later(_)));
+    assert!(matches!(waiting, Eventual::Pending(_)));
     scene.append(0, 1000).await;
     let woken = response(waiting, VERSION).await;
     assert_eq!(outline(&woken), [(0, NONE, 2, true)]);
@@ -188,7 +184,7 @@ async fn a_fetch_session_waits_for_its_minimum_of_bytes() {
         ..scene.next(&[(0, 2)])
     };
     let waiting = scene.send("owner", VERSION, &request);
-    assert!(matches!(waiting, Answer::Later(_)));
+    assert!(matches!(waiting, Eventual::Pending(_)));
     scene.append(0, 1).await;
     let woken = response(waiting, VERSION).await;
     assert_eq!(outline(&woken), [(0, NONE, 3, true)]);

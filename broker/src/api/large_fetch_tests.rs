@@ -48,7 +48,7 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
         let mut consumer = peer(Caller::default(), None);
         let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
         let handled = take_barrier(&mut answer).unwrap();
-        polls.push(tokio::spawn(answer.into_response()));
+        polls.push(tokio::spawn(answer.into_future()));
         timeout(TIME_LIMIT, handled).await.unwrap();
     }
     let records = batch(shared, Compression::None, &[None], b"3.20");
@@ -118,7 +118,7 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
         let mut consumer = peer(Caller::default(), None);
         let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
         assert_eq!(take_barrier(&mut answer).is_some(), goes_aside);
-        let response = timeout(TIME_LIMIT, answer.into_response()).await.unwrap();
+        let response = timeout(TIME_LIMIT, answer.into_future()).await.unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let fetched = decoded::<FetchRequest>(response).unwrap();
         assert_eq!(fetched.topics[0].partitions.len(), count);

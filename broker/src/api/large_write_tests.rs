@@ -46,7 +46,7 @@ async fn many_partitions_are_appended_aside_and_before_the_next_request_begins()
         let mut answer = dispatch(shared, &mut producer, frame(&request), Instant::now());
         assert_eq!(end(), if count == many { before } else { after });
         let barrier = take_barrier(&mut answer);
-        let response = tokio::spawn(answer.into_response());
+        let response = tokio::spawn(answer.into_future());
         if let Some(barrier) = barrier {
             timeout(TIME_LIMIT, barrier).await.unwrap();
         }
@@ -95,7 +95,7 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
     let mut client = peer(administrator(), None);
     let mut answer = dispatch(shared, &mut client, frame(&commit), Instant::now());
     let mut barrier = take_barrier(&mut answer).unwrap();
-    let mut committed = Box::pin(answer.into_response());
+    let mut committed = Box::pin(answer.into_future());
     assert!(committed.as_mut().now_or_never().is_none());
     assert!(
         (&mut barrier).now_or_never().is_none(),

@@ -19,7 +19,9 @@ use highwater_tier::Wanted;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle};
 use crate::service::fetch::pause;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
@@ -48,7 +50,7 @@ struct Asker {
 type Lookup = (Key, Option<LeaderEpoch>, OffsetSpec);
 
 impl Handle for ListOffsetsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let asker = Asker {
             connection: call.peer.connection,
             needs_final_offsets: false,
@@ -62,7 +64,7 @@ impl Handle for ListOffsetsRequest {
 pub(crate) fn list_final_offsets(
     request: ListOffsetsRequest,
     call: Call<'_, ListOffsetsRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     let asker = Asker {
         connection: call.peer.connection,
         needs_final_offsets: true,
@@ -71,7 +73,7 @@ pub(crate) fn list_final_offsets(
     answer(request, call, asker)
 }
 
-fn answer(request: ListOffsetsRequest, call: Call<'_, ListOffsetsRequest>, asker: Asker) -> Answer {
+fn answer(request: ListOffsetsRequest, call: Call<'_, ListOffsetsRequest>, asker: Asker) -> Eventual<Response> {
     let shared = Arc::clone(call.shared);
     if is_in_memory(&request) {
         let results = lookups(&request).map(|lookup| one(&shared, &(lookup, asker)));

@@ -5,7 +5,9 @@ use std::time::Duration;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResponse};
 
-use super::{Answer, ApiError, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{ApiError, Call, Handle};
 use crate::service::api_error;
 use crate::shared::Shared;
 use crate::telemetry::log_filter::LogFilter;
@@ -23,7 +25,7 @@ pub(crate) fn describe(shared: &Shared) -> LogLevel {
 }
 
 impl Handle for SetLogLevelRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         match change(&self).map(|()| describe(call.shared)) {
             Ok(level) => call.now(SetLogLevelResponse::new(level)),
             Err(error) => call.refuse(error),

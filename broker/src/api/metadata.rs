@@ -13,13 +13,15 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::partitions::Hosted;
 
-use super::{Answer, Call, Handle, Peer};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle, Peer};
 use crate::resources::spawn::is_on_worker_pool;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 
 impl Handle for MetadataRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let metadata = metadata(call.shared, call.peer, &self);
         call.now(metadata)
     }

@@ -16,7 +16,8 @@ use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_request_header};
 use highwater_protocol::messages::MetadataRequest;
 
-use super::{Answer, Peer};
+use super::Response;
+use super::{Peer};
 use crate::resources::spawn::RequestClass;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
@@ -118,8 +119,8 @@ pub(crate) fn answer(
     peer: &Peer,
     class: RequestClass,
     decoded_bytes: usize,
-    handle: impl FnOnce(&Arc<Shared>, &mut Peer) -> Answer + Send + 'static,
-) -> Answer {
+    handle: impl FnOnce(&Arc<Shared>, &mut Peer) -> Eventual<Response> + Send + 'static,
+) -> Eventual<Response> {
     // A waiting fetch also has a watch and a result for each partition, and a follower's request spends twice as many bytes on a
     // partition as a consumer's.
     let held_bytes = decoded_bytes.saturating_mul(match class {
@@ -128,11 +129,11 @@ pub(crate) fn answer(
         _ => 1,
     });
     let mut asker = peer.for_one_request();
-    let call = move |shared: &Arc<Shared>| handle(shared, &mut asker).into();
-    let mut answer = Answer::from(Eventual::offloaded(shared, class, held_bytes, call));
+    let call = move |shared: &Arc<Shared>| handle(shared, &mut asker);
+    let mut answer = Eventual::offloaded(shared, class, held_bytes, call);
     // The barrier also keeps a client that reads no responses from piling them up. But the next request of a broker may be a
     // heartbeat. Only a follower's fetches must not overtake each other, because they report its progress.
-    if let Answer::Later(pending) = &mut answer
+    if let Eventual::Pending(pending) = &mut answer
         && peer.node_id().is_some()
         && class != RequestClass::Followers
     {
@@ -194,7 +195,7 @@ mod tests {
         let mut later = dispatch(shared, &mut client, request, Instant::now());
         let mut barrier = take_barrier(&mut later).unwrap();
         assert!((&mut barrier).now_or_never().is_none());
-        let response = later.into_response().await;
+        let response = later.await;
         assert!(barrier.now_or_never().is_some());
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let described = decoded::<DescribeConfigsRequest>(response).unwrap();
@@ -243,7 +244,7 @@ mod tests {
         assert!(is_offloaded(shared, &request));
         let mut client = peer(Caller::default(), None);
         let later = dispatch(shared, &mut client, request, Instant::now());
-        let response = tokio::time::timeout(Duration::from_secs(60), later.into_response()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), later.into_future()).await;
         let response = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let metadata = decoded::<MetadataRequest>(response).unwrap();
         assert_eq!(metadata.topics.len(), 1);
@@ -283,10 +284,10 @@ mod tests {
         let mut later = answer(shared, &link, RequestClass::Lists, 0, move |_, asker| {
             let seen = (thread::current().id(), asker.origin().link);
             report.send(seen).unwrap();
-            Answer::Never
+            Eventual::Ready(Response::none())
         });
         assert!(take_barrier(&mut later).is_none(), "heartbeats would wait");
-        later.into_response().await;
+        later.await;
         let (handled_by, as_broker) = reported.try_recv().unwrap();
         assert_ne!(handled_by, thread::current().id());
         assert_eq!(as_broker, None);

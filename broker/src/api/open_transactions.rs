@@ -12,8 +12,10 @@ use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 
@@ -23,7 +25,7 @@ const OF_PARTITION_MAX: usize = OpenInPartitions::OF_PARTITION_MAX;
 const IN_RESPONSE_MAX: usize = 100_000;
 
 impl Handle for OpenTransactionsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         match list(&self.topics, |key| {
             open(&call.shared.cluster, &call.shared.replicas, key)
         }) {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::service::time_slice::TimeSlice;
 use super::login::Login;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::{Caller, Origin};
@@ -51,8 +52,7 @@ pub(crate) struct Peer {
     pub(crate) cold_reads: ColdReads,
     /// Cancelled when the client has closed its side of the connection.
     pub(crate) hung_up: CancellationToken,
-    /// The work of the connection since it last yielded to the others of its thread, in bytes.
-    pub(crate) time_slice_bytes: usize,
+    pub(crate) time_slice: TimeSlice,
     /// Held by the connection's request that waits for disk operations, or runs them.
     pub(crate) disk_turn: Arc<tokio::sync::Mutex<()>>,
     /// Ends the leases of the connection's workers when it is dropped.
@@ -76,7 +76,7 @@ impl Peer {
             origin: self.origin(),
             is_this_broker: false,
             quota_accounts: self.quota_accounts.clone(),
-            turns: Arc::clone(&self.producer_order),
+            order: Arc::clone(&self.producer_order),
             gaps: None,
         }
     }
@@ -121,7 +121,7 @@ impl Peer {
             is_forwarded: self.is_forwarded,
             is_beyond_limits: false,
             login: Login::default(),
-            time_slice_bytes: 0,
+            time_slice: TimeSlice::default(),
         }
     }
 

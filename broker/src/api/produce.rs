@@ -7,7 +7,7 @@ use highwater_protocol::messages::{
     Acks, ProducePartitionResult, ProduceRequest, ProduceResponse, ProduceTopicResult,
 };
 
-use super::{Answer, Call, Handle, Reply, Response};
+use super::{Call, Handle, Reply, Response};
 use crate::service::acknowledgement::AckError;
 use crate::service::api_error;
 use crate::service::eventual::Eventual;
@@ -21,19 +21,21 @@ use crate::shared::Shared;
 use crate::shared::topic_ref::TopicRef;
 
 impl Handle for ProduceRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (is_silent, reply) = (self.acks == Acks::None, call.reply);
-        let begun = produce(call.shared, call.peer.producer(), params(self));
-        call.peer.time_slice_bytes += begun.decompressed_bytes;
-        match begun.produced {
-            Eventual::Ready(_) if is_silent => Answer::Never,
-            produced if is_silent => produced.map(call.shared, |_, _| Response::none()).into(),
-            produced => produced
-                .map(call.shared, |shared, produced| {
-                    respond(shared, reply, produced)
-                })
-                .into(),
-        }
+        let produced = produce(
+            call.shared,
+            call.peer.producer(),
+            params(self),
+            &mut call.peer.time_slice,
+        );
+        produced.map(call.shared, move |shared, produced| {
+            if is_silent {
+                Response::none()
+            } else {
+                respond(shared, reply, produced)
+            }
+        })
     }
 }
 

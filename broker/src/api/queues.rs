@@ -18,9 +18,11 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 use highwater_replica::api_error::ApiError;
 
+use super::Response;
+use crate::service::eventual::Eventual;
 use super::coordinated::{self, CoordinatorRequest, only};
 use super::groups::list;
-use super::{Answer, Call, Handle, Peer};
+use super::{Call, Handle, Peer};
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::shared::Shared;
@@ -113,7 +115,7 @@ impl CoordinatorRequest for m::AlterQueueRequest {
         reply!(only(outcomes), Alter)
     }
 
-    fn coordinate(self, call: Call<'_, Self>) -> Answer {
+    fn coordinate(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         let changed = reminders::are_needed_for(&self).then(|| self.queue.clone());
         let altering = coordinated::carry_out(&shared, call.peer, self);
@@ -174,7 +176,7 @@ impl CoordinatorRequest for m::StoreQueueRequest {
 }
 
 impl Handle for m::ListQueuesRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (_, request) = part(QueueRequest::List(self));
         let listing = list(call.shared, &request, |outcome| reply!(outcome, List));
         call.later(async move {
@@ -186,7 +188,7 @@ impl Handle for m::ListQueuesRequest {
 }
 
 impl Handle for m::QueueHoldsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (_, request) = part(QueueRequest::Holds);
         let shard = call.shared.coordinators.groups().get(self.shard);
         let accepted =

@@ -8,11 +8,13 @@ use highwater_protocol::messages::{
     DescribeQuotasRequest, DescribeQuotasResponse, MeasureStorageRequest, MeasureStorageResponse,
 };
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle};
 use crate::shared::Shared;
 
 impl Handle for DescribeQuotasRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let quotas = image.security().quotas();
         call.now(DescribeQuotasResponse {
@@ -23,7 +25,7 @@ impl Handle for DescribeQuotasRequest {
 }
 
 impl Handle for MeasureStorageRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let measured = measure(call.shared, &self);
         call.now(measured)
     }

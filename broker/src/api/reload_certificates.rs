@@ -5,12 +5,14 @@ use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{ReloadCertificatesRequest, ReloadCertificatesResponse};
 use highwater_replica::api_error::ApiError;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::auth::certificates::{CertificateError, Certificates};
 use crate::resources::spawn;
+use crate::service::eventual::Eventual;
 
 impl Handle for ReloadCertificatesRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let certificates = call.shared.security.certificates.clone();
         let turn = std::sync::Arc::clone(&call.peer.disk_turn);
         call.later(async move {

@@ -2,10 +2,12 @@
 
 use highwater_protocol::messages::ReplicaLogsRequest;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
+use crate::service::eventual::Eventual;
 
 impl Handle for ReplicaLogsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let broker_epoch = call.shared.membership.broker_epoch();
         let logs = call
             .shared

@@ -5,11 +5,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_storage::FileRange;
 
+use crate::service::eventual::Eventual;
 use crate::service::fetch::Transfer;
 use crate::telemetry::metrics::Delivery;
 
@@ -70,6 +72,11 @@ impl Response {
             shareable: None,
             closes: false,
         }
+    }
+
+    /// Whether there is nothing to send.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.slices.is_empty()
     }
 
     /// Ends the connection, after the responses before it.
@@ -175,5 +182,15 @@ impl Response {
             let file = files.next_if(is_same);
             (slice, file)
         })
+    }
+}
+
+/// A request that fails on its worker pool ends its connection.
+impl IntoFuture for Eventual<Response> {
+    type Output = Response;
+    type IntoFuture = BoxFuture<'static, Response>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.into_work(Response::closing)
     }
 }

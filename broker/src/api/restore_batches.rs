@@ -19,7 +19,9 @@ use highwater_replica::storage_error::read_refusal;
 use highwater_tier::Miss;
 use tokio::time::Instant;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
 use crate::service::api_error;
 use crate::service::produce::preconditions::{
@@ -34,7 +36,7 @@ const READ_BACK_BYTES: usize = 1 << 20;
 const WAIT_BYTES: usize = 512;
 
 impl Handle for RestoreBatchesRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         let (wait, end) = match append(call.shared, &self) {
             Ok(appended) => appended,
             Err(refusal) => return call.refuse(refusal),

@@ -2,10 +2,12 @@
 
 use highwater_protocol::messages::{DescribeThrottlesRequest, DescribeThrottlesResponse};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
+use crate::service::eventual::Eventual;
 
 impl Handle for DescribeThrottlesRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let applied = call.shared.cluster.quorum.applied();
         let throttles = applied.image.throttles().all().cloned().collect();
         call.now(DescribeThrottlesResponse { throttles })

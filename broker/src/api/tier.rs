@@ -12,17 +12,19 @@ use highwater_protocol::messages::{
 use highwater_replica::api_error::ApiError;
 use highwater_replica::record_protection;
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::cluster::lease;
 use crate::resources::spawn;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 use crate::telemetry::metrics::TierScrape;
 
 impl Handle for DescribeTierRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, turn) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
         call.later(async move {
             let _turn = turn.lock().await;
@@ -109,7 +111,7 @@ pub(super) fn scrape(shared: &Shared) -> TierScrape {
 }
 
 impl Handle for CheckTierRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;

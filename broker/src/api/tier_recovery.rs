@@ -12,14 +12,16 @@ use highwater_protocol::messages::{
 use highwater_replica::api_error::ApiError;
 use highwater_tier::{Host, StoreError};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
 use crate::resources::spawn;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
 
 impl Handle for RecoverTierRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;

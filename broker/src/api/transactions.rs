@@ -13,8 +13,10 @@ use highwater_protocol::messages as m;
 use highwater_protocol::transaction_record::{Transaction, TransactionVersion};
 use highwater_replica::api_error::ApiError;
 
+use super::Response;
+use crate::service::eventual::Eventual;
 use super::coordinated::{CoordinatorRequest, only};
-use super::{Answer, Call, Handle, Peer};
+use super::{Call, Handle, Peer};
 use crate::access::Permissions;
 use crate::access::undescribed::undescribed_transaction;
 use crate::auth::caller::Origin;
@@ -213,7 +215,7 @@ fn describe(
 
 /// Every broker lists the transactional ids that it coordinates itself.
 impl Handle for m::ListTransactionsRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         let origin = call.peer.origin();
         call.later(list_visible(shared, origin, self))

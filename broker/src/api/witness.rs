@@ -8,11 +8,13 @@ use highwater_protocol::messages::{
     ProbeLinkRequest, ProbeLinkResponse, WitnessRequest, WitnessResponse,
 };
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use super::{Call, Handle};
+use crate::service::eventual::Eventual;
 use crate::shared::heartbeats::Wish;
 
 impl Handle for ProbeLinkRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let probe = call
             .shared
             .cluster
@@ -24,7 +26,7 @@ impl Handle for ProbeLinkRequest {
 }
 
 impl Handle for WitnessRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = call.shared;
         if shared.membership.heartbeats.has_ended() || !shared.cluster.stance().sends_pings {
             // With its epoch, the answer would be a sign of life of a broker that serves nothing.

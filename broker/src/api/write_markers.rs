@@ -25,7 +25,9 @@ use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Answer, Call, Handle};
+use super::Response;
+use crate::service::eventual::Eventual;
+use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
 use crate::service::api_error;
 use crate::service::coordinators::{check_not_internal, unexpected};
@@ -42,7 +44,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_millis(250);
 const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Handle for WriteMarkersRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let response = write(call.shared, &self);
         call.later(async move { Ok(response.await) })
     }

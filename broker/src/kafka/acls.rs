@@ -22,7 +22,8 @@ use highwater_protocol::messages::{
 
 use super::{Call, Translate};
 use crate::access::{Permissions, Resource};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 
 /// Kafka's name of the cluster in rules.
 const CLUSTER_NAME: &str = "kafka-cluster";
@@ -202,7 +203,7 @@ fn disabled(call: &Call<'_>) -> Option<String> {
 }
 
 impl Translate for DescribeAclsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             return call.now::<Self>(&DescribeAclsResponse {
                 error_code: SECURITY_DISABLED,
@@ -265,7 +266,7 @@ fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
 }
 
 impl Translate for CreateAclsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             let refused = AclCreationResult {
                 error_code: SECURITY_DISABLED,
@@ -314,7 +315,7 @@ fn removed(acl: Acl) -> DeleteAclsMatchingAcl {
 }
 
 impl Translate for DeleteAclsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             let refused = DeleteAclsFilterResult {
                 error_code: SECURITY_DISABLED,

@@ -18,8 +18,10 @@ use highwater_protocol::ids::NodeId;
 use super::acls::authorized_operations;
 use super::{Call, KafkaConnection, Translate};
 use crate::access::CLUSTER;
-use crate::api::{Answer, Peer, reachable_host};
+use crate::api::Response;
+use crate::api::{Peer, reachable_host};
 use crate::cluster::identity::kafka_cluster_id;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 
@@ -107,7 +109,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 impl Translate for DescribeClusterRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if self.endpoint_type != BROKERS {
             let message =
                 "this is a broker: use bootstrap.servers instead of bootstrap.controllers";
@@ -147,7 +149,7 @@ impl Translate for DescribeClusterRequest {
 }
 
 impl Translate for DescribeLogDirsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let wanted = self.topics.map(|topics| {
             let mut wanted = HashMap::<String, HashSet<i32>>::new();
             for asked in topics {

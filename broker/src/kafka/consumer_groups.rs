@@ -21,10 +21,11 @@ use super::groups::{
     RESPONSE_BYTES_MAX, WRONG_REPLY, distinct, rebalance_timeout, state_of_consumers,
 };
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
-use crate::api::Answer;
+use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 
 /// Clients of this protocol leave the session timeout to the broker.
@@ -127,7 +128,7 @@ fn malformed(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
 }
 
 impl Translate for ConsumerGroupHeartbeatRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let refused =
             move |error: ErrorCode, message: Option<String>| ConsumerGroupHeartbeatResponse {

@@ -21,10 +21,10 @@ use super::cluster::{ClientListener, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
 use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time, uuid};
-use crate::api::{Answer, Repeatable, Response};
+use crate::api::{Repeatable, Response};
 use crate::service::eventual::Eventual;
 use crate::service::fetch::{
-    FetchError, FetchLimits, FetchParams, Fetched, FetchedTopic, Reader, SessionParams, fetch,
+    FetchError, FetchLimits, FetchParams, FetchResult, FetchedTopic, Reader, SessionParams, fetch,
 };
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
@@ -44,7 +44,7 @@ pub(super) const NO_SESSION: i32 = -1;
 const TOPIC_IDS_FROM: i16 = 13;
 
 impl Translate for FetchRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let (shared, to, client_listener) = (call.shared, call.to, call.client_listener());
         let (sessions, principal) = (
             &shared.replicas.consumer_sessions,
@@ -52,9 +52,7 @@ impl Translate for FetchRequest {
         );
         if self.session_epoch == NO_SESSION {
             sessions.close(self.session_id, principal);
-            return without_session(shared, call.reader(), to, client_listener, self)
-                .0
-                .into();
+            return without_session(shared, call.reader(), to, client_listener, self);
         }
         let last_session = Arc::clone(&call.connection.fetch_session);
         if self.session_epoch == NEW_SESSION {
@@ -63,31 +61,31 @@ impl Translate for FetchRequest {
         }
         let params = params(self, to.version);
         let isolation = params.limits.isolation;
-        let fetched = fetch(shared, call.reader(), params).fetched;
-        let respond = move |shared: &Shared, fetched: Result<Fetched, FetchError>| {
+        let fetched = fetch(shared, call.reader(), params);
+        let respond = move |shared: &Shared, fetched: FetchResult| {
             if let Ok(fetched) = &fetched {
                 last_session.store(fetched.session_id.unwrap_or(0), Ordering::Relaxed);
             }
             respond(shared, to, &client_listener, isolation, fetched)
         };
-        fetched.map(shared, respond).into()
+        fetched.map(shared, respond)
     }
 }
 
-/// Answers a request that wants no session. Also returns whether it waits for new records.
+/// Answers a request that wants no session. 
 pub(super) fn without_session(
     shared: &Arc<Shared>,
     reader: Reader,
     to: Recipient,
     client_listener: ClientListener,
     request: FetchRequest,
-) -> (Eventual<Response>, bool) {
+) -> Eventual<Response> {
     let params = params(request, to.version);
     let isolation = params.limits.isolation;
-    let begun = fetch(shared, reader, params);
+    
     let respond =
         move |shared: &Shared, fetched| respond(shared, to, &client_listener, isolation, fetched);
-    (begun.fetched.map(shared, respond), begun.is_long_poll)
+    fetch(shared, reader, params).map(shared, respond)
 }
 
 fn params(request: FetchRequest, version: i16) -> FetchParams {
@@ -188,7 +186,7 @@ fn respond(
     to: Recipient,
     client_listener: &ClientListener,
     isolation: m::Isolation,
-    fetched: Result<Fetched, FetchError>,
+    fetched: FetchResult,
 ) -> Response {
     let fetched = match fetched {
         Ok(fetched) => fetched,

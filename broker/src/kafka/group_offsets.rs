@@ -31,9 +31,10 @@ use super::consumer_groups::indexes;
 use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
 use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
-use crate::api::Answer;
+use crate::api::Response;
 use crate::api::groups::{delete_offsets_classic, fetch_offsets_classic};
 use crate::cluster::lease;
+use crate::service::eventual::Eventual;
 use crate::service::transactions::{TransactionRules, ask_one_in_transaction};
 use crate::shared::coordinators::Coordinators;
 
@@ -420,7 +421,7 @@ fn in_order(
 }
 
 impl Translate for OffsetDeleteRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if self.group_id.is_empty() {
             return call.now::<Self>(&OffsetDeleteResponse {
                 error_code: INVALID_GROUP_ID,
@@ -511,13 +512,9 @@ mod tests {
             assert_ne!(world.state(), before, "the dispatch appends the offset");
             answer
         };
-        let response = match answer {
-            Answer::Now(response) => response,
-            Answer::Later(work) => tokio::time::timeout(Duration::from_secs(60), work)
-                .await
-                .unwrap(),
-            other => panic!("{other:?}"),
-        };
+        let response = tokio::time::timeout(Duration::from_secs(60), answer)
+            .await
+            .unwrap();
         let frame = Bytes::from(response.into_slices().concat()).slice(4..);
         let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 100).unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, NONE);

@@ -14,11 +14,12 @@ use highwater_protocol::ids::PartitionId;
 use highwater_replica::partitions::Hosted;
 
 use super::{Call, Translate};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use crate::shared::replicas::Replicas;
 
 impl Translate for AlterReplicaLogDirsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let own = call.shared.config.data_dir.display().to_string();
         let response = results(&self, |path, topic, index| {

@@ -24,12 +24,13 @@ use super::cluster::{endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
 use crate::access::{CLUSTER, Permissions};
-use crate::api::Answer;
+use crate::api::Response;
 use crate::cluster::identity::kafka_cluster_id;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 
 impl Translate for MetadataRequest {
-    fn answer(mut self, call: Call<'_>) -> Answer {
+    fn answer(mut self, call: Call<'_>) -> Eventual<Response> {
         // Version 0 has no null: there, no topics means all topics.
         if call.to.version == 0 && self.topics.as_ref().is_some_and(Vec::is_empty) {
             self.topics = None;
@@ -367,9 +368,7 @@ mod tests {
             ..MetadataRequest::default()
         };
         let answer = send_frame(shared, Peer::default(), frame_in(12, &request));
-        let Answer::Later(answer) = answer else {
-            panic!("{answer:?}");
-        };
+        assert!(matches!(answer, Eventual::Pending(_)));
         let mut answer = answer.into_future();
         let early = answer.as_mut().now_or_never();
         shared.cluster.metadata.publish(index, image);

@@ -25,7 +25,8 @@ use highwater_protocol::messages as m;
 
 use super::cluster::{node_ids, node_number};
 use super::{Call, Translate, known};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 
 /// Most bytes of topic names in a translated request, which repeats the name for each partition.
 const NAMES_BYTES_MAX: usize = 2 << 20;
@@ -78,7 +79,7 @@ fn no_election(request: &ElectLeadersRequest, error_code: i16) -> ElectLeadersRe
 }
 
 impl Translate for ElectLeadersRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topic_partitions.iter().flatten();
         let names = topics.map(|topic| topic.topic.len() * topic.partitions.len());
@@ -149,7 +150,7 @@ fn is_malformed(replicas: &[i32]) -> bool {
 }
 
 impl Translate for AlterPartitionReassignmentsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let names = self
             .topics
@@ -247,7 +248,7 @@ impl Translate for AlterPartitionReassignmentsRequest {
 }
 
 impl Translate for ListPartitionReassignmentsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let names = self.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics.map(|topic| topic.name.clone()).collect()

@@ -154,7 +154,7 @@ mod tests {
         let sender = peer(administrator(), None);
         let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
         assert_eq!(world.state(), before, "the dispatch appends nothing");
-        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_response()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_future()).await;
         let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 10_000).unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, NONE);
@@ -194,7 +194,7 @@ mod tests {
             fetch(1_001),
             Instant::now(),
         );
-        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_response()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_future()).await;
         let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let (_, response) = read_response::<FetchRequest>(frame, VERSION, 10_000).unwrap();
         assert_ne!(response.session_id, 0);

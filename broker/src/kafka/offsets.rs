@@ -18,9 +18,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp, TopicId};
 use highwater_protocol::messages as m;
 
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use super::partitions::{Topic, Use, by_topic};
 use super::{Call, Translate, epoch_number, known, offset_number};
-use crate::api::Answer;
 use crate::api::delete_records::delete_live_records;
 use crate::api::list_offsets::list_final_offsets;
 use crate::shared::Shared;
@@ -136,7 +137,7 @@ fn below_last_stable(
 }
 
 impl Translate for ListOffsetsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let is_committed = self.isolation_level == 1;
         let mut asked = self.topics.iter().flat_map(|topic| &topic.partitions);
@@ -216,7 +217,7 @@ impl Translate for ListOffsetsRequest {
 }
 
 impl Translate for OffsetForLeaderEpochRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(|asked| {
@@ -275,7 +276,7 @@ impl Translate for OffsetForLeaderEpochRequest {
 }
 
 impl Translate for DeleteRecordsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter();

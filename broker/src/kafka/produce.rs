@@ -15,11 +15,12 @@ use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::BatchHeader;
 
+use crate::service::eventual::Eventual;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
 use super::transactions::transaction_rules;
 use super::{Call, Recipient, Translate, offset_number, throttle_time, uuid};
-use crate::api::{Answer, Response};
+use crate::api::{Response};
 use crate::service::api_error;
 use crate::service::produce::{
     Malformed, PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, Producer,
@@ -38,7 +39,7 @@ const TRANSACTION_VERSION_TWO_FROM: i16 = 12;
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 impl Translate for ProduceRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let (to, is_silent) = (call.to, self.acks == 0);
         let acks = match self.acks {
             -1 => Acks::All,
@@ -52,8 +53,8 @@ impl Translate for ProduceRequest {
             gaps: Some(Arc::clone(&gaps)),
             ..call.peer.producer()
         };
-        let begun = produce(call.shared, producer, params(self, acks, to.version));
-        call.peer.time_slice_bytes += begun.decompressed_bytes;
+        let params = params(self, acks, to.version);
+let produced = produce(call.shared, producer, params, &mut call.peer.time_slice);
         let respond = move |shared: &Shared, produced: Produced| {
             if is_silent {
                 let mut results = produced.topics.iter().flat_map(|topic| &topic.partitions);
@@ -69,7 +70,7 @@ impl Translate for ProduceRequest {
             response.closes = gaps.lock().has_overflowed();
             response
         };
-        begun.produced.map(call.shared, respond).into()
+        produced.map(call.shared, respond)
     }
 }
 
@@ -110,7 +111,7 @@ fn params(request: ProduceRequest, acks: Acks, version: i16) -> ProduceParams {
 }
 
 #[cold]
-fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Answer {
+fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Eventual<Response> {
     let invalid = api_error(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
     let responses = request.topic_data.into_iter().map(|topic| {
         let name = topic_ref(topic.name.clone(), topic.topic_id).to_string();

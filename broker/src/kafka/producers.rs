@@ -15,7 +15,8 @@ use highwater_protocol::messages as m;
 use super::partitions::{Topic, Use, by_topic};
 use super::transactions::id_number;
 use super::{Call, Translate, epoch_number, offset_number};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use crate::shared::replicas::Replicas;
 
 /// The result of a look-up, and its topic.
@@ -46,7 +47,7 @@ fn described(replicas: &Replicas, (topic_id, found): &Found) -> Vec<ProducerStat
 }
 
 impl Translate for DescribeProducersRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.into_iter().map(|index| (index, ()));

@@ -6,7 +6,8 @@ use highwater_kafka::messages::{alter_client_quotas as alter, describe_client_qu
 use highwater_protocol::messages::{self as m, Quota, QuotaEntity, QuotaLimit};
 
 use super::{Call, Translate};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 
 const ENTITIES: [(&str, QuotaEntity); 3] = [
     ("user", QuotaEntity::User),
@@ -59,7 +60,7 @@ fn check_filter(components: &[describe::ComponentData]) -> Result<(), (i16, &'st
 }
 
 impl Translate for describe::DescribeClientQuotasRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if let Err((error_code, message)) = check_filter(&self.components) {
             return call.now::<Self>(&describe::DescribeClientQuotasResponse {
                 error_code,
@@ -159,7 +160,7 @@ fn changes(entry: &alter::EntryData) -> Result<Vec<Quota>, String> {
 }
 
 impl Translate for alter::AlterClientQuotasRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let wanted: Vec<_> = self.entries.iter().map(changes).collect();
         let quotas = wanted

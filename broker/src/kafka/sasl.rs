@@ -17,9 +17,10 @@ use highwater_protocol::frame::encode_frame;
 use highwater_protocol::masked::Masked;
 use highwater_security::sasl::Mechanism;
 
+use crate::service::eventual::Eventual;
 use super::{Call, Translate};
 use crate::api::login::{self, Handshake};
-use crate::api::{Answer, Peer, Response};
+use crate::api::{Peer, Response};
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows a request. Kafka's protocol has no error for one that it does not allow.
@@ -40,7 +41,7 @@ pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
 }
 
 impl Translate for SaslHandshakeRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let error_code = match login::choose(call.shared, call.peer, &self.mechanism) {
             Ok(_) if call.peer.login.handshake.is_some() => ILLEGAL_SASL_STATE,
             Ok(mechanism) => {
@@ -65,7 +66,7 @@ impl Translate for SaslHandshakeRequest {
             ),
         };
         let response = call.to.respond::<Self>(call.shared, &response);
-        Answer::Now(match error_code {
+        Eventual::Ready(match error_code {
             NONE => response,
             _ => response.and_close(),
         })
@@ -73,7 +74,7 @@ impl Translate for SaslHandshakeRequest {
 }
 
 impl Translate for SaslAuthenticateRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let (shared, to) = (Arc::clone(call.shared), call.to);
         let refuse = move |shared: &Shared, error_code, message| {
             let response = SaslAuthenticateResponse {
@@ -85,7 +86,7 @@ impl Translate for SaslAuthenticateRequest {
         };
         let Some(Handshake { mechanism, .. }) = call.peer.login.handshake else {
             let message = "a login begins with SaslHandshake".to_owned();
-            return Answer::Now(refuse(&shared, ILLEGAL_SASL_STATE, message));
+            return Eventual::Ready(refuse(&shared, ILLEGAL_SASL_STATE, message));
         };
         let step = login::step(&shared, call.peer, mechanism, Masked::new(self.auth_bytes));
         let answer = async move {
@@ -106,7 +107,7 @@ impl Translate for SaslAuthenticateRequest {
                 Err(error) => refuse(&shared, to.code::<Self>(error.code), error.message),
             }
         };
-        Answer::later(answer, call.held)
+        Eventual::pending(answer, call.held)
     }
 }
 
@@ -116,7 +117,7 @@ pub(super) fn bare(
     peer: &mut Peer,
     mechanism: Mechanism,
     frame: &[u8],
-) -> Answer {
+) -> Eventual<Response> {
     let step = login::step(shared, peer, mechanism, Masked::new(frame));
     let answer = async move {
         match step.await {
@@ -124,5 +125,5 @@ pub(super) fn bare(
             Err(_) => Response::closing(),
         }
     };
-    Answer::later(answer, frame.len())
+    Eventual::pending(answer, frame.len())
 }

@@ -32,7 +32,7 @@ use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::Topic;
 use super::topics::Refused;
 use super::{Call, Handlers, Translate, known, offset_number, throttle_time, uuid};
-use crate::api::Answer;
+use crate::api::Response;
 use crate::api::queues::work::lease_isolating_suspects;
 use crate::resources::spawn::RequestClass;
 use crate::service::eventual::Eventual;
@@ -48,7 +48,7 @@ const PARTITION_BYTES: usize = 512;
 const MESSAGES_MAX: usize = 100;
 
 impl Translate for ShareFetchRequest {
-    fn answer(self, mut call: Call<'_>) -> Answer {
+    fn answer(self, mut call: Call<'_>) -> Eventual<Response> {
         let exchange = Exchange::begin(self, &mut call);
         // Each request of a share session looks at all of its partitions.
         let is_large =
@@ -56,9 +56,7 @@ impl Translate for ShareFetchRequest {
         let shared = call.shared;
         let answer = call.later::<Self>(respond(exchange));
         if is_large {
-            Eventual::from(answer)
-                .continued_on_pool(shared, RequestClass::Consumers)
-                .into()
+            answer.continued_on_pool(shared, RequestClass::Consumers)
         } else {
             answer
         }
@@ -66,7 +64,7 @@ impl Translate for ShareFetchRequest {
 }
 
 impl Translate for ShareAcknowledgeRequest {
-    fn answer(self, mut call: Call<'_>) -> Answer {
+    fn answer(self, mut call: Call<'_>) -> Eventual<Response> {
         let request = ShareFetchRequest {
             group_id: self.group_id,
             member_id: self.member_id,

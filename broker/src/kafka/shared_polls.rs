@@ -33,7 +33,7 @@ use super::fetch::{NO_SESSION, without_session};
 use super::partitions::topic_ref;
 use super::{Call, Recipient, decoded, known};
 use crate::access::Permissions;
-use crate::api::{Answer, Peer, Response};
+use crate::api::{Peer, Response};
 use crate::auth::caller::Origin;
 use crate::service::eventual::Eventual;
 use crate::service::fetch::{self, WAIT_MS_MAX};
@@ -72,7 +72,7 @@ impl Slot {
 }
 
 /// Answers a fetch as a guest, as a host, or alone.
-pub(super) fn answer(body: Reader, call: Call<'_>) -> Answer {
+pub(super) fn answer(body: Reader, call: Call<'_>) -> Eventual<Response> {
     if body.remaining() > BODY_BYTES_MAX || has_quota(call.peer) {
         return decoded::<FetchRequest>(body, call);
     }
@@ -85,7 +85,7 @@ pub(super) fn answer(body: Reader, call: Call<'_>) -> Answer {
         && poll.admits(&body, &call)
     {
         let held = poll.held;
-        return Answer::later(Guest::new(poll, &call).respond(), held);
+        return Eventual::pending(Guest::new(poll, &call).respond(), held);
     }
     match Slot::with(hash, |slot| slot.repeats(hash, call.peer.connection)) {
         true => answer_as_host(hash, &body, call),
@@ -109,21 +109,22 @@ fn is_without_session(request: &FetchRequest) -> bool {
 }
 
 /// Answers a fetch, and lets guests join while it waits for new records. Readers of the disk or the tier keep their own turns.
-fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
+fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Eventual<Response> {
     let (shared, version) = (call.shared, call.to.version);
     let request = read_body::<FetchRequest>(reader(body.clone(), version));
     let Some(request) = request.ok().filter(is_without_session) else {
         return decoded::<FetchRequest>(reader(body.clone(), version), call);
     };
-    let mut pending = match without_session(
+    let fetched = without_session(
         shared,
         call.reader(),
         call.to,
         call.client_listener(),
         request.clone(),
-    ) {
-        (Eventual::Pending(pending), true) => pending,
-        (response, _) => return response.into(),
+    );
+    let held = match &fetched {
+        Eventual::Pending(pending) if pending.is_long_poll => pending.held_bytes,
+        _ => return fetched,
     };
     let poll = Arc::new(SharedPoll {
         shared: Arc::clone(shared),
@@ -131,17 +132,17 @@ fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Answer {
         version,
         body: body.to_vec(),
         request,
-        held: pending.held_bytes,
+        held,
         outcome: OnceLock::new(),
         ended: Notify::new(),
     });
     Slot::with(hash, |slot| slot.poll = Arc::downgrade(&poll));
     let host = Host(poll);
-    pending.held_bytes += body.len() + call.held;
-    Answer::Later(pending.map(move |response| {
+    let publish = move |_: &Shared, response| {
         host.publish(&response);
         response
-    }))
+    };
+    fetched.holding(body.len() + call.held).map(shared, publish)
 }
 
 /// The long poll of a host.
@@ -256,7 +257,7 @@ impl Guest {
             return response;
         }
         let max_wait_ms = if is_hurried { 0 } else { self.wait_ms_left() };
-        self.fetch_alone(max_wait_ms).into_response().await
+        self.fetch_alone(max_wait_ms).await
     }
 
     /// The host's response, if this guest may have it. Updates the metrics.
@@ -283,19 +284,18 @@ impl Guest {
         i32::try_from(left).unwrap_or(0)
     }
 
-    fn fetch_alone(self, max_wait_ms: i32) -> Answer {
+    fn fetch_alone(self, max_wait_ms: i32) -> Eventual<Response> {
         let request = FetchRequest {
             max_wait_ms,
             ..self.poll.request.clone()
         };
-        let (response, _) = without_session(
+        without_session(
             &self.poll.shared,
             self.reader,
             self.to,
             self.client_listener,
             request,
-        );
-        response.into()
+        )
     }
 }
 

@@ -81,11 +81,7 @@ fn send(world: &World, mut sender: Peer, request: &FetchRequest) -> Sent {
     sender.connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
     let correlation_id = i32::try_from(sender.connection).unwrap();
     let frame = encode_request(request, VERSION, correlation_id, "test").concat();
-    let response = match send_frame(world.shared(), sender, Bytes::from(frame).slice(4..)) {
-        Answer::Now(response) => std::future::ready(response).boxed(),
-        Answer::Later(response) => response.into_future(),
-        other => panic!("{other:?}"),
-    };
+    let response = send_frame(world.shared(), sender, Bytes::from(frame).slice(4..)).into_future();
     Sent {
         correlation_id,
         response,

@@ -11,7 +11,7 @@ pub(crate) fn frame_in<R: Request>(version: i16, request: &R) -> Bytes {
 }
 
 /// Sends a frame as this peer, through the listener `kafka`.
-pub(crate) fn send_frame(shared: &Arc<Shared>, mut peer: Peer, frame: Bytes) -> Answer {
+pub(crate) fn send_frame(shared: &Arc<Shared>, mut peer: Peer, frame: Bytes) -> Eventual<Response> {
     dispatch(
         shared,
         &mut peer,
@@ -28,7 +28,7 @@ pub(crate) async fn ask_in<R: Request>(
     request: &R,
 ) -> R::Response {
     let answer = send_frame(shared, Peer::default(), frame_in(version, request));
-    let frame = Bytes::from(answer.into_response().await.into_slices().concat());
+    let frame = Bytes::from(answer.await.into_slices().concat());
     read_response::<R>(frame.slice(4..), version, REQUEST_ELEMENTS_MAX)
         .unwrap()
         .1

@@ -27,7 +27,8 @@ use uuid::Uuid;
 
 use super::cluster::node_ids;
 use super::{Call, Deferred, Handlers, Translate, configs, known, uuid};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// Why this broker cannot carry out a part of a request: Kafka's code and a message.
@@ -309,7 +310,7 @@ fn split<T>(
 }
 
 impl Translate for DeleteTopicsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let image = call.shared.cluster.metadata.image();
         let by_name = self.topic_names.into_iter().map(|name| DeleteTopicState {
@@ -377,7 +378,7 @@ impl Translate for DeleteTopicsRequest {
 }
 
 impl Translate for CreatePartitionsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let planned = named_once(self.topics, |topic| topic.name.as_str()).into_iter();
         let planned = planned.map(|entry| match entry {

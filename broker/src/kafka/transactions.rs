@@ -45,12 +45,13 @@ use highwater_protocol::transaction_record::{
 use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use super::consumer_groups::indexes;
 use super::group_offsets::{Committed, Committer, commit, commit_response, remove_invalid};
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
-use crate::api::Answer;
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::api_error;
 use crate::service::coordinators::ask_one;
@@ -99,7 +100,7 @@ impl Call<'_> {
     fn decided<R: KafkaRequest>(
         self,
         work: impl Future<Output = (R::Response, ErrorCode)> + Send + 'static,
-    ) -> Answer
+    ) -> Eventual<Response>
     where
         R::Response: Send,
     {
@@ -110,7 +111,7 @@ impl Call<'_> {
             response.closes = error == OUTDATED_CONNECTION;
             response
         };
-        Answer::later(answer, self.held)
+        Eventual::pending(answer, self.held)
     }
 }
 
@@ -211,7 +212,7 @@ async fn add(
 }
 
 impl Translate for AddPartitionsToTxnRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let topics = self.topics.into_iter().map(|topic| {
@@ -264,7 +265,7 @@ impl Translate for AddPartitionsToTxnRequest {
 }
 
 impl Translate for AddOffsetsToTxnRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let added = add_offsets(&handlers, &self).await;
@@ -306,7 +307,7 @@ async fn add_offsets(
 }
 
 impl Translate for EndTxnRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let mut response = EndTxnResponse::default();
@@ -380,7 +381,7 @@ pub(super) const fn transaction_rules(is_version_two: bool) -> TransactionRules 
 }
 
 impl Translate for TxnOffsetCommitRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let rules = transaction_rules(call.to.version >= VERSION_TWO_FROM);
         let handlers = call.handlers();
         call.later::<Self>(async move {

@@ -22,7 +22,8 @@ use highwater_security::scram::SaltedPassword;
 
 use super::topics::Refused;
 use super::{Call, Deferred, Handlers, Translate};
-use crate::api::Answer;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 
 const fn mechanism_number(hash: ScramHash) -> i8 {
     match hash {
@@ -45,7 +46,7 @@ fn described(user: UserDescription) -> DescribeUserScramCredentialsResult {
 }
 
 impl Translate for DescribeUserScramCredentialsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let to = call.to;
         let users = self.users.into_iter().flatten();
         let mut missing: BTreeSet<String> = users.map(|user| user.name).collect();

@@ -6,8 +6,9 @@ use highwater_kafka::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
+use crate::service::eventual::Eventual;
 use super::{Call, Recipient, Translate, cut};
-use crate::api::{Answer, Response};
+use crate::api::{Response};
 use crate::shared::Shared;
 
 /// A feature that clients use only if all brokers have it.
@@ -36,7 +37,7 @@ const FEATURES: [Feature; 3] = [
 ];
 
 impl Translate for ApiVersionsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
+    fn answer(self, call: Call<'_>) -> Eventual<Response> {
         if let Some(client) = &mut call.peer.client
             && !self.client_software_name.is_empty()
         {
@@ -84,7 +85,7 @@ impl Translate for ApiVersionsRequest {
 
 /// The response to a version of ApiVersions that is newer than this broker: in the layout that every client reads, and
 /// with nothing but the range from which the client has to choose.
-pub(super) fn unsupported(shared: &Shared, to: Recipient) -> Answer {
+pub(super) fn unsupported(shared: &Shared, to: Recipient) -> Eventual<Response> {
     let api = ApiKey::ApiVersions;
     let response = ApiVersionsResponse {
         error_code: UNSUPPORTED_VERSION,
@@ -98,5 +99,5 @@ pub(super) fn unsupported(shared: &Shared, to: Recipient) -> Answer {
     let elapsed = to.received.elapsed();
     shared.metrics.kafka().answered(api, to.version, elapsed);
     let slices = encode_response(api, 0, to.correlation_id, &response);
-    Answer::Now(Response::new(slices))
+    Eventual::Ready(Response::new(slices))
 }

@@ -37,6 +37,8 @@ use highwater_transport::Activity;
 use tokio::net::TcpStream;
 use tracing::debug;
 
+use crate::service::eventual::Eventual;
+use crate::service::time_slice::TimeSlice;
 use self::checks::Traffic;
 use self::commit_pacing::CommitPacing;
 use self::in_flight::InFlight;
@@ -47,7 +49,7 @@ use self::protocol::Protocol;
 use self::throttle::Throttle;
 use self::wire::{Reader, Wire, Writer};
 use crate::api::nodes::is_removed;
-use crate::api::{Answer, Peer, Response, login};
+use crate::api::{Peer, Response, login};
 use crate::auth::certificates::Credential;
 use crate::net::connection_limits::Slot;
 use crate::net::handshake::linger;
@@ -55,8 +57,6 @@ use crate::resources::admission::Reservation;
 use crate::service::eventual::Barrier;
 use crate::shared::Shared;
 
-/// After this many bytes of requests, the task yields to the thread's other connections.
-const TIME_SLICE_BYTES: usize = 1 << 20;
 
 /// Interval at which a connection checks its time-outs and releases an unused buffer.
 const TICK: Duration = Duration::from_secs(2);
@@ -286,8 +286,8 @@ impl Connection<'_> {
                     return End::Draining;
                 }
             }
-            if self.peer.time_slice_bytes >= TIME_SLICE_BYTES {
-                self.peer.time_slice_bytes = 0;
+            if self.peer.time_slice.is_over() {
+                self.peer.time_slice = TimeSlice::default();
                 // With a client that never pauses, the branches below are never reached.
                 self.follow_quotas();
                 if let Some(end) = self.distrust().or_else(|| self.check_login()) {
@@ -387,7 +387,7 @@ impl Connection<'_> {
         let mut finished = Some(first);
         while let Some((response, bytes)) = finished.take() {
             self.memory.in_flight_bytes -= bytes;
-            self.peer.time_slice_bytes += response.held();
+            self.peer.time_slice.charge(response.held());
             if let Some(caller) = self.peer.login.settle() {
                 self.peer.caller = caller;
                 self.admit();
@@ -410,7 +410,7 @@ impl Connection<'_> {
         let shared = self.shared;
         let mut gathering = shared.replicas.engine.gather();
         let mut is_exhausted = false;
-        while !is_exhausted && self.may_read() && self.peer.time_slice_bytes < TIME_SLICE_BYTES {
+        while !is_exhausted && self.may_read() && !self.peer.time_slice.is_over() {
             let frame = match self.next_allowed() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
@@ -431,13 +431,13 @@ impl Connection<'_> {
             };
             self.note_role(&frame);
             let frame_bytes = frame.len();
-            self.peer.time_slice_bytes += frame_bytes + TIME_SLICE_REQUEST_BYTES;
+            self.peer.time_slice.charge(frame_bytes + TIME_SLICE_REQUEST_BYTES);
             let is_before_hello = self.peer.client.is_none();
             match self.protocol.dispatch(self.shared, &mut self.peer, frame) {
-                Answer::Now(response) => {
+                Eventual::Ready(response) => {
                     // A small request can have a large response, which also takes time from other
                     // connections.
-                    self.peer.time_slice_bytes += response.held();
+                    self.peer.time_slice.charge(response.held());
                     self.is_closing |= response.closes;
                     let held = response.held();
                     match self.in_flight.after_others(response) {
@@ -448,10 +448,10 @@ impl Connection<'_> {
                         }
                     }
                 }
-                Answer::Later(mut pending) => {
+                Eventual::Pending(mut pending) => {
                     let bytes = pending.held_bytes;
                     self.barrier = pending.barrier.take();
-                    self.in_flight.push(pending.into_future(), bytes);
+                    self.in_flight.push(Eventual::Pending(pending).into_future(), bytes);
                     self.memory.in_flight_bytes += bytes;
                     self.adjust_reservation();
                     // Beside a quick commit, the ACK of a small request would cost more time than it saves.
@@ -460,11 +460,6 @@ impl Connection<'_> {
                     if self.all_overlap && may_have_more {
                         self.quick_ack_at = Some(self.outbox.taken);
                     }
-                }
-                Answer::Never => {}
-                Answer::Last(response) => {
-                    self.outbox.push(response);
-                    self.is_closing = true;
                 }
             }
             if frame_bytes >= OWN_COMMIT_BYTES {

@@ -4,16 +4,19 @@
 //! that returns a [`Barrier`], and the connection begins no other request until the barrier opens.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::Outlook;
 use tokio::sync::oneshot;
 
+use super::api_error;
 use crate::resources::spawn::{RequestClass, is_on_worker_pool};
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -30,6 +33,8 @@ pub(crate) struct Pending<T> {
     /// The memory that the request holds until then.
     pub(crate) held_bytes: usize,
     pub(crate) barrier: Option<Barrier>,
+    /// It waits for records that may never come, and not for the disk, the tier or a session.
+    pub(crate) is_long_poll: bool,
     /// It is applied last, so that whatever is made of the result is made on the pool too.
     offload: Option<Box<Offload>>,
 }
@@ -79,6 +84,17 @@ impl<T: Send + 'static> Eventual<T> {
         held_bytes: usize,
     ) -> Self {
         Self::Pending(Pending::new(work, held_bytes))
+    }
+
+    /// The same for a wait for new records.
+    pub(crate) fn long_poll(
+        work: impl Future<Output = T> + Send + 'static,
+        held_bytes: usize,
+    ) -> Self {
+        Self::Pending(Pending {
+            is_long_poll: true,
+            ..Pending::new(work, held_bytes)
+        })
     }
 
     /// The result of work that the next request of the connection must not overlap.
@@ -201,46 +217,74 @@ impl<T: Send + 'static> Eventual<T> {
         }
     }
 
-    /// Waits for the result, for a caller that sends no other request meanwhile. See [`Pending::into_work`].
-    pub(crate) async fn wait(self, failed: fn() -> T) -> T {
+    /// The same result, for a request that holds so many more bytes while it waits.
+    pub(crate) fn holding(mut self, bytes: usize) -> Self {
+        if let Self::Pending(pending) = &mut self {
+            pending.held_bytes += bytes;
+        }
+        self
+    }
+
+    /// The future of the result, for a caller that respects the barrier, or sends no other request meanwhile. `failed` gives
+    /// the result if the work panics on its pool, or the runtime ends.
+    pub(crate) fn into_work(self, failed: fn() -> T) -> BoxFuture<'static, T> {
         match self {
-            Self::Ready(result) => result,
-            Self::Pending(pending) => pending.into_work(failed).await,
+            Self::Ready(result) => Box::pin(ready(result)),
+            Self::Pending(Pending {
+                work,
+                offload: None,
+                ..
+            }) => work,
+            Self::Pending(Pending {
+                work,
+                offload: Some(offload),
+                ..
+            }) => Box::pin(
+                offload
+                    .drive(work)
+                    .map(move |result| result.unwrap_or_else(failed)),
+            ),
+        }
+    }
+
+    /// Waits for the result, for a caller that sends no other request meanwhile.
+    ///
+    /// # Errors
+    /// `Internal` if the work has failed on its pool.
+    pub(crate) async fn wait(self) -> Result<T, ApiError> {
+        match self {
+            Self::Ready(result) => Ok(result),
+            Self::Pending(pending) => {
+                let failed = || {
+                    Err(api_error(
+                        ErrorCode::Internal,
+                        "the request has failed on its worker pool",
+                    ))
+                };
+                Eventual::Pending(pending.map(Ok)).into_work(failed).await
+            }
         }
     }
 }
 
 impl<T: Send + 'static> Pending<T> {
-    pub(crate) fn new(work: impl Future<Output = T> + Send + 'static, held_bytes: usize) -> Self {
+    fn new(work: impl Future<Output = T> + Send + 'static, held_bytes: usize) -> Self {
         Self {
             work: Box::pin(work),
             held_bytes,
             barrier: None,
+            is_long_poll: false,
             offload: None,
         }
     }
 
-    pub(crate) fn map<U: 'static>(
-        self,
-        convert: impl FnOnce(T) -> U + Send + 'static,
-    ) -> Pending<U> {
+    fn map<U: 'static>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Pending<U> {
         Pending {
             work: Box::pin(self.work.map(convert)),
             held_bytes: self.held_bytes,
             barrier: self.barrier,
+            is_long_poll: self.is_long_poll,
             offload: self.offload,
-        }
-    }
-
-    /// The future of the result. `failed` gives the result if the work panics on its pool, or the runtime ends.
-    pub(crate) fn into_work(self, failed: fn() -> T) -> BoxFuture<'static, T> {
-        match self.offload {
-            None => self.work,
-            Some(offload) => Box::pin(
-                offload
-                    .drive(self.work)
-                    .map(move |result| result.unwrap_or_else(failed)),
-            ),
         }
     }
 }
@@ -283,7 +327,7 @@ mod tests {
     use super::*;
     use crate::EmbeddedBroker;
 
-    fn pending<T>(eventual: Eventual<T>) -> Pending<T> {
+    fn pending<T>(eventual: &mut Eventual<T>) -> &mut Pending<T> {
         match eventual {
             Eventual::Ready(_) => panic!("the result is there already"),
             Eventual::Pending(pending) => pending,
@@ -302,8 +346,8 @@ mod tests {
             begun.await.unwrap();
             Eventual::delayed(append_later, 0)
         };
-        let mut request = pending(Eventual::delayed(call, 0));
-        let mut barrier = request.barrier.take().unwrap();
+        let mut request = Eventual::delayed(call, 0);
+        let mut barrier = pending(&mut request).barrier.take().unwrap();
         let mut work = request.into_work(|| unreachable!());
         for step in [begin, append] {
             assert!(work.as_mut().now_or_never().is_none());
@@ -327,8 +371,8 @@ mod tests {
             let long_poll =
                 |_: &Arc<Shared>| Eventual::pending(async { thread::current().id() }, 0);
             let read = Eventual::in_session(shared, RequestClass::Consumers, outlook, long_poll);
-            let encoded = pending(read.map(shared, |_, reader| [reader, thread::current().id()]));
-            assert!(encoded.barrier.is_none());
+            let mut encoded = read.map(shared, |_, reader| [reader, thread::current().id()]);
+            assert!(pending(&mut encoded).barrier.is_none());
             for number in 0..marked as u32 {
                 marks.mark((TopicId::from_bytes([1; 16]), PartitionId::new(number)));
             }

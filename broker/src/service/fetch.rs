@@ -132,6 +132,8 @@ pub(crate) struct Transfer {
     pub(crate) shareable: Option<Delivery>,
 }
 
+pub(crate) type FetchResult = Result<Fetched, FetchError>;
+
 /// The error of a whole fetch.
 #[derive(Debug)]
 pub(crate) enum FetchError {
@@ -139,27 +141,13 @@ pub(crate) enum FetchError {
     Other(ApiError),
 }
 
-/// A fetch that has begun.
-pub(crate) struct Begun {
-    pub(crate) fetched: Eventual<Result<Fetched, FetchError>>,
-    /// It has no session, and waits for new records: not for the disk or the tier.
-    pub(crate) is_long_poll: bool,
-}
 
-impl From<Eventual<Result<Fetched, FetchError>>> for Begun {
-    fn from(fetched: Eventual<Result<Fetched, FetchError>>) -> Self {
-        Self {
-            fetched,
-            is_long_poll: false,
-        }
-    }
-}
 
 /// Reads for a consumer.
-pub(crate) fn fetch(shared: &Arc<Shared>, reader: Reader, mut params: FetchParams) -> Begun {
+pub(crate) fn fetch(shared: &Arc<Shared>, reader: Reader, mut params: FetchParams) -> Eventual<FetchResult> {
     params.limits.wait_ms_max = params.limits.wait_ms_max.min(WAIT_MS_MAX);
     match params.session.take() {
-        Some(named) => session::fetch(shared, reader, params, named).into(),
+        Some(named) => session::fetch(shared, reader, params, named),
         None => read(shared, reader, params, None),
     }
 }
@@ -169,11 +157,11 @@ pub(crate) fn replicate(
     shared: &Arc<Shared>,
     reader: Reader,
     request: FetchRequest,
-) -> Eventual<Result<Fetched, FetchError>> {
+) -> Eventual<FetchResult> {
     let completion = Completion::Follower(reader.quota_accounts.clone());
     let outlook = shared.replicas.fetches().outlook(&request, lease::now());
     Eventual::in_session(shared, RequestClass::Followers, outlook, move |shared| {
-        long_poll::read(shared, reader, request, Locality::Unknown, completion).fetched
+        long_poll::read(shared, reader, request, Locality::Unknown, completion)
     })
 }
 
@@ -183,7 +171,7 @@ fn read(
     reader: Reader,
     params: FetchParams,
     session: Option<Box<Session>>,
-) -> Begun {
+) -> Eventual<FetchResult> {
     let permissions = Permissions::of(shared, &reader.origin, Api::Fetch.name());
     let has_rack = !params.rack.is_empty();
     let mut consumer = completion::Consumer::new(&reader, &permissions, session);

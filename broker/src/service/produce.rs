@@ -31,12 +31,13 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId};
 use highwater_protocol::messages::{Acks, AclOperation, QuotaLimit, ResourceKind};
 use highwater_protocol::record_batch::{BatchHeader, Batches, set_append_time};
-use highwater_replica::api_error::ApiError;
+
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::time_slice::TimeSlice;
 use self::decompression::Decompression;
 pub(crate) use self::error::{Malformed, ProduceError};
 use self::gaps::Gaps;
@@ -47,7 +48,7 @@ use self::preconditions::{check_disk, check_lease, check_owner, check_storage, c
 use self::producer_order::ProducerOrder;
 pub(crate) use self::results::{PartitionResult, Produced};
 use self::results::{Position, Results};
-use super::api_error;
+
 use super::eventual::Eventual;
 use super::topics::{RefusedTopics, TopicPartitions, authorize};
 use super::transactions::TransactionRules;
@@ -70,7 +71,7 @@ pub(crate) struct Producer {
     /// It is this broker, which appends dead letters. It needs no permission, and no schema.
     pub(crate) is_this_broker: bool,
     pub(crate) quota_accounts: QuotaAccounts,
-    pub(crate) turns: Arc<Mutex<ProducerOrder>>,
+    pub(crate) order: Arc<Mutex<ProducerOrder>>,
     /// For a client that does not itself keep its batches from overtaking a refused one.
     pub(crate) gaps: Option<Arc<Mutex<Gaps>>>,
 }
@@ -105,33 +106,7 @@ pub(crate) struct PartitionBatches {
     pub(crate) records: Bytes,
 }
 
-/// A produce that has begun.
-pub(crate) struct Begun {
-    pub(crate) produced: Eventual<Produced>,
-    /// What the calling thread has decompressed. It counts against the time slice of the connection.
-    pub(crate) decompressed_bytes: usize,
-}
 
-impl Begun {
-    /// Waits for the result, for a caller that sends no other request meanwhile.
-    ///
-    /// # Errors
-    /// `Internal` if the call has failed on its worker pool.
-    pub(crate) async fn wait(self) -> Result<Produced, ApiError> {
-        match self.produced {
-            Eventual::Ready(produced) => Ok(produced),
-            Eventual::Pending(pending) => {
-                let failed = || {
-                    Err(api_error(
-                        ErrorCode::Internal,
-                        "the request was not answered",
-                    ))
-                };
-                pending.map(Ok).into_work(failed).await
-            }
-        }
-    }
-}
 
 impl ProduceParams {
     /// Parameters without a transaction.
@@ -155,20 +130,18 @@ impl ProduceParams {
     }
 }
 
-/// Appends batches. With [`Acks::None`], the result does not wait for any acknowledgement.
-pub(crate) fn produce(shared: &Arc<Shared>, producer: Producer, params: ProduceParams) -> Begun {
+/// Appends batches. With [`Acks::None`], the result does not wait for any acknowledgement. What the calling thread
+/// decompresses is charged to `time_slice`.
+pub(crate) fn produce(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, time_slice: &mut TimeSlice) -> Eventual<Produced> {
     let size = Size::of(&params);
     if size.partitions <= FEW_PARTITIONS {
-        return begin(shared, producer, params, size);
+        return begin(shared, producer, params, size, time_slice);
     }
     let call = move |shared: &Arc<Shared>| {
         let _gathering = shared.replicas.engine.gather();
-        begin(shared, producer, params, size).produced
+        begin(shared, producer, params, size, &mut TimeSlice::default())
     };
-    Begun {
-        produced: Eventual::offloaded(shared, RequestClass::Producers, size.held_bytes(), call),
-        decompressed_bytes: 0,
-    }
+    Eventual::offloaded(shared, RequestClass::Producers, size.held_bytes(), call)
 }
 
 /// The size of a request.
@@ -223,7 +196,7 @@ struct Checked {
     inspected: Option<Inspected>,
 }
 
-fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: Size) -> Begun {
+fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: Size, time_slice: &mut TimeSlice) -> Eventual<Produced> {
     let now = shared.clock.stamp();
     let mut decompression =
         Decompression::of_bytes(size.record_bytes, &shared.resources.limits.memory);
@@ -299,14 +272,11 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
             }
         }
     }
-    let decompressed_bytes = decompression.on_network_thread();
-    let produced = match waiting.is_empty() {
-        true => producing.finish(shared),
-        false => postponed::append(shared, producing, waiting, decompression, size),
-    };
-    Begun {
-        produced,
-        decompressed_bytes,
+    time_slice.charge(decompression.on_network_thread());
+    if waiting.is_empty() {
+        producing.finish(shared)
+    } else {
+        postponed::append(shared, producing, waiting, decompression, size)
     }
 }
 

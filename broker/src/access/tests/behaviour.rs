@@ -128,7 +128,7 @@ async fn a_deny_acl_in_create_topics_blocks_only_matching_topics_and_never_an_ad
         ..world.produce(Some("foreign"))
     };
     let answer = send(shared, user("alice"), &silent);
-    assert!(matches!(answer, Answer::Never));
+    assert!(matches!(answer, Eventual::Ready(none) if none.is_empty() && !none.closes));
     world.broker.shutdown().await.unwrap();
 }
 
@@ -138,7 +138,7 @@ async fn a_long_poll_fetch_is_authorized_again_after_its_wait() {
     let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
         let answer = send(world.shared(), user(name), &world.fetch(1, 60_000));
-        assert!(matches!(answer, Answer::Later(_)));
+        assert!(matches!(answer, Eventual::Pending(_)));
         tokio::spawn(awaited(answer))
     });
     let filters = vec![rule("User:leaves").into()];
@@ -185,8 +185,8 @@ async fn authorization_errors_in_a_pending_response_count_toward_the_connections
     let request = frame(&new_topics(&names));
     let mut peer = peer(user(&name["User:".len()..]), None);
     let answer = dispatch(world.shared(), &mut peer, request.clone(), Instant::now());
-    let Answer::Later(pending) = &answer else {
-        panic!("{answer:?}");
+    let Eventual::Pending(pending) = &answer else {
+        panic!("the fetch does not wait");
     };
     // The decoded request counts as four times its size.
     let for_refusals = pending.held_bytes - 4 * (request.len() - 8);

@@ -39,7 +39,7 @@ async fn a_native_session_gives_no_records_without_the_right_or_after_its_loss()
     let mut long_poll = fetch(&world, id, 1, 1);
     long_poll.wait_ms_max = 60_000;
     let waiting = send(shared, user("reader"), &long_poll);
-    assert!(matches!(waiting, Answer::Later(_)));
+    assert!(matches!(waiting, Eventual::Pending(_)));
     let filters = vec![rule.into()];
     world.insist(&m::DeleteAclsRequest { filters }).await;
     world.insist(&world.produce(None)).await;

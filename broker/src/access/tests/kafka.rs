@@ -138,7 +138,7 @@ impl Protocol for Kafka {
     const APIS: &[ApiKey] = ApiKey::ALL;
     const TABLE: &str = "### The rules of Kafka's protocol";
 
-    fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Answer {
+    fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Eventual<Response> {
         send_frame(world.shared(), peer, frame)
     }
 

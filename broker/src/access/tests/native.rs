@@ -72,7 +72,7 @@ impl Protocol for Native {
     const APIS: &[Api] = Api::ALL;
     const TABLE: &str = "### The rules of Highwater's protocol";
 
-    fn dispatch(world: &World, mut peer: Peer, frame: Bytes) -> Answer {
+    fn dispatch(world: &World, mut peer: Peer, frame: Bytes) -> Eventual<Response> {
         dispatch(world.shared(), &mut peer, frame, Instant::now())
     }
 

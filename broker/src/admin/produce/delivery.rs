@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use crate::service::time_slice::TimeSlice;
 use super::batches::{Batches, Load, RecordSlot};
 use crate::api::produce::decode_error;
 use crate::auth::caller::Origin;
@@ -181,7 +182,7 @@ impl Delivery<'_> {
             vec![TopicPartitions { topic, partitions }],
         );
         let began = Instant::now();
-        let produced = produce(self.shared, producer, params).wait().await;
+        let produced = produce(self.shared, producer, params, &mut TimeSlice::default()).wait().await;
         self.shared
             .metrics
             .request_answered(Api::Produce, began.elapsed());

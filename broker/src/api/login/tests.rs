@@ -23,10 +23,11 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
+use crate::service::eventual::Eventual;
 use super::*;
 use crate::EmbeddedBroker;
 use crate::access::tests::{eventually, frame, peer};
-use crate::api::{Answer, dispatch};
+use crate::api::{dispatch};
 use crate::auth::https;
 use crate::net::tls_tests::Closed;
 
@@ -55,12 +56,8 @@ impl<'a> Visitor<'a> {
     /// Does what a connection does with a frame.
     async fn exchange(&mut self, frame: Bytes) -> Result<Decoder, ErrorCode> {
         assert!(!self.is_closed);
-        let response = match dispatch(self.shared, &mut self.peer, frame, Instant::now()) {
-            Answer::Now(response) => response,
-            Answer::Later(response) => response.await,
-            Answer::Last(response) => response.and_close(),
-            Answer::Never => panic!("no response"),
-        };
+        let response = dispatch(self.shared, &mut self.peer, frame, Instant::now()).await;
+        assert!(!response.is_empty(), "no response");
         self.is_closed = response.closes;
         if let Some(caller) = self.peer.login.settle() {
             self.peer.caller = caller;
@@ -190,7 +187,7 @@ async fn a_password_reset_ends_the_users_session_despite_a_concurrent_password_c
     thief.scram("alice", "stolen").await.unwrap();
     let request = frame(&new_password("alice", "stolen"));
     let admitted = dispatch(thief.shared, &mut thief.peer, request, Instant::now());
-    let Answer::Later(decision) = admitted else {
+    let Eventual::Pending(decision) = admitted else {
         panic!("{admitted:?}");
     };
     set_password(&broker, "alice", "new").await;

@@ -14,9 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::pending_rpcs;
 use super::work::no_lease;
-use crate::api::{Answer, Call, Handle};
+use crate::api::Response;
+use crate::api::{Call, Handle};
 use crate::cluster::lease;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::draining::Draining;
 use crate::shared::replicas::Replicas;
@@ -28,7 +30,7 @@ const LOAD_WAIT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl Handle for PeekQueueRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let queue = match pending_rpcs::open(call.shared, &self.queue) {
             Ok(queue) => queue,
             Err(error) => return call.refuse(error),

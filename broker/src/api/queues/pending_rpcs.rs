@@ -23,7 +23,9 @@ use highwater_transport::RequestError;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::api::{Answer, Answered, Call, Handle, Peer, Reply, Response};
+use crate::service::eventual::Eventual;
+use crate::service::time_slice::TimeSlice;
+use crate::api::{Answered, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
 use crate::resources::spawn;
 use crate::service::api_error;
@@ -271,7 +273,7 @@ async fn create_dead_letter_topic(
 }
 
 impl Handle for m::AppendDeadLettersRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         call.held = self.records.len();
         let topics = vec![TopicPartitions {
             topic: TopicRef::Id(self.at.topic_id),
@@ -294,7 +296,7 @@ impl Handle for m::AppendDeadLettersRequest {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let params = ProduceParams::new(m::Acks::All, timeout, topics);
-            let produced = produce(&shared, producer, params).wait().await?;
+            let produced = produce(&shared, producer, params, &mut TimeSlice::default()).wait().await?;
             let result = produced.topics[0].partitions[0].result.as_ref();
             let written = result.map_err(ProduceError::to_api_error)?;
             Ok(m::AppendDeadLettersResponse {
@@ -366,7 +368,7 @@ async fn ask_here<R: Answered + Request<Response: Send>>(
         reply,
         held: 0,
     });
-    answer.into_response().await;
+    answer.await;
     outcome.await.unwrap_or_else(|_| {
         Err(api_error(
             ErrorCode::Internal,

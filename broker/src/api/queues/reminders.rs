@@ -18,9 +18,11 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::pending_rpcs;
-use crate::api::{Answer, Call, Handle};
+use crate::api::Response;
+use crate::api::{Call, Handle};
 use crate::cluster::lease;
 use crate::service::cluster_client::REMINDER_WAIT_MAX;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
@@ -117,7 +119,7 @@ pub(super) async fn remind(
 }
 
 impl Handle for m::RemindQueueRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         match apply(call.shared, &self) {
             Ok(()) => call.now(m::RemindQueueResponse { reserved: false }),
             Err(error) => call.refuse(error),

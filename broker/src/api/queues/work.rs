@@ -18,8 +18,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::api::Response;
+use crate::service::eventual::Eventual;
 use super::pending_rpcs::{self, time};
-use crate::api::{Answer, Call, Handle, Peer};
+use crate::api::{Call, Handle, Peer};
 use crate::cluster::lease;
 use crate::service::api_error;
 use crate::shared::Shared;
@@ -70,7 +72,7 @@ pub(super) fn no_lease() -> ApiError {
 }
 
 impl Handle for LeaseRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         lease(self, call, false)
     }
 }
@@ -79,7 +81,7 @@ impl Handle for LeaseRequest {
 pub(crate) fn lease_isolating_suspects(
     request: LeaseRequest,
     call: Call<'_, LeaseRequest>,
-) -> Answer {
+) -> Eventual<Response> {
     lease(request, call, true)
 }
 
@@ -87,7 +89,7 @@ fn lease(
     request: LeaseRequest,
     mut call: Call<'_, LeaseRequest>,
     isolates_suspects: bool,
-) -> Answer {
+) -> Eventual<Response> {
     let (queue, worker) = match open(call.shared, call.peer, &request.queue, &request.member_id) {
         Ok(opened) => opened,
         Err(error) => return call.refuse(error),
@@ -212,7 +214,7 @@ fn repeats_too_much(request: &SettleRequest) -> bool {
 }
 
 impl Handle for SettleRequest {
-    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         if repeats_too_much(&self) {
             return call.refuse(api_error(
                 ErrorCode::InvalidRequest,

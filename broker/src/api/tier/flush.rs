@@ -15,9 +15,11 @@ use highwater_tier::owner::Standing;
 use highwater_tier::{TierError, catalog};
 
 use super::store_problem;
-use crate::api::{Answer, Call, Handle};
+use crate::api::Response;
+use crate::api::{Call, Handle};
 use crate::resources::spawn;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
@@ -26,7 +28,7 @@ use crate::shared::tier::store::NO_STORE;
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 impl Handle for FlushTierRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         match partition(
             &call.shared.cluster,
             &call.shared.replicas,
@@ -40,7 +42,7 @@ impl Handle for FlushTierRequest {
 }
 
 impl Handle for SaveCatalogRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = Arc::clone(call.shared);
         let wait = Duration::from_millis(self.wait_ms_max.into());
         call.later(async move {

@@ -8,8 +8,10 @@ use highwater_kafka::api::ApiKey as KafkaKey;
 use highwater_protocol::api::Api;
 
 use super::Dialect;
-use crate::api::{self, Answer, Peer};
+use crate::api::Response;
+use crate::api::{self, Peer};
 use crate::kafka::{self, KafkaConnection};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// A protocol, with the state that it keeps for a connection.
@@ -33,7 +35,7 @@ impl Protocol {
         shared: &Arc<Shared>,
         peer: &mut Peer,
         frame: Bytes,
-    ) -> Answer {
+    ) -> Eventual<Response> {
         match self {
             Self::Native => api::dispatch(shared, peer, frame, Instant::now()),
             Self::Kafka(connection) => {

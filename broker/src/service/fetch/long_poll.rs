@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::completion::Completion;
-use super::{Begun, FetchError, Fetched, PARTITION_BYTES, Reader, WAIT_MS_MAX};
+use super::{FetchError, FetchResult, PARTITION_BYTES, Reader, WAIT_MS_MAX};
 use crate::cluster::lease;
 use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
 use crate::service::api_error;
@@ -66,7 +66,7 @@ pub(super) fn read(
     mut request: FetchRequest,
     locality: Locality,
     completion: Completion,
-) -> Begun {
+) -> Eventual<FetchResult> {
     let mut wait = Wait::of(&request, &reader);
     if wait.longest.is_zero() && !wait.is_for_follower {
         // Only for a load, and only until there is any record.
@@ -87,7 +87,7 @@ pub(super) fn read(
     let is_ready =
         wait.longest.is_zero() || (fetch.is_enough() && wait.hold_end(shared, &fetch).is_none());
     if is_ready && fetch.is_resident() {
-        return Eventual::Ready(Ok(completion.complete(shared, fetch, had_lease))).into();
+        return Eventual::Ready(Ok(completion.complete(shared, fetch, had_lease)));
     }
     let held_bytes = fetch.partition_count() * PARTITION_BYTES + completion.held_bytes();
     let shared = Arc::clone(shared);
@@ -98,7 +98,7 @@ pub(super) fn read(
     } = reader;
     if is_ready {
         let work = bring_in(shared, fetch, wait, had_lease, cold_reads, completion);
-        return Eventual::pending(work, held_bytes).into();
+        return Eventual::pending(work, held_bytes);
     }
     let is_long_poll = !fetch.is_loading();
     // The fetches that new records wake hold a clone each, so the number of references counts them.
@@ -115,9 +115,10 @@ pub(super) fn read(
         };
         bring_in(shared, fetch, wait, had_lease, cold_reads, completion).await
     };
-    Begun {
-        fetched: Eventual::pending(work, held_bytes),
-        is_long_poll,
+    if is_long_poll {
+        Eventual::long_poll(work, held_bytes)
+    } else {
+        Eventual::pending(work, held_bytes)
     }
 }
 
@@ -333,7 +334,7 @@ async fn bring_in(
     mut had_lease: bool,
     cold_reads: ColdReads,
     completion: Completion,
-) -> Result<Fetched, FetchError> {
+) -> FetchResult {
     // An identical fetch that came later must wait on if this one gives up, and must not get what was read before it came.
     let is_personal = !fetch.is_enough() || !fetch.is_resident();
     if !fetch.is_resident() {

@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use highwater_cluster::moment::Moment;
 use highwater_protocol::api::Api;
-use highwater_protocol::error_code::ErrorCode;
+
 use highwater_protocol::messages::FetchPartition;
 use highwater_replica::fetch::{Fetches, NEVER_WAITS};
 use tokio::time::Instant;
 
 use super::long_poll::pause;
-use super::{FetchError, FetchLimits, FetchParams, Fetched, Reader, SessionParams, read};
+use super::{FetchError, FetchLimits, FetchParams, FetchResult, Reader, SessionParams, read};
 use crate::access::Permissions;
 use crate::cluster::lease;
 use crate::resources::spawn::RequestClass;
-use crate::service::api_error;
+
 use crate::service::eventual::Eventual;
 use crate::service::topics::{TopicPartitions, readable};
 use crate::shared::Shared;
@@ -33,11 +33,11 @@ pub(super) fn fetch(
     reader: Reader,
     params: FetchParams,
     named: SessionParams,
-) -> Eventual<Result<Fetched, FetchError>> {
+) -> Eventual<FetchResult> {
     let now = lease::now();
     let session = match take(&shared.replicas, &reader, &params, &named, now) {
         Ok(Some(session)) => session,
-        Ok(None) => return read(shared, reader, params, None).fetched,
+        Ok(None) => return read(shared, reader, params, None),
         Err(error) => return Eventual::Ready(Err(FetchError::Session(error))),
     };
     let request = InSession {
@@ -139,7 +139,7 @@ impl InSession {
         mut self,
         shared: &Arc<Shared>,
         now: Moment,
-    ) -> Eventual<Result<Fetched, FetchError>> {
+    ) -> Eventual<FetchResult> {
         if self.is_due(shared, now) || self.limits.wait_ms_max == 0 {
             return self.read(shared);
         }
@@ -149,13 +149,7 @@ impl InSession {
         );
         let work = async move {
             self.wait(&shared).await;
-            let failed = || {
-                Err(FetchError::Other(api_error(
-                    ErrorCode::Internal,
-                    "the read has failed",
-                )))
-            };
-            self.read(&shared).wait(failed).await
+            self.read(&shared).wait().await.map_err(FetchError::Other)?
         };
         Eventual::pending(work, held_bytes)
     }
@@ -193,7 +187,7 @@ impl InSession {
     }
 
     /// Reads the pending partitions. It does not wait, not even for the tier: records in other partitions would not wake it.
-    fn read(mut self, shared: &Arc<Shared>) -> Eventual<Result<Fetched, FetchError>> {
+    fn read(mut self, shared: &Arc<Shared>) -> Eventual<FetchResult> {
         // Another broker may lead any of the partitions by now, so each gets a result.
         if !shared.cluster.lease.is_valid() {
             self.session.make_all_pending();
@@ -216,6 +210,6 @@ impl InSession {
             topics: topics.collect(),
             session: None,
         };
-        read(shared, self.reader, params, Some(self.session)).fetched
+        read(shared, self.reader, params, Some(self.session))
     }
 }
