@@ -6,8 +6,8 @@ use highwater_protocol::messages::{
     ConsumerSession, FetchRequest, FetchResponse, FetchTopicResult,
 };
 
-use crate::service::eventual::Eventual;
 use super::{Call, Handle, Reply, Response};
+use crate::service::eventual::Eventual;
 use crate::service::fetch::{
     FetchError, FetchLimits, FetchParams, FetchResult, SessionParams, fetch, replicate,
 };
@@ -21,15 +21,15 @@ const ABORTED_FROM: ApiVersion = ApiVersion(2);
 impl Handle for FetchRequest {
     fn handle(mut self, call: Call<'_, Self>) -> Eventual<Response> {
         self.bytes_max = self.bytes_max.min(call.peer.fetch_bytes_max());
-        let (reader, reply) = (call.peer.reader(), call.reply);
+        let (mut reader, reply) = (call.peer.reader(), call.reply);
+        reader.skips_aborted = reply.has_version(ABORTED_FROM);
         let fetched = match self.replica {
             Some(_) => replicate(call.shared, reader, self),
             None => fetch(call.shared, reader, params(self)),
         };
-        fetched
-            .map(call.shared, |shared, fetched| {
-                respond(shared, reply, fetched)
-            })
+        fetched.map(call.shared, |shared, fetched| {
+            respond(shared, reply, fetched)
+        })
     }
 }
 
@@ -54,6 +54,7 @@ fn params(request: FetchRequest) -> FetchParams {
         rack: request.rack.unwrap_or_default(),
         topics: topics.collect(),
         session: request.session.map(session_params),
+        closes_session: None,
     }
 }
 
@@ -72,11 +73,7 @@ fn session_params(session: ConsumerSession) -> SessionParams {
     }
 }
 
-fn respond(
-    shared: &Shared,
-    reply: Reply<FetchRequest>,
-    fetched: FetchResult,
-) -> Response {
+fn respond(shared: &Shared, reply: Reply<FetchRequest>, fetched: FetchResult) -> Response {
     let fetched = match fetched {
         Ok(fetched) => fetched,
         Err(FetchError::Other(error)) => return reply.refuse(shared, error),
@@ -85,12 +82,11 @@ fn respond(
             let message = "this is not the next fetch of a session; name all partitions again";
             return reply.error(shared, ErrorCode::PreconditionFailed, message);
         }
+        Err(FetchError::HasAborted) => {
+            let message = "the records include aborted ones, which only Fetch version 2 can tell from committed ones";
+            return reply.error(shared, ErrorCode::UnsupportedVersion, message);
+        }
     };
-    let mut results = fetched.topics.iter().flat_map(|topic| &topic.partitions);
-    if !reply.has_version(ABORTED_FROM) && results.any(|result| !result.aborted.is_empty()) {
-        let message = "the records include aborted ones, which only Fetch version 2 can tell from committed ones";
-        return reply.error(shared, ErrorCode::UnsupportedVersion, message);
-    }
     let topics = fetched.topics.into_iter().map(|topic| FetchTopicResult {
         topic_id: topic.topic.into_parts().1,
         partitions: topic.partitions,

@@ -90,6 +90,7 @@ impl Peer {
             hurried: Arc::clone(&self.waiting_fetches),
             cold_reads: self.cold_reads.clone(),
             needs: ConsumerNeeds::default(),
+skips_aborted: true,
             listener: None,
         }
     }

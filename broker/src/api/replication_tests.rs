@@ -7,6 +7,8 @@ use futures_util::FutureExt;
 use highwater_cluster::replication::leader::{
     AckWhen, Departure, FollowerFetch, PartitionView, ReplicaView,
 };
+use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::frame::encode_request;
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId,
     ProducerEpoch, StartNumber, Timestamp, TopicId,
@@ -29,7 +31,9 @@ use super::compacted_topic_tests::until;
 use super::test_peer::{FOLLOWER, call, call_as};
 use super::*;
 use crate::EmbeddedBroker;
+use crate::access::tests::{decoded, peer};
 use crate::api::test_requests as requests;
+use crate::auth::caller::Caller;
 use crate::cluster::lease;
 use crate::service::acknowledgement::{Wait, acknowledged};
 
@@ -524,6 +528,30 @@ async fn the_end_of_a_transaction_wakes_readers_of_committed_records() {
     assert_eq!(polled.aborted[0].first_offset, Offset::ZERO);
     let stable = broker.list(OffsetSpec::LastStable).await.offset;
     assert_eq!(stable, Some(Offset::new(101)));
+    broker.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_fetch_of_version_one_gets_no_aborted_records_and_is_not_counted_as_delivered() {
+    let broker = Broker::start().await;
+    let (shared, partition) = (broker.shared(), broker.find().unwrap());
+    let batch = transactional(7, 0, 100);
+    begin_transaction(&partition, &batch, guard_for(&partition, &batch)).unwrap();
+    end_transaction(&partition, 7, 1, TransactionResult::Abort);
+    let mut request = broker.consumer(0);
+    request.isolation = Isolation::ReadCommitted;
+    request.wait_ms_max = 60_000;
+    request.bytes_min = 1;
+    let frame = encode_request(&request, ApiVersion(1), CorrelationId::ZERO);
+    let frame = Bytes::from(frame.concat()).slice(4..);
+    let mut client = peer(Caller::default(), None);
+    let response = dispatch(shared, &mut client, frame, Instant::now()).await;
+    let response = Bytes::from(response.into_slices().concat()).slice(4..);
+    let (code, _) = decoded::<FetchRequest>(response).unwrap_err();
+    assert_eq!(code, ErrorCode::UnsupportedVersion);
+    assert_eq!(shared.metrics.fetched_bytes(), 0);
+    let records = broker.fetch(request).await.records;
+    assert_eq!(shared.metrics.fetched_bytes(), records.len() as u64);
     broker.broker.shutdown().await.unwrap();
 }
 

@@ -46,20 +46,15 @@ const TOPIC_IDS_FROM: i16 = 13;
 impl Translate for FetchRequest {
     fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let (shared, to, client_listener) = (call.shared, call.to, call.client_listener());
-        let (sessions, principal) = (
-            &shared.replicas.consumer_sessions,
-            &call.peer.caller.principal,
-        );
         if self.session_epoch == NO_SESSION {
-            sessions.close(self.session_id, principal);
             return without_session(shared, call.reader(), to, client_listener, self);
         }
         let last_session = Arc::clone(&call.connection.fetch_session);
-        if self.session_epoch == NEW_SESSION {
+        let params = FetchParams {
             // Some clients ask for a new session in every request, and would fill the table.
-            sessions.close(last_session.load(Ordering::Relaxed), principal);
-        }
-        let params = params(self, to.version);
+            closes_session: (self.session_epoch == NEW_SESSION).then(|| last_session.load(Ordering::Relaxed)),
+            ..params(self, to.version)
+        };
         let isolation = params.limits.isolation;
         let fetched = fetch(shared, call.reader(), params);
         let respond = move |shared: &Shared, fetched: FetchResult| {
@@ -128,8 +123,9 @@ fn params(request: FetchRequest, version: i16) -> FetchParams {
             uses_topic_ids: version >= TOPIC_IDS_FROM,
             reports_all_named: false,
             forgotten,
-        }),
-    }
+}),
+closes_session: (request.session_epoch == NO_SESSION).then_some(request.session_id),
+}
 }
 
 fn partition_params(one: &FetchPartition) -> m::FetchPartition {
@@ -198,7 +194,7 @@ fn respond(
             return to.respond::<FetchRequest>(shared, &response);
         }
         // Kafka has no error of a whole fetch that clients take as a reason to repeat it.
-        Err(FetchError::Other(_)) => return Response::closing(),
+        Err(FetchError::HasAborted | FetchError::Other(_)) => return Response::closing(),
     };
     // The preferred read replicas (KIP-392). After `NotLeader` alone, franz-go stays with a follower unless the leader epoch has
     // changed. It does follow a preferred replica, as librdkafka does, and Java's client ignores one that comes with an error.

@@ -60,6 +60,8 @@ pub(crate) struct Reader {
     pub(crate) hurried: Arc<Notify>,
     pub(crate) cold_reads: ColdReads,
     pub(crate) needs: ConsumerNeeds,
+    /// Whether it can be told which records are aborted.
+    pub(crate) skips_aborted: bool,
     /// If the reader knows only the brokers with this listener, it is sent to no other.
     pub(crate) listener: Option<Arc<str>>,
 }
@@ -73,6 +75,8 @@ pub(crate) struct FetchParams {
     /// In a session, only the partitions that are new or have changed.
     pub(crate) topics: Vec<TopicPartitions<FetchPartition>>,
     pub(crate) session: Option<SessionParams>,
+    /// A session of the consumer that ends before the read.
+    pub(crate) closes_session: Option<i32>,
 }
 
 /// What a consumer asks of the whole response.
@@ -138,6 +142,8 @@ pub(crate) type FetchResult = Result<Fetched, FetchError>;
 #[derive(Debug)]
 pub(crate) enum FetchError {
     Session(SessionError),
+    /// The result has aborted records, which the consumer would take for committed ones.
+    HasAborted,
     Other(ApiError),
 }
 
@@ -146,6 +152,10 @@ pub(crate) enum FetchError {
 /// Reads for a consumer.
 pub(crate) fn fetch(shared: &Arc<Shared>, reader: Reader, mut params: FetchParams) -> Eventual<FetchResult> {
     params.limits.wait_ms_max = params.limits.wait_ms_max.min(WAIT_MS_MAX);
+    if let Some(id) = params.closes_session {
+        let principal = &reader.origin.caller.principal;
+        shared.replicas.consumer_sessions.close(id, principal);
+    }
     match params.session.take() {
         Some(named) => session::fetch(shared, reader, params, named),
         None => read(shared, reader, params, None),

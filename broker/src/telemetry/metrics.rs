@@ -286,6 +286,11 @@ impl Metrics {
         self.fetched_bytes.inc_by(bytes as u64);
     }
 
+    #[cfg(test)]
+    pub(crate) fn fetched_bytes(&self) -> u64 {
+        self.fetched_bytes.get()
+    }
+
     /// Counts the answer to a consumer's fetch.
     pub(crate) fn delivered(&self, delivery: Delivery) {
         self.fetched(delivery.bytes);

@@ -13,7 +13,9 @@ use highwater_protocol::messages::{
 use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{Answer, Fetch};
 
-use super::{Fetched, FetchedTopic, PARTITION_BYTES, Reader, Transfer, mapped_bytes};
+use super::{
+    FetchError, FetchResult, Fetched, FetchedTopic, PARTITION_BYTES, Reader, Transfer, mapped_bytes,
+};
 use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::lease;
@@ -36,6 +38,7 @@ pub(super) enum Completion {
 pub(super) struct Consumer {
     origin: Origin,
     quota_accounts: QuotaAccounts,
+    skips_aborted: bool,
     /// The index in the metadata log of the rules that have allowed the read.
     rules_index: u64,
     /// The topics of the request. Those with an id get their results from the read, and the others have theirs.
@@ -59,11 +62,11 @@ impl Completion {
     }
 
     /// `had_lease` says whether the lease was valid right after the last read.
-    pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> Fetched {
+    pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> FetchResult {
         let answer = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
             Self::Follower(quota_accounts) => {
-                for_follower(&shared.metrics, answer, &quota_accounts)
+                Ok(for_follower(&shared.metrics, answer, &quota_accounts))
             }
             Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
         }
@@ -102,6 +105,7 @@ impl Consumer {
         Self {
             origin: reader.origin.clone(),
             quota_accounts: reader.quota_accounts.clone(),
+            skips_aborted: reader.skips_aborted,
             rules_index: permissions.index(),
             topics: Vec::new(),
             refused: RefusedTopics::default(),
@@ -148,9 +152,13 @@ impl Consumer {
         self.topics.iter().any(|topic| topic.id.is_none())
     }
 
-    fn complete(mut self, shared: &Shared, mut answer: Answer, had_lease: bool) -> Fetched {
+    fn complete(mut self, shared: &Shared, mut answer: Answer, had_lease: bool) -> FetchResult {
         if !(had_lease && shared.cluster.lease.is_valid()) {
             fence(&mut answer);
+        }
+        let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        if !self.skips_aborted && results.any(|result| !result.aborted.is_empty()) {
+            return Err(FetchError::HasAborted);
         }
         let delivery = Delivery::of(&answer);
         shared.metrics.delivered(delivery);
@@ -178,7 +186,7 @@ impl Consumer {
                 .keep(session, lease::now());
             id
         });
-        Fetched {
+        Ok(Fetched {
             transfer: Transfer {
                 mapped_bytes: mapped_bytes(&self.topics),
                 files: answer.files,
@@ -189,7 +197,7 @@ impl Consumer {
             returns_to_leader,
             throttle_ms: self.quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
             session_id,
-        }
+        })
     }
 
     fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {

@@ -87,7 +87,7 @@ pub(super) fn read(
     let is_ready =
         wait.longest.is_zero() || (fetch.is_enough() && wait.hold_end(shared, &fetch).is_none());
     if is_ready && fetch.is_resident() {
-        return Eventual::Ready(Ok(completion.complete(shared, fetch, had_lease)));
+        return Eventual::Ready(completion.complete(shared, fetch, had_lease));
     }
     let held_bytes = fetch.partition_count() * PARTITION_BYTES + completion.held_bytes();
     let shared = Arc::clone(shared);
@@ -366,7 +366,7 @@ async fn bring_in(
             }
         };
     }
-    let mut fetched = completion.complete(&shared, fetch, had_lease);
+    let mut fetched = completion.complete(&shared, fetch, had_lease)?;
     fetched.transfer.shareable.take_if(|_| is_personal);
     Ok(fetched)
 }

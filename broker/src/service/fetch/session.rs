@@ -209,6 +209,7 @@ impl InSession {
             rack: self.rack,
             topics: topics.collect(),
             session: None,
+closes_session: None,
         };
         read(shared, self.reader, params, Some(self.session))
     }
