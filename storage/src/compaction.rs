@@ -24,7 +24,11 @@
 //!
 //! Nothing here waits or has a pace: the caller makes the steps.
 
+use crate::log::aborted_index;
+use crate::log::known_damage;
+use crate::log::retention;
 use crate::log::sealed_sum::SealedFold;
+use crate::segment::times;
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -42,7 +46,7 @@ use crate::producer::snapshot as producer_snapshot;
 use crate::segment::Segment;
 
 mod batch_reader;
-mod cleaned;
+pub mod cleaned;
 mod copy;
 mod fate;
 mod key_map;
@@ -50,7 +54,7 @@ mod known_batches;
 mod new_segment;
 mod outcomes;
 mod range;
-mod reclaim;
+pub mod reclaim;
 mod swap;
 
 pub(crate) use cleaned::Cleaned;
@@ -172,189 +176,191 @@ impl CompactionState {
     }
 }
 
-impl Log {
-    /// How much the log would gain from compaction; `None` if it is not compacted or offline. Reads no file.
-    #[must_use]
-    pub fn dirt(&self, now: ExpiryTime, stable_end: Offset) -> Option<Dirt> {
-        let options = self.options().compaction?;
-        self.check_online().ok()?;
-        let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
-        let (eligible, _) = self.eligible(&list, &options, now, stable_end, clean_end);
-        let since = dirty_since_ms(&list, clean_end);
-        self.compaction.cleaned.lock().date_settled(now.stamp());
-        let mut dirt = eligible.dirt(&options, now.stamp(), since);
-        dirt.is_due |= self.has_only_tombstones_to_remove(eligible.end, &options, now);
-        Some(dirt)
-    }
+/// How much the log would gain from compaction; `None` if it is not compacted or offline. Reads no file.
+#[must_use]
+pub fn dirt(log: &Log, now: ExpiryTime, stable_end: Offset) -> Option<Dirt> {
+    let options = log.options().compaction?;
+    log.check_online().ok()?;
+    let (list, clean_end) = (
+        times::dated_segments(log, now.stamp()),
+        cleaned::clean_end(log),
+    );
+    let (eligible, _) = eligible(log, &list, &options, now, stable_end, clean_end);
+    let since = dirty_since_ms(&list, clean_end);
+    log.compaction.cleaned.lock().date_settled(now.stamp());
+    let mut dirt = eligible.dirt(&options, now.stamp(), since);
+    dirt.is_due |= has_only_tombstones_to_remove(log, eligible.end, &options, now);
+    Some(dirt)
+}
 
-    /// Before this time, [`Self::dirt`] and [`Self::roll_for_compaction`] find no more than at `now` unless the log, its options or
-    /// `stable_end` change.
-    #[must_use]
-    pub fn compaction_deadline(&self, now: ExpiryTime, stable_end: Offset) -> Timestamp {
-        let never = Timestamp::from_millis(i64::MAX);
-        let Some(options) = self.options().compaction else {
-            return never;
+/// Before this time, [`dirt`] and [`roll_if_due`] find no more than at `now` unless the log, its options or
+/// `stable_end` change.
+#[must_use]
+pub fn deadline(log: &Log, now: ExpiryTime, stable_end: Offset) -> Timestamp {
+    let never = Timestamp::from_millis(i64::MAX);
+    let Some(options) = log.options().compaction else {
+        return never;
+    };
+    let (list, clean_end) = (
+        times::dated_segments(log, now.stamp()),
+        cleaned::clean_end(log),
+    );
+    let (_, next) = eligible(log, &list, &options, now, stable_end, clean_end);
+    let active_since = list.last().and_then(|last| last.first_append());
+    let last_change = log.compaction.cleaned.lock().last_change();
+    let waits = [
+        next.map(|next| (next.written_ms, options.lag_min_ms)),
+        dirty_since_ms(&list, clean_end).zip(options.lag_max_ms),
+        active_since.map(Timestamp::millis).zip(options.lag_max_ms),
+        last_change.map(|at| (at.millis(), options.tombstone_retention_ms)),
+    ];
+    let deadlines = waits
+        .into_iter()
+        .flatten()
+        .filter(|&(since, wait)| now.age_ms(Timestamp::from_millis(since)) < Some(wait))
+        .map(|(since, wait)| since.saturating_add(wait));
+    deadlines.min().map_or(never, Timestamp::from_millis)
+}
+
+/// The part of `bytes_max` that the keys of the next pass can use: enough for a different key in each new record.
+#[must_use]
+pub fn memory_bytes(log: &Log, bytes_max: usize) -> usize {
+    let keys = log.end().records_since(cleaned::clean_end(log));
+    KeyMap::entries_for(keys, bytes_max) * ENTRY_BYTES
+}
+
+/// The [dated](crate::segment::times::dated_segments) segments that may be compacted, and the first one that may not.
+fn eligible(
+    log: &Log,
+    list: &Arc<Vec<Arc<Segment>>>,
+    options: &CompactionOptions,
+    now: ExpiryTime,
+    stable_end: Offset,
+    clean_end: Offset,
+) -> (Tally, Option<SegmentInfo>) {
+    let add = |tally: Tally, segment: &Segment| {
+        let info = SegmentInfo::of(segment);
+        let may_go = info.may_go(options, now, stable_end);
+        may_go.then(|| tally.with(&info, clean_end))
+    };
+    let holds = |tally: Tally| tally.holds(options, now, stable_end, clean_end);
+    let (mut tally, rest) = log.compaction.tally.fold(list, holds, add);
+    for segment in rest {
+        let Some(more) = add(tally, segment) else {
+            return (tally, Some(SegmentInfo::of(segment)));
         };
-        let (list, clean_end) = (self.dated_segments(now.stamp()), self.clean_end());
-        let (_, next) = self.eligible(&list, &options, now, stable_end, clean_end);
-        let active_since = list.last().and_then(|last| last.first_append());
-        let last_change = self.compaction.cleaned.lock().last_change();
-        let waits = [
-            next.map(|next| (next.written_ms, options.lag_min_ms)),
-            dirty_since_ms(&list, clean_end).zip(options.lag_max_ms),
-            active_since.map(Timestamp::millis).zip(options.lag_max_ms),
-            last_change.map(|at| (at.millis(), options.tombstone_retention_ms)),
-        ];
-        let deadlines = waits
-            .into_iter()
-            .flatten()
-            .filter(|&(since, wait)| now.age_ms(Timestamp::from_millis(since)) < Some(wait))
-            .map(|(since, wait)| since.saturating_add(wait));
-        deadlines.min().map_or(never, Timestamp::from_millis)
+        tally = more;
     }
+    (tally, None)
+}
 
-    /// The part of `bytes_max` that the keys of the next pass can use: enough for a different key in each new record.
-    #[must_use]
-    pub fn compaction_memory(&self, bytes_max: usize) -> usize {
-        let keys = self.end().records_since(self.clean_end());
-        KeyMap::entries_for(keys, bytes_max) * ENTRY_BYTES
+/// Whether tombstones have expired in a log without new records, which no other pass would remove.
+fn has_only_tombstones_to_remove(
+    log: &Log,
+    eligible_end: Offset,
+    options: &CompactionOptions,
+    now: ExpiryTime,
+) -> bool {
+    if eligible_end > cleaned::clean_end(log) {
+        return false;
     }
+    let range = log.log_start()..eligible_end;
+    let cleaned = log.compaction.cleaned.lock();
+    mutate!(
+        cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms),
+        TombstonesAwaitRecords => false
+    )
+}
 
-    /// The [dated](Self::dated_segments) segments that may be compacted, and the first one that may not.
-    fn eligible(
-        &self,
-        list: &Arc<Vec<Arc<Segment>>>,
-        options: &CompactionOptions,
-        now: ExpiryTime,
-        stable_end: Offset,
-        clean_end: Offset,
-    ) -> (Tally, Option<SegmentInfo>) {
-        let add = |tally: Tally, segment: &Segment| {
-            let info = SegmentInfo::of(segment);
-            let may_go = info.may_go(options, now, stable_end);
-            may_go.then(|| tally.with(&info, clean_end))
-        };
-        let holds = |tally: Tally| tally.holds(options, now, stable_end, clean_end);
-        let (mut tally, rest) = self.compaction.tally.fold(list, holds, add);
-        for segment in rest {
-            let Some(more) = add(tally, segment) else {
-                return (tally, Some(SegmentInfo::of(segment)));
-            };
-            tally = more;
-        }
-        (tally, None)
+/// Finishes the active segment if its first record has been there for `max.compaction.lag.ms`, so that the next pass
+/// can compact it.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn roll_if_due(log: &Log, now: Timestamp) -> Result<(), StorageError> {
+    let options = log.options().compaction;
+    let Some(lag_max_ms) = options.and_then(|options| options.lag_max_ms) else {
+        return Ok(());
+    };
+    retention::roll_if_older(log, Segment::first_append, lag_max_ms, now)
+}
+
+/// Begins a pass; `None` if there is nothing to compact. One pass at a time may work on a log.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn begin(log: &Log, input: &CompactionInput) -> Result<Option<Compaction>, StorageError> {
+    let (Some(owner), Some(options)) = (log.me.upgrade(), log.options().compaction) else {
+        return Ok(None);
+    };
+    log.check_online().map_err(StorageError::Offline)?;
+    if log.shared.format() < COMPACTION_FORMAT {
+        return Ok(None);
     }
-
-    /// Whether tombstones have expired in a log without new records, which no other pass would remove.
-    fn has_only_tombstones_to_remove(
-        &self,
-        eligible_end: Offset,
-        options: &CompactionOptions,
-        now: ExpiryTime,
-    ) -> bool {
-        if eligible_end > self.clean_end() {
-            return false;
-        }
-        let range = self.log_start()..eligible_end;
-        let cleaned = self.compaction.cleaned.lock();
-        mutate!(
-            cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms),
-            TombstonesAwaitRecords => false
-        )
+    let truncations = log.offsets.truncations();
+    let list = times::dated_segments(log, input.now.stamp());
+    let (eligible, _) = eligible(
+        log,
+        &list,
+        &options,
+        input.now,
+        input.stable_end,
+        cleaned::clean_end(log),
+    );
+    let end = eligible.end;
+    if end == Offset::ZERO {
+        return Ok(None);
     }
-
-    /// Finishes the active segment if its first record has been there for `max.compaction.lag.ms`, so that the next pass
-    /// can compact it.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn roll_for_compaction(&self, now: Timestamp) -> Result<(), StorageError> {
-        let options = self.options().compaction;
-        let Some(lag_max_ms) = options.and_then(|options| options.lag_max_ms) else {
-            return Ok(());
-        };
-        self.roll_if_older(Segment::first_append, lag_max_ms, now)
+    let retention_ms = options.tombstone_retention_ms;
+    log.compaction
+        .cleaned
+        .lock()
+        .date_settled(input.now.stamp());
+    // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
+    let tombstones_end = log
+        .compaction
+        .cleaned
+        .lock()
+        .tombstones_end(input.now, retention_ms);
+    let from = cleaned::clean_end(log);
+    if from >= end && !has_only_tombstones_to_remove(log, end, &options, input.now) {
+        return Ok(None);
     }
-
-    /// Begins a pass; `None` if there is nothing to compact. One pass at a time may work on a log.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn begin_compaction(
-        &self,
-        input: &CompactionInput,
-    ) -> Result<Option<Compaction>, StorageError> {
-        let (Some(log), Some(options)) = (self.me.upgrade(), self.options().compaction) else {
-            return Ok(None);
-        };
-        self.check_online().map_err(StorageError::Offline)?;
-        if self.shared.format() < COMPACTION_FORMAT {
-            return Ok(None);
-        }
-        let truncations = self.offsets.truncations();
-        let list = self.dated_segments(input.now.stamp());
-        let (eligible, _) = self.eligible(
-            &list,
-            &options,
-            input.now,
-            input.stable_end,
-            self.clean_end(),
-        );
-        let end = eligible.end;
-        if end == Offset::ZERO {
-            return Ok(None);
-        }
-        let retention_ms = options.tombstone_retention_ms;
-        self.compaction
-            .cleaned
-            .lock()
-            .date_settled(input.now.stamp());
-        // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
-        let tombstones_end = self
-            .compaction
-            .cleaned
-            .lock()
-            .tombstones_end(input.now, retention_ms);
-        let from = self.clean_end();
-        if from >= end && !self.has_only_tombstones_to_remove(end, &options, input.now) {
-            return Ok(None);
-        }
-        let keys = end.records_since(from);
-        let (markers_end, markers_known_to) = if self.transactions.is_used() {
-            (self.markers_end()?, input.high_watermark)
-        } else {
-            (Offset::ZERO, Offset::ZERO)
-        };
-        let horizons_end = self.compaction.cleaned.lock().settled_at();
-        Ok(Some(Compaction {
-            log,
-            tombstone_retention_ms: retention_ms,
-            truncations,
+    let keys = end.records_since(from);
+    let (markers_end, markers_known_to) = if log.transactions.is_used() {
+        (markers_end(log)?, input.high_watermark)
+    } else {
+        (Offset::ZERO, Offset::ZERO)
+    };
+    let horizons_end = log.compaction.cleaned.lock().settled_at();
+    Ok(Some(Compaction {
+        log: owner,
+        tombstone_retention_ms: retention_ms,
+        truncations,
+        tombstones_end,
+        markers_known_to,
+        rules: Rules {
+            is_reclaim: false,
+            keys: KeyMap::new(from, keys, input.memory_bytes),
+            end,
+            last_record: Offset::new(end.get() - 1),
             tombstones_end,
-            markers_known_to,
-            rules: Rules {
-                is_reclaim: false,
-                keys: KeyMap::new(from, keys, input.memory_bytes),
-                end,
-                last_record: Offset::new(end.get() - 1),
-                tombstones_end,
-                known_batches: HashSet::new(),
-                outcomes: Outcomes::new(input.now, retention_ms, (markers_end, horizons_end)),
-                counts: Counts::default(),
-                unfolded_bytes: 0,
-            },
-            phase: Phase::Noting(from, None),
-            report: CompactionReport::default(),
-        }))
-    }
+            known_batches: HashSet::new(),
+            outcomes: Outcomes::new(input.now, retention_ms, (markers_end, horizons_end)),
+            counts: Counts::default(),
+            unfolded_bytes: 0,
+        },
+        phase: Phase::Noting(from, None),
+        report: CompactionReport::default(),
+    }))
+}
 
-    /// Markers from here on must stay, although their transactions have no batches: another replica may lack them, or a
-    /// producer snapshot may be older, from which a start would rebuild the state.
-    fn markers_end(&self) -> Result<Offset, StorageError> {
-        let saved = producer_snapshot::list(self.shared.disk(), &self.dir)?;
-        let oldest = saved.first().copied().unwrap_or(Offset::MAX);
-        Ok(self.settled_end().min(oldest))
-    }
+/// Markers from here on must stay, although their transactions have no batches: another replica may lack them, or a
+/// producer snapshot may be older, from which a start would rebuild the state.
+fn markers_end(log: &Log) -> Result<Offset, StorageError> {
+    let saved = producer_snapshot::list(log.shared.disk(), &log.dir)?;
+    let oldest = saved.first().copied().unwrap_or(Offset::MAX);
+    Ok(cleaned::settled_end(log).min(oldest))
 }
 
 impl Compaction {
@@ -435,16 +441,18 @@ impl Compaction {
     fn stop(&self, Source { segment, seal }: &Source, trouble: Trouble) -> Stop {
         match trouble {
             Trouble::Io(error) => Stop::Failed(StorageError::Io(error)),
-            Trouble::Damaged(damage) => match self.log.on_damaged_segment(segment, seal, damage) {
-                Some(error) => Stop::Failed(error),
-                None => Stop::Gone,
-            },
+            Trouble::Damaged(damage) => {
+                match known_damage::on_damaged_segment(&self.log, segment, seal, damage) {
+                    Some(error) => Stop::Failed(error),
+                    None => Stop::Gone,
+                }
+            }
         }
     }
 
     /// Finds out which transactions of a segment were aborted. Their markers may be in later segments.
     fn begin_segment(&mut self, segment: &Segment) -> Result<(), Stop> {
-        let aborted = self.log.aborted_transactions(segment.base..segment.end());
+        let aborted = aborted_index::aborted_transactions(&self.log, segment.base..segment.end());
         let aborted = aborted.map_err(|error| self.log.cannot_read(error))?;
         self.rules.outcomes.begin_segment(aborted);
         Ok(())
@@ -540,7 +548,7 @@ impl Compaction {
         change(&mut cleaned);
         // A start takes the passes below the file's settled end for dated.
         cleaned.date_settled(now);
-        Ok(self.log.write_cleaned(cleaned)?)
+        Ok(cleaned::write_cleaned(&self.log, cleaned)?)
     }
 }
 

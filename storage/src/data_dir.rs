@@ -15,4 +15,4 @@ pub mod modes;
 pub(crate) mod mount;
 pub mod pinned;
 pub(crate) mod session;
-pub(crate) mod set_aside;
+pub mod set_aside;

@@ -9,7 +9,7 @@ pub(crate) mod creation;
 pub(crate) mod deletion;
 pub(crate) mod options;
 pub mod parallel;
-pub(crate) mod preallocation;
+pub mod preallocation;
 pub(crate) mod stats;
 
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ use highwater_protocol::ids::{PartitionId, ProducerId, TopicId};
 use parking_lot::Mutex;
 
 use self::background::{DurableCallback, FlushReason, Shared, Threads, run_maintenance};
+use self::changes::Changes;
 use self::options::{Durability, EngineOptions, LogOptions};
 use self::stats::EngineStats;
 use crate::data_dir::identity::{self, ClosedLog, ClosedLogs, Identity, Stored};
@@ -28,13 +29,17 @@ use crate::data_dir::known_logs::KnownLogs;
 use crate::data_dir::layout;
 use crate::data_dir::pinned::PinnedDir;
 use crate::data_dir::session::LastLife;
+use crate::data_dir::set_aside;
 use crate::error::{IoError, OfflineReason, OpenError, StorageError};
 use crate::io::disk::Disk;
 use crate::io::scheduler::DiskStats;
 use crate::io::small_file;
 use crate::journal;
 use crate::log::partition_meta::{self, PartitionMeta};
+use crate::log::trimmed;
 use crate::log::{Log, known_damage};
+use crate::producer::tracking::snapshots;
+use crate::recovery::repair;
 use crate::recovery::{Recovery, RecoveryReport};
 
 /// Progress of opening the logs of a directory.
@@ -225,6 +230,24 @@ impl Engine {
         let _ = self.shared.on_durable.set(callback);
     }
 
+    /// The changes of all logs.
+    #[must_use]
+    pub fn changes(&self) -> &Arc<Changes> {
+        &self.shared.changes
+    }
+
+    /// The appends that were refused since the start, because their producer was new and had to wait for memory.
+    #[must_use]
+    pub fn producer_refusals(&self) -> u64 {
+        self.shared.producers.refused()
+    }
+
+    /// The producers that were forgotten since the start although their retry might still have come.
+    #[must_use]
+    pub fn producers_forgotten_early(&self) -> u64 {
+        self.shared.producers.active_removed()
+    }
+
     /// Returns an open log.
     #[must_use]
     pub fn log(&self, meta: &PartitionMeta) -> Option<Arc<Log>> {
@@ -272,7 +295,7 @@ impl Engine {
             }
         }
         self.remove_later(&deleted);
-        self.review_set_aside(&set_aside);
+        set_aside::queue_review(self, &set_aside);
         dirs.sort();
         let last_close = self.last_life.closed.as_ref();
         let opened = self.open_dirs(&dirs, last_close, options_for, progress);
@@ -435,7 +458,7 @@ impl Engine {
         self.threads.lock().stop(&self.shared, false);
         let mut closed = ClosedLogs::default();
         let logs = self.logs();
-        let states = parallel::for_each(self.shared.log_threads(), &logs, |log| log.close());
+        let states = parallel::for_each(self.shared.log_threads(), &logs, |log| close_log(log));
         self.close_journal();
         for (log, state) in logs.iter().zip(states) {
             if let Some(state) = state? {
@@ -466,7 +489,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
     }
     let segments = log.segments.list();
     for segment in segments.iter() {
-        log.repair_if_needed(segment);
+        repair::queue_if_needed(log, segment);
     }
     let is_dirty = log.lock_sync().checkpoint_dirty;
     // A clean start is no proof of this: a log that has lost its newest checkpoint is as it was closed, but has records after
@@ -509,42 +532,40 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
     Ok(())
 }
 
-impl Log {
-    /// Closes the log in order. `None`: the log is offline, or its state is not known.
-    fn close(&self) -> Result<Option<ClosedLog>, StorageError> {
-        if !self.health.is_online() {
-            return Ok(None);
-        }
-        let mut sync = self.lock_sync();
-        self.remove_all_trimmed(&mut sync);
-        self.copy_producers_to_close();
-        self.seal_locked(&mut sync)?;
-        let end = self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
-        if sync.checkpoint.high_watermark != self.high_watermark_checkpoint() {
-            let point = sync.checkpoint.recovery_point;
-            self.write_checkpoint(&mut sync, point)?;
-        }
-        let mut writer = self.writer.lock();
-        let list = self.segments.list();
-        if let Some(active) = writer.active.take() {
-            let path = active.segment.path(layout::SegmentFileKind::Log);
-            active.tail.close(&path, active.position)?;
-        }
-        if let Some(prepared) = writer.prepared.take() {
-            let _ = self.shared.disk().remove_file(&prepared.path);
-        }
-        drop(writer);
-        self.go_offline(OfflineReason::Closed);
-        let has_grown = {
-            let _writer = self.writer.lock();
-            self.end() != end
-        };
-        if has_grown {
-            // An append has overtaken the close. The next start must not take its records for a fault of the disk.
-            return Ok(None);
-        }
-        // Recovery does not keep a segment that was begun and never written.
-        let last = list.iter().rev().find(|segment| segment.log_bytes() > 0);
-        Ok(Some(ClosedLog::new(self.log_start(), end, last)))
+/// Closes a log in order. `None`: the log is offline, or its state is not known.
+fn close_log(log: &Log) -> Result<Option<ClosedLog>, StorageError> {
+    if !log.health.is_online() {
+        return Ok(None);
     }
+    let mut sync = log.lock_sync();
+    trimmed::remove_all(log, &mut sync);
+    snapshots::copy_to_close(log);
+    log.seal_locked(&mut sync)?;
+    let end = log.sync_locked(&mut sync, FlushReason::Checkpoint)?;
+    if sync.checkpoint.high_watermark != log.high_watermark_checkpoint() {
+        let point = sync.checkpoint.recovery_point;
+        log.write_checkpoint(&mut sync, point)?;
+    }
+    let mut writer = log.writer.lock();
+    let list = log.segments.list();
+    if let Some(active) = writer.active.take() {
+        let path = active.segment.path(layout::SegmentFileKind::Log);
+        active.tail.close(&path, active.position)?;
+    }
+    if let Some(prepared) = writer.prepared.take() {
+        let _ = log.shared.disk().remove_file(&prepared.path);
+    }
+    drop(writer);
+    log.go_offline(OfflineReason::Closed);
+    let has_grown = {
+        let _writer = log.writer.lock();
+        log.end() != end
+    };
+    if has_grown {
+        // An append has overtaken the close. The next start must not take its records for a fault of the disk.
+        return Ok(None);
+    }
+    // Recovery does not keep a segment that was begun and never written.
+    let last = list.iter().rev().find(|segment| segment.log_bytes() > 0);
+    Ok(Some(ClosedLog::new(log.log_start(), end, last)))
 }

@@ -27,6 +27,8 @@ use crate::io::sim_disk::SimDisk;
 use crate::journal;
 use crate::journal::block::{Header, PAGE_BYTES, RING_BYTES_MIN};
 use crate::journal::fence::Fence;
+use crate::log::aborted_index;
+use crate::log::cold_read;
 use crate::log::epoch_checkpoint::EpochCache;
 use crate::log::partition_meta::{self, PartitionMeta};
 use crate::log::transactions::AbortedTransaction;
@@ -148,7 +150,7 @@ fn read_through(log: &Log) -> bool {
         let Ok(slice) = log.read(from, log.end(), 1 << 16) else {
             return false;
         };
-        if log.bring_in(&slice).is_err() {
+        if cold_read::bring_in(log, &slice).is_err() {
             return false;
         }
         for item in Batches::new(&slice.records) {
@@ -163,7 +165,7 @@ fn read_through(log: &Log) -> bool {
         from = slice.next;
     }
     let _ = log.offset_at_time(Timestamp::from_millis(0), log.end());
-    log.aborted_transactions(log.log_start()..log.end()).is_ok()
+    aborted_index::aborted_transactions(log, log.log_start()..log.end()).is_ok()
 }
 
 /// The input encodes the entries of an offset index and of a time index.

@@ -14,7 +14,7 @@
 //!
 //! The process survives `SIGBUS` in one case: the file system refuses a store of an append (M5 in `map`). The append is then
 //! repeated with `pwrite`. Two events outside the engine's control end the process: another process shortens a mapped file, or
-//! the kernel drops a page between `Log::bring_in` and its use, and the sector under that page is bad.
+//! the kernel drops a page between `cold_read::bring_in` and its use, and the sector under that page is bad.
 //!
 //! Miri cannot check `map`, because it supports neither `mmap` of files nor `madvise`. So the assertions at each access stay in
 //! release builds. The address sanitizer can run all tests of the crate:

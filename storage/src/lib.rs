@@ -43,7 +43,7 @@ compile_error!(
      virtual machine. The crate `highwater-client` also builds on macOS and Windows"
 );
 
-mod compaction;
+pub mod compaction;
 pub mod data_dir;
 pub mod engine;
 mod error;
@@ -54,8 +54,8 @@ pub mod journal;
 pub mod log;
 pub mod mutant;
 pub mod producer;
-mod recovery;
-mod segment;
+pub mod recovery;
+pub mod segment;
 
 pub use compaction::{Compaction, CompactionInput, CompactionReport, CompactionStep, Dirt};
 pub use data_dir::clean_marker::forget_closed_log;
@@ -79,8 +79,8 @@ pub use log::health::LogHealth;
 pub use log::partition_meta::PartitionMeta;
 pub use log::read::{LOOKUP_BYTES_MAX, ReadSlice, newest_time_from, record_at_time};
 pub use log::read_damage::Recheck;
+pub use log::retention::RetentionOutcome;
 pub use log::transactions::AbortedTransaction;
-pub use log::trim::RetentionOutcome;
 pub use log::{Log, Position};
 pub use producer::guards::Guard;
 pub use producer::state::{MarkerError, OpenTransaction, SequenceError};
@@ -92,6 +92,7 @@ pub use recovery::scrub::{
 pub use segment::file_range::FileRange;
 pub use segment::is_untimed;
 pub use segment::seal::{LogChecksum, RunningChecksum, Seal};
+pub use segment::waits::without_waiting;
 
 #[cfg(test)]
 mod model_tests;

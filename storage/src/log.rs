@@ -6,27 +6,30 @@
 //!
 //! A log is made of parts with one job each. [`offsets`] and [`segments`] state their invariants, which `check` asserts in debug
 //! builds.
+//!
+//! The methods of [`Log`] append, read, sync, trim and truncate. Any other work on a log, such as retention, compaction or the
+//! handling of damage, is a function of the module that has that job.
 
-pub(crate) mod aborted_index;
+pub mod aborted_index;
 pub(crate) mod append;
 pub mod checkpoint;
-pub(crate) mod cold_read;
+pub mod cold_read;
 pub(crate) mod epoch_checkpoint;
 pub(crate) mod flush;
 pub(crate) mod header_checks;
 pub(crate) mod health;
 mod jobs;
-pub(crate) mod known_damage;
+pub mod known_damage;
 mod offsets;
 pub(crate) mod partition_meta;
 pub(crate) mod read;
-pub(crate) mod read_damage;
+pub mod read_damage;
 pub(crate) mod restart;
 pub mod retention;
 pub(crate) mod sealed_sum;
 pub(crate) mod segments;
 pub(crate) mod space;
-pub(crate) mod suspicion;
+pub mod suspicion;
 pub(crate) mod transactions;
 pub(crate) mod trim;
 pub(crate) mod trimmed;
@@ -53,8 +56,10 @@ use self::segments::{Segments, index_of};
 use self::suspicion::SuspectMarks;
 use self::transactions::Transactions;
 use self::trimmed::Trimmed;
+use crate::compaction::cleaned;
 use crate::compaction::{Cleaned, CompactionState};
 use crate::engine::background::{DurableCallback, Shared};
+use crate::engine::changes::Changes;
 use crate::engine::options::LogOptions;
 use crate::engine::preallocation::KeptZeros;
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
@@ -383,6 +388,12 @@ impl Log {
         self.health.get()
     }
 
+    /// The changes of all logs of this log's engine.
+    #[must_use]
+    pub fn changes(&self) -> &Changes {
+        &self.shared.changes
+    }
+
     /// Changes the options, starting with the next append.
     pub fn set_options(&self, options: LogOptions) {
         let mut writer = self.writer.lock();
@@ -413,6 +424,20 @@ impl Log {
     #[must_use]
     pub fn high_watermark_checkpoint(&self) -> Offset {
         self.offsets.high_watermark()
+    }
+
+    /// The last stable offset for a high watermark: the records before it are committed and belong to no open
+    /// transaction.
+    #[must_use]
+    pub fn last_stable(&self, high_watermark: Offset) -> Offset {
+        if self.transactions.is_unstable() {
+            // The next snapshot lacks the transactions that end before it. With a lower high watermark after a restart they
+            // would count as stable too early, and a new follower would take their markers for lost.
+            self.offsets.advance_high_watermark(high_watermark);
+        }
+        let stable = self.transactions.last_stable(high_watermark);
+        // An open transaction may be older than the log start.
+        stable.max(self.log_start().min(high_watermark))
     }
 
     /// Sets the callback that is called after the durable end has advanced and after the log has gone offline, on the
@@ -593,7 +618,7 @@ impl Log {
                 self.arm_timer(writer.options.timer_ms());
             }
         }
-        self.settle_within_log()
+        cleaned::settle_within_log(self)
     }
 
     /// Has the next checkpoint write the latest epoch, even if that has no records.

@@ -60,7 +60,9 @@ use proptest::prelude::*;
 use crate::data_dir::layout::SegmentFileKind;
 use crate::error::{DamageKind, OpenError};
 use crate::io::sim_disk::{Dice, SimDisk};
+use crate::log::cold_read;
 use crate::log::epoch_checkpoint::EpochCache;
+use crate::log::suspicion;
 use crate::producer::state::Producers;
 use crate::testing::{self, first_segment, meta, ms};
 use crate::{
@@ -146,7 +148,7 @@ fn read_batches(log: &Log, bytes_max: usize, context: &str) -> Vec<(BatchHeader,
     let mut found = Vec::new();
     while from < log.end() {
         let slice = log.read(from, log.end(), bytes_max).unwrap();
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         for item in Batches::new(&slice.records) {
             let (header, bytes) = item.unwrap();
             verify_batch(bytes).unwrap();
@@ -297,7 +299,10 @@ impl Harness {
     #[track_caller]
     fn recover(&mut self, context: &str) -> RecoveryReport {
         let report = self.open().expect(context);
-        assert!(!self.log().is_incomplete(), "{context}: a false alarm");
+        assert!(
+            !suspicion::is_incomplete(self.log()),
+            "{context}: a false alarm"
+        );
         self.check_recovered(context);
         report
     }

@@ -17,4 +17,4 @@ pub(crate) mod budget;
 pub(crate) mod guards;
 pub(crate) mod snapshot;
 pub mod state;
-pub(crate) mod tracking;
+pub mod tracking;

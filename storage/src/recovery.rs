@@ -26,7 +26,7 @@ mod generations;
 mod one_segment;
 mod proofs;
 pub(crate) mod repair;
-pub(crate) mod scrub;
+pub mod scrub;
 pub(crate) mod verify;
 
 use std::collections::BTreeMap;

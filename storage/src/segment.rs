@@ -32,9 +32,9 @@ pub(crate) mod seal;
 pub(crate) mod tail;
 pub(crate) mod tail_file;
 pub(crate) mod time_index;
-mod times;
+pub mod times;
 mod unverified;
-mod waits;
+pub(crate) mod waits;
 
 use loads::FreshMark;
 use read_ends::ReadEnds;

@@ -21,6 +21,7 @@ use highwater_protocol::record::{RecordError, RecordIter, RecordLimits};
 use highwater_protocol::record_batch::{BatchError, Batches, verify_batch};
 use highwater_storage::data_dir::pinned::reach;
 use highwater_storage::io::durable_file::DurableFileError;
+use highwater_storage::log::cold_read;
 use highwater_storage::{
     Durability, Engine, Log, LogOptions, PartitionMeta, ReadError, StorageError as DiskError,
 };
@@ -356,7 +357,7 @@ impl LogStore {
             if !slice.resident {
                 let log = Arc::clone(log);
                 let cold = slice.clone();
-                tokio::task::spawn_blocking(move || log.bring_in(&cold))
+                tokio::task::spawn_blocking(move || cold_read::bring_in(&log, &cold))
                     .await
                     .map_err(io::Error::other)??;
             }
@@ -383,7 +384,7 @@ impl Inner {
         let last = if start < end {
             let index = end.get() - 1;
             let slice = self.log.read(Offset::new(index), end, 1)?;
-            self.log.bring_in(&slice)?;
+            cold_read::bring_in(&self.log, &slice)?;
             let mut entries = Vec::new();
             decode_slice(&slice.records, index, &mut entries)?;
             entries.last().map(|entry| entry.log_id)

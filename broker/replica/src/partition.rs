@@ -22,6 +22,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use highwater_storage::log::retention;
+use highwater_storage::compaction;
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::suspicion;
 use arc_swap::{ArcSwap, Guard};
 use highwater_cluster::replication::follower::PartitionFollower;
 use highwater_cluster::replication::leader::{AckWhen, PartitionLeader, WrittenMeans};
@@ -184,7 +188,7 @@ impl Partition {
         let failures = Arc::clone(&opened.failures);
         log.on_offline(move || failures.mark((topic_id, partition)));
         // A log may start late only because the disk has lost its first segments, which proves no commit.
-        let known = if log.is_suspect() {
+        let known = if suspicion::is_suspect(&log) {
             Offset::ZERO
         } else {
             log.high_watermark_checkpoint().max(log.log_start())
@@ -419,7 +423,7 @@ impl Partition {
     /// How far the log was compacted; `None` if the topic is not compacted.
     pub fn clean_end(&self) -> Option<Offset> {
         let compacts = self.config().cleanup_policy.compacts();
-        compacts.then(|| self.log.clean_end())
+        compacts.then(|| cleaned::clean_end(&self.log))
     }
 
     /// How much the log would gain from compaction; `None` if the topic is not compacted, or the log is offline.
@@ -430,7 +434,7 @@ impl Partition {
         {
             self.settle(leader);
         }
-        self.log.dirt(now, self.last_stable())
+        compaction::dirt(&self.log, now, self.last_stable())
     }
 
     /// Begins to compact the log, on leaders and followers; `None` if there is nothing to do. As with retention, nothing
@@ -448,7 +452,7 @@ impl Partition {
             Role::Leader(leader) => self.settle(leader),
             Role::Follower(_) => {}
         }
-        self.log.begin_compaction(&CompactionInput {
+        compaction::begin(&self.log, &CompactionInput {
             now,
             stable_end: self.last_stable(),
             high_watermark: self.high_watermark(),
@@ -491,7 +495,7 @@ impl Partition {
         {
             return Ok(RetentionOutcome::default());
         }
-        self.log.apply_size_retention(self.high_watermark())
+        retention::apply_size(&self.log, self.high_watermark())
     }
 
     /// Syncs everything that the log has at this moment. Returns `false` if that was impossible because the machine

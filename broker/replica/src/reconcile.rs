@@ -37,7 +37,10 @@ use highwater_cluster::replication::leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
 use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
 use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::data_dir::set_aside;
 use highwater_storage::engine::parallel;
+use highwater_storage::log::known_damage;
+use highwater_storage::log::suspicion;
 use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
@@ -367,8 +370,8 @@ impl Reconcile {
         let is_active = |other| image.broker(other).is_some_and(BrokerImage::is_active);
         let has_other_copy = complete.any(|other| *other != node && is_active(*other));
         // A suspect log stays online until its leader has answered.
-        let may_go_offline = has_other_copy && !held.log().is_suspect();
-        held.log().set_has_other_copy(may_go_offline);
+        let may_go_offline = has_other_copy && !suspicion::is_suspect(held.log());
+        known_damage::set_has_other_copy(held.log(), may_go_offline);
         match LocalRole::of(partition, self.deps.node) {
             Some(LocalRole::Lead) if self.has_own_registration(image) => {
                 accept_suspect(&held);
@@ -541,7 +544,7 @@ impl Reconcile {
                 if !self.has_own_registration(before) {
                     continue;
                 }
-                match self.deps.engine.set_aside_log(&meta) {
+                match set_aside::set_aside_log(&self.deps.engine, &meta) {
                     Ok(kept) => warn!(
                         topic = %topic.name, %partition, kept = %kept.display(),
                         "the log of an earlier partition with this number was set aside"
@@ -637,7 +640,7 @@ impl Reconcile {
             return false;
         };
         if self.deps.is_newcomer || was_recovered {
-            let kept = self.deps.engine.set_aside_log(meta);
+            let kept = set_aside::set_aside_log(&self.deps.engine, meta);
             warn!(topic = %meta.topic, id = %meta.topic_id, partition = %meta.partition, reason, ?kept, "leftover directory is kept and not used: the metadata may be older than it");
             return false;
         }

@@ -1,5 +1,8 @@
 //! Replicas whose disk is wrong.
 
+use highwater_storage::log::cold_read;
+use highwater_storage::log::suspicion;
+
 use super::*;
 use crate::fetch::look::without_records;
 
@@ -66,7 +69,7 @@ fn a_sole_replica_becomes_leader_even_if_its_oldest_records_were_lost_from_disk(
     assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
     assert_eq!(held.log().log_start(), Offset::new(1));
     assert!(held.high_watermark() >= Offset::new(1));
-    assert!(!held.log().is_suspect());
+    assert!(!suspicion::is_suspect(held.log()));
 }
 
 /// A leader whose first record has changed in a sealed segment while it was down.
@@ -89,7 +92,7 @@ fn a_leader_with_a_corrupt_record_goes_offline_only_if_another_replica_is_in_syn
         let broker = leading_with_changed_record(isr);
         let held = broker.held().unwrap();
         let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
-        let error = held.log().bring_in(&slice).unwrap_err();
+        let error = cold_read::bring_in(held.log(), &slice).unwrap_err();
         let refusal = crate::storage_error::read_refusal(&held, &error);
         assert_eq!(refusal.code, ErrorCode::PartitionOffline);
         let offline = broker.reconcile.deps.partitions.offline();
@@ -112,7 +115,7 @@ fn a_leader_with_a_corrupt_record_stays_online_while_the_other_replica_is_fenced
         let held = broker.held().unwrap();
         if fenced {
             let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
-            held.log().bring_in(&slice).unwrap_err();
+            cold_read::bring_in(held.log(), &slice).unwrap_err();
         }
         assert_eq!(held.is_offline(), !fenced);
     }
@@ -124,12 +127,16 @@ fn a_log_that_went_offline_with_damage_leads_if_the_other_replica_is_lost() {
     let mut broker = leading_with_changed_record(&[ME, OTHER]);
     let held = broker.held().unwrap();
     let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
-    held.log().bring_in(&slice).unwrap_err();
+    cold_read::bring_in(held.log(), &slice).unwrap_err();
     assert!(held.is_offline());
     drop((slice, held));
     broker.record(&[partition(3, OTHER, &[ME, OTHER], &[OTHER])]);
     let mut broker = broker.restart_after(true, |engine| {
-        assert_eq!(engine.incomplete_logs().len(), 1, "it is reported");
+        assert_eq!(
+            suspicion::incomplete_logs(engine).len(),
+            1,
+            "it is reported"
+        );
     });
     assert!(!broker.held().unwrap().is_offline());
 
@@ -138,7 +145,10 @@ fn a_log_that_went_offline_with_damage_leads_if_the_other_replica_is_lost() {
     broker.append();
     assert_eq!(broker.held().unwrap().log().end(), Offset::new(3));
     broker.restart_after(true, |engine| {
-        assert!(engine.incomplete_logs().is_empty(), "it stays eligible");
+        assert!(
+            suspicion::incomplete_logs(engine).is_empty(),
+            "it stays eligible"
+        );
     });
 }
 

@@ -8,6 +8,7 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages::{Acks, ConfigChange};
 use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_storage::compaction::cleaned;
 use highwater_storage::io::sim_disk::SimDisk;
 use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tempfile::TempDir;
@@ -481,7 +482,7 @@ fn a_replica_with_a_full_disk_stays_online_when_the_leader_epoch_changes() {
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     broker.append();
     let log = Arc::clone(broker.held().unwrap().log());
-    log.settle_at(Offset::new(5)).unwrap();
+    cleaned::settle_at(&log, Offset::new(5)).unwrap();
     disk.set_capacity(Some(disk.used_bytes()));
     broker.change(&[partition(2, ME, &[ME, OTHER], &[ME])]);
     let held = broker.held().unwrap();

@@ -9,6 +9,7 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry, PROTECTED};
 use highwater_protocol::record::{RecordIter, RecordLimits};
 use highwater_protocol::record_batch::Batches;
+use highwater_storage::log::cold_read;
 
 use crate::api_error::ApiError;
 use crate::partition::Partition;
@@ -150,7 +151,8 @@ fn is_empty_before(partition: &Partition, before: Offset) -> bool {
     let (log, mut next, mut bytes) = (partition.log(), partition.log_start(), 0);
     while next < before && bytes < PROOF_BYTES_MAX {
         let read = log.read(next, log.end(), 1);
-        let Ok(records) = read.and_then(|slice| log.bring_in(&slice).map(|()| slice.records))
+        let Ok(records) =
+            read.and_then(|slice| cold_read::bring_in(log, &slice).map(|()| slice.records))
         else {
             return false;
         };

@@ -6,6 +6,7 @@
 
 use highwater_protocol::messages::PartitionsOfTopic;
 use highwater_storage::Engine;
+use highwater_storage::log::suspicion;
 
 use crate::by_topic;
 use crate::partition::Partition;
@@ -16,8 +17,11 @@ use crate::reconcile::OpenedPartition;
 ///
 /// An only copy that is reported leads again when its broker is unfenced.
 pub fn to_report(engine: &Engine, opened: &[OpenedPartition]) -> Vec<PartitionsOfTopic> {
-    let is_incomplete =
-        |one: &OpenedPartition| one.log.as_ref().is_ok_and(|log| log.is_incomplete());
+    let is_incomplete = |one: &OpenedPartition| {
+        one.log
+            .as_ref()
+            .is_ok_and(|log| suspicion::is_incomplete(log))
+    };
     engine.reports_incomplete_logs();
     let reported = opened
         .iter()
@@ -28,9 +32,9 @@ pub fn to_report(engine: &Engine, opened: &[OpenedPartition]) -> Vec<PartitionsO
 /// Takes a suspect log as it is, because its replica was elected in this incarnation. The controller has learned that the log is
 /// incomplete, so there is no better copy.
 pub(crate) fn accept_suspect(held: &Partition) {
-    if held.log().is_suspect()
+    if suspicion::is_suspect(held.log())
         && !held.is_offline()
-        && let Err(error) = held.log().clear_suspicion()
+        && let Err(error) = suspicion::clear(held.log())
     {
         tracing::warn!(%error, "a log stays suspect, and is rebuilt when another broker leads");
     }

@@ -10,7 +10,10 @@ use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, ProducePartitionResult};
 use highwater_protocol::record_batch::Batches;
 use highwater_replica::partition::Partition;
+use highwater_storage::compaction::cleaned;
 use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
+use highwater_storage::log::known_damage;
+use highwater_storage::recovery::scrub;
 
 use super::test_peer::call;
 use super::*;
@@ -141,7 +144,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
         panic!("two partitions");
     };
     let sealed = || {
-        let mut segments = shared.replicas.engine.sealed_segments();
+        let mut segments = scrub::all_sealed_segments(&shared.replicas.engine);
         segments.retain(|segment| segment.key.topic_id == damaged.topic_id());
         segments.len()
     };
@@ -154,7 +157,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
     assert_eq!(altered.topics[0].error, ErrorCode::None);
 
     until("the healthy log is compacted", || {
-        healthy.log().last_compacted().is_some()
+        cleaned::last_compacted(healthy.log()).is_some()
     })
     .await;
     until("the failure is counted", || {
@@ -163,7 +166,7 @@ async fn a_damaged_log_does_not_block_the_compaction_of_other_logs() {
     })
     .await;
     assert!(!damaged.is_offline(), "it is the only copy");
-    assert_eq!(damaged.log().damaged_segments(), 1);
+    assert_eq!(known_damage::damaged_segments(damaged.log()), 1);
     let log = healthy.log();
     let size = log.size_bytes();
     assert!(size < 3 * 18_100, "{size}");
@@ -197,7 +200,7 @@ async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
     // A pass reads these 32 MiB twice, which takes over a minute at this rate.
     fill(large, 512);
     until("the large log is sealed", || {
-        let mut segments = shared.replicas.engine.sealed_segments();
+        let mut segments = scrub::all_sealed_segments(&shared.replicas.engine);
         segments.retain(|segment| segment.key.topic_id == large.topic_id());
         segments.len() >= 16
     })
@@ -213,10 +216,10 @@ async fn a_small_log_is_compacted_during_the_pass_over_a_large_one() {
 
     fill(small, 2);
     until("the small log is compacted", || {
-        small.log().last_compacted().is_some()
+        cleaned::last_compacted(small.log()).is_some()
     })
     .await;
-    assert!(large.log().last_compacted().is_none());
+    assert!(cleaned::last_compacted(large.log()).is_none());
     broker.shutdown().await.unwrap();
 }
 
@@ -232,7 +235,10 @@ async fn compaction_is_throttled_to_the_configured_rate() {
     }
     let (log, began) = (partitions[0].log(), Instant::now());
     log.roll().unwrap();
-    until("the log is compacted", || log.last_compacted().is_some()).await;
+    until("the log is compacted", || {
+        cleaned::last_compacted(log).is_some()
+    })
+    .await;
     // A pass reads these 1.5 MiB twice: for the keys, and for the copy.
     let elapsed = began.elapsed();
     assert!(elapsed > Duration::from_secs(2), "{elapsed:?}");

@@ -6,6 +6,7 @@ use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic}
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_storage::compaction::cleaned;
 
 use super::compacted_topic_tests::{batch, create, produce, until};
 use super::*;
@@ -27,7 +28,9 @@ async fn fetch(shared: &Arc<Shared>) -> Vec<Bytes> {
         }],
         ..FetchRequest::default()
     };
-    send_frame(shared, Peer::default(), frame_in(VERSION, &request)).await.into_slices()
+    send_frame(shared, Peer::default(), frame_in(VERSION, &request))
+        .await
+        .into_slices()
 }
 
 #[tokio::test]
@@ -58,7 +61,10 @@ async fn a_fetch_skips_leading_empty_batches_left_by_compaction() {
     }
     let log = partitions[0].log();
     log.roll().unwrap();
-    until("the log is compacted", || log.last_compacted().is_some()).await;
+    until("the log is compacted", || {
+        cleaned::last_compacted(log).is_some()
+    })
+    .await;
     let stored = log.read(Offset::ZERO, Offset::MAX, 1 << 20).unwrap();
     assert_eq!(stored.empty_until, Some(Offset::new(2)));
 

@@ -16,14 +16,15 @@ use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
 use highwater_replica::storage_error::read_refusal;
+use highwater_storage::log::cold_read;
 use highwater_tier::Miss;
 use tokio::time::Instant;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::service::produce::preconditions::{
     append_error, check_disk, check_lease, check_storage,
 };
@@ -139,7 +140,7 @@ fn read_back(
     let log = partition.log();
     let local = log
         .read(*from, *end, READ_BACK_BYTES)
-        .and_then(|slice| log.bring_in(&slice).map(|()| slice.records));
+        .and_then(|slice| cold_read::bring_in(log, &slice).map(|()| slice.records));
     let records = match local {
         Err(_) if (partition.log_start()..log.log_start()).contains(from) => {
             // The client asks again after a miss.

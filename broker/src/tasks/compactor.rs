@@ -28,6 +28,8 @@ use highwater_protocol::ids::Timestamp;
 use highwater_replica::key::Key;
 use highwater_replica::panics::{Panicked, contain};
 use highwater_replica::partition::Partition;
+use highwater_storage::compaction;
+use highwater_storage::compaction::reclaim;
 use highwater_storage::{CompactionReport, CompactionStep, Dirt, StorageError};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
@@ -215,13 +217,13 @@ impl Worker {
 
     /// Waits until the other passes leave enough memory and disk space; `None` if the thread must end.
     fn admit(&self, partition: Arc<Partition>, dirt: Dirt) -> Option<Job<'_>> {
-        let reclaims = partition.log().reclaimable().is_some();
+        let reclaims = reclaim::reclaimable(partition.log()).is_some();
         // A copy is complete before the segments that it replaces are removed.
         let disk_bytes = dirt.bytes.min(partition.config().segment_bytes);
         let needs = || Needs {
             memory_bytes: match reclaims {
                 true => 0,
-                false => partition.log().compaction_memory(self.passes.memory_bytes),
+                false => compaction::memory_bytes(partition.log(), self.passes.memory_bytes),
             },
             disk_bytes,
         };
@@ -267,7 +269,7 @@ impl Worker {
                 Ok(Some(dirt)) if dirt.is_due => due.push((dirt, partition)),
                 Ok(_) if may_rest => {
                     let stable_end = partition.last_stable();
-                    until = until.min(partition.log().compaction_deadline(now, stable_end));
+                    until = until.min(compaction::deadline(partition.log(), now, stable_end));
                 }
                 Ok(_) => {}
                 Err(error) => {
@@ -297,7 +299,7 @@ impl Worker {
         if is_old {
             let online = self.shared.replicas.partitions.online().into_iter();
             let compacted = online.filter(|one| {
-                one.config().cleanup_policy.compacts() || one.log().reclaimable().is_some()
+                one.config().cleanup_policy.compacts() || reclaim::reclaimable(one.log()).is_some()
             });
             schedule.compacted = compacted.map(|one| one.key()).collect();
             schedule.listed = Some((Instant::now(), changes));
@@ -397,9 +399,9 @@ fn processor_time() -> Duration {
 fn measure(partition: &Partition, now: ExpiryTime) -> Result<Option<Dirt>, StorageError> {
     let dirt = partition.dirt(now);
     if dirt.is_some() {
-        partition.log().roll_for_compaction(now.stamp())?;
+        compaction::roll_if_due(partition.log(), now.stamp())?;
     }
-    Ok(partition.log().reclaimable().or(dirt))
+    Ok(reclaim::reclaimable(partition.log()).or(dirt))
 }
 
 /// Makes a pass over a log. `None` if there was nothing to do, or if the pass ended early: then the log has what was
@@ -415,7 +417,7 @@ fn pass(
     let step_bytes = (passes.rate / STEPS_A_SECOND).clamp(1, STEP_BYTES_MAX);
     let memory_bytes = job.permit.needs.memory_bytes;
     let begun = if reclaims {
-        partition.log().begin_reclaim(clock.stamp())?
+        reclaim::begin(partition.log(), clock.stamp())?
     } else {
         partition.begin_compaction(clock.expiry(), memory_bytes)?
     };

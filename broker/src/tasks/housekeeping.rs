@@ -5,6 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_storage::engine::preallocation;
+use highwater_storage::compaction::reclaim;
+use highwater_storage::log::retention;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use highwater_cluster::cluster_time::PAUSE_MS;
@@ -97,7 +100,7 @@ fn warn_if_logs_have_expired(clock: &Clock, replicas: &Replicas) {
         // A shorter retention has run out before anybody could act.
         let kept_ms = log.options().retention_ms;
         let kept_ms = kept_ms.filter(|kept| kept.unsigned_abs() > PAUSE_MS);
-        let last = log.segments_from(Offset::new(log.end().get().saturating_sub(1)));
+        let last = retention::segments_from(&log, Offset::new(log.end().get().saturating_sub(1)));
         let last = last.first().filter(|last| last.bytes > 0);
         let newest_ms = last.and_then(|last| last.max_timestamp_ms);
         let times = newest_ms.zip(kept_ms);
@@ -121,7 +124,7 @@ fn warn_if_logs_have_expired(clock: &Clock, replicas: &Replicas) {
 async fn retain_all(shared: &Arc<Shared>) {
     let now = shared.clock.expiry();
     retain(shared, move |partition| {
-        partition.log().review_trimmed(now.stamp());
+        reclaim::review_trimmed(&partition.log(), now.stamp());
         partition.apply_retention(now)
     })
     .await;
@@ -207,10 +210,7 @@ pub(crate) fn check_space(shared: &Shared) {
     let limit = shared.config.storage.min_free_bytes;
     let mut space = measure_space(&shared.config);
     if let Ok([free, _]) = space
-        && shared
-            .replicas
-            .engine
-            .fit_to_room(free.saturating_sub(limit))
+        && preallocation::fit_to_room(&shared.replicas.engine, free.saturating_sub(limit))
     {
         space = measure_space(&shared.config);
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_replica::panics::contain;
+use highwater_storage::recovery::scrub;
 use highwater_storage::{
     Engine, ScrubNext, ScrubRound, ScrubStep, SealedSegment, SegmentScrub, StorageError,
 };
@@ -66,7 +67,10 @@ struct Listed {
 impl Scrubber {
     async fn run(self) {
         let now = self.clock.of_machine();
-        let Some(mut round) = self.blocking(move |engine| engine.scrub_round(now)).await else {
+        let Some(mut round) = self
+            .blocking(move |engine| scrub::saved_round(engine, now))
+            .await
+        else {
             return;
         };
         let mut kept_at = Instant::now();
@@ -100,7 +104,7 @@ impl Scrubber {
     async fn renew(&self, listed: &mut Listed) -> Option<()> {
         let age_max = Duration::from_millis(self.interval_ms.unsigned_abs()) / LISTS_PER_ROUND;
         if listed.segments.is_empty() || listed.at.is_none_or(|at| at.elapsed() >= age_max) {
-            listed.segments = self.blocking(Engine::sealed_segments).await?;
+            listed.segments = self.blocking(scrub::all_sealed_segments).await?;
             listed.at = Some(Instant::now());
         }
         Some(())
@@ -110,8 +114,8 @@ impl Scrubber {
     async fn scrub(&self, segment: SealedSegment) -> Result<(), StorageError> {
         let began = Instant::now();
         let key = segment.key;
-        let begun = self.blocking(move |engine| match engine.log_of(&key) {
-            Some(log) => log.begin_scrub(key.base),
+        let begun = self.blocking(move |engine| match scrub::log_of(engine, &key) {
+            Some(log) => scrub::begin(&log, key.base),
             None => Ok(None),
         });
         let Some(mut scrub) = begun.await.transpose()?.flatten() else {
@@ -166,7 +170,7 @@ impl Scrubber {
     }
 
     async fn keep(&self, round: ScrubRound) {
-        let kept = self.blocking(move |engine| engine.keep_scrub_round(&round));
+        let kept = self.blocking(move |engine| scrub::save_round(engine, &round));
         if let Some(Err(error)) = kept.await {
             warn!(%error, "cannot store the progress of scrubbing; a restart would begin the round again");
         }
@@ -194,6 +198,8 @@ mod tests {
         LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName,
     };
     use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
+    use highwater_storage::log::known_damage;
+    use highwater_storage::recovery::scrub;
     use highwater_storage::{EngineOptions, Log, LogHealth, LogOptions, PartitionMeta};
 
     use super::*;
@@ -235,8 +241,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
         let (healthy, damaged) = (log(&engine, 0), log(&engine, 1));
-        damaged.set_has_other_copy(true);
-        eventually("seals", async || engine.sealed_segments().len() == 6).await;
+        known_damage::set_has_other_copy(&damaged, true);
+        eventually("seals", async || {
+            scrub::all_sealed_segments(&engine).len() == 6
+        })
+        .await;
         let path = segment_path(damaged.dir(), Offset::new(1), SegmentFileKind::Log);
         let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
         file.write_all_at(b"?", 1000).unwrap();
@@ -257,7 +266,7 @@ mod tests {
         assert_eq!(count("scrub_damaged_segments"), 1);
         assert!(count("scrubbed_bytes") > 6 * 3000);
         assert!(matches!(healthy.health(), LogHealth::Online));
-        assert_eq!(engine.sealed_segments().len(), 3);
+        assert_eq!(scrub::all_sealed_segments(&engine).len(), 3);
         task.abort();
         assert!(task.await.unwrap_err().is_cancelled());
         drop((healthy, damaged));
@@ -274,7 +283,10 @@ mod tests {
         for partition in 0..2 {
             log(&engine, partition);
             let sealed = 3 * (partition as usize + 1);
-            eventually("seals", async || engine.sealed_segments().len() == sealed).await;
+            eventually("seals", async || {
+                scrub::all_sealed_segments(&engine).len() == sealed
+            })
+            .await;
             scrubber.renew(&mut listed).await.unwrap();
             assert_eq!(listed.segments.len(), 3);
         }

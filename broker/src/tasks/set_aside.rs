@@ -13,6 +13,8 @@ use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_replica::key::Key;
 use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::data_dir::set_aside;
+use highwater_storage::log::suspicion;
 use tracing::{error, info, warn};
 
 use crate::cluster::identity::BEFORE_REJOIN;
@@ -70,7 +72,7 @@ async fn expire_logs(shared: &Arc<Shared>, starts: HashMap<Key, Offset>) -> Vec<
                 },
             )
         };
-        if let Err(error) = shared.replicas.engine.expire_set_aside(&start_of) {
+        if let Err(error) = set_aside::expire_all(&shared.replicas.engine, &start_of) {
             warn!(%error, "a log that was set aside keeps deleted records; the next check of retention tries again");
         }
         let mut moved = moved.into_inner();
@@ -104,7 +106,7 @@ fn deleted_before(
     }
     // A suspect log may start late only because the disk has lost its first segments.
     let held = replicas.partitions.online_one((topic, partition));
-    let held = held.filter(|held| !held.is_offline() && !held.log().is_suspect());
+    let held = held.filter(|held| !held.is_offline() && !suspicion::is_suspect(held.log()));
     Some(held.map_or(Offset::ZERO, |held| held.log_start()))
 }
 

@@ -11,6 +11,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, Batches, TimestampType};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
+use highwater_storage::log::aborted_index;
 use highwater_storage::{
     AbortedTransaction, LOOKUP_BYTES_MAX, Log, ReadError, newest_time_from, record_at_time,
 };
@@ -275,7 +276,8 @@ fn first_waiting(
             return Ok(None);
         };
         if batch.is_transactional && !is_among(&batch, &aborted) {
-            aborted = log.aborted_transactions(batch.base_offset..batch.next_offset())?;
+            aborted =
+                aborted_index::aborted_transactions(log, batch.base_offset..batch.next_offset())?;
         }
         if !is_among(&batch, &aborted) {
             return Ok(Some(batch));

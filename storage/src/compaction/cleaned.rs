@@ -259,103 +259,101 @@ impl Cleaned {
     }
 }
 
-impl Log {
-    /// The clean end: below it, no record is left that a newer one below it replaces.
-    #[must_use]
-    pub fn clean_end(&self) -> Offset {
-        // There is nothing before the log start.
-        self.compaction
-            .cleaned
-            .lock()
-            .clean_end()
-            .max(self.log_start())
-    }
+/// The clean end: below it, no record is left that a newer one below it replaces.
+#[must_use]
+pub fn clean_end(log: &Log) -> Offset {
+    // There is nothing before the log start.
+    log.compaction
+        .cleaned
+        .lock()
+        .clean_end()
+        .max(log.log_start())
+}
 
-    /// Compaction has relied on the records below this offset. So they were committed, even if a crash has set the high
-    /// watermark back.
-    #[must_use]
-    pub fn relied_end(&self) -> Offset {
-        self.compaction.cleaned.lock().cut_min()
-    }
+/// Compaction has relied on the records below this offset. So they were committed, even if a crash has set the high
+/// watermark back.
+#[must_use]
+pub fn relied_end(log: &Log) -> Offset {
+    log.compaction.cleaned.lock().cut_min()
+}
 
-    /// The settled end: below it, no replica has records any more that a newer one below it replaces.
-    #[must_use]
-    pub fn settled_end(&self) -> Offset {
-        self.compaction.cleaned.lock().settled()
-    }
+/// The settled end: below it, no replica has records any more that a newer one below it replaces.
+#[must_use]
+pub fn settled_end(log: &Log) -> Offset {
+    log.compaction.cleaned.lock().settled()
+}
 
-    /// Moves the settled end forward. It is durable before a pass removes any tombstone because of it.
-    pub fn settle(&self, to: Offset) {
-        if self.compaction.cleaned.lock().settle(to) {
-            self.changes().note();
-        }
+/// Moves the settled end forward. It is durable before a pass removes any tombstone because of it.
+pub fn settle(log: &Log, to: Offset) {
+    if log.compaction.cleaned.lock().settle(to) {
+        log.changes().note();
     }
+}
 
-    /// Sets the settled end, durably, also to a lower offset: for a log that will get records from a replica that has
-    /// compacted less than this settled end says, or more. Nothing may be appended meanwhile.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn settle_at(&self, to: Offset) -> Result<(), StorageError> {
-        let _sync = self.lock_sync();
-        self.check_online().map_err(StorageError::Offline)?;
-        self.write_settled(to)
-    }
+/// Sets the settled end, durably, also to a lower offset: for a log that will get records from a replica that has
+/// compacted less than this settled end says, or more. Nothing may be appended meanwhile.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn settle_at(log: &Log, to: Offset) -> Result<(), StorageError> {
+    let _sync = log.lock_sync();
+    log.check_online().map_err(StorageError::Offline)?;
+    write_settled(log, to)
+}
 
-    /// A new leader will append its own records at the log end. A settled end beyond it was about the records of an
-    /// earlier leader, which are lost.
-    pub(crate) fn settle_within_log(&self) -> Result<(), StorageError> {
-        let end = self.end();
-        if self.settled_end() > end {
-            self.write_settled(end)?;
-        }
-        Ok(())
+/// A new leader will append its own records at the log end. A settled end beyond it was about the records of an
+/// earlier leader, which are lost.
+pub(crate) fn settle_within_log(log: &Log) -> Result<(), StorageError> {
+    let end = log.end();
+    if settled_end(log) > end {
+        write_settled(log, end)?;
     }
+    Ok(())
+}
 
-    /// The caller holds the lock of syncs.
-    fn write_settled(&self, to: Offset) -> Result<(), StorageError> {
-        let mut cleaned = self.compaction.cleaned.lock().clone();
-        if cleaned.settled != to {
-            cleaned.settled = to;
-            cleaned.write(self)?;
-            self.compaction.cleaned.lock().settled = to;
-        }
-        Ok(())
+/// The caller holds the lock of syncs.
+fn write_settled(log: &Log, to: Offset) -> Result<(), StorageError> {
+    let mut cleaned = log.compaction.cleaned.lock().clone();
+    if cleaned.settled != to {
+        cleaned.settled = to;
+        cleaned.write(log)?;
+        log.compaction.cleaned.lock().settled = to;
     }
+    Ok(())
+}
 
-    /// Replaces the file `cleaned`. The caller holds the lock of syncs.
-    pub(super) fn write_cleaned(&self, cleaned: Cleaned) -> Result<(), StorageError> {
-        cleaned.write(self)?;
-        let mut current = self.compaction.cleaned.lock();
-        let settled = current.settled();
-        *current = cleaned;
-        current.is_unsaved = false;
-        // It may have moved in the meantime.
-        current.settle(settled);
-        Ok(())
-    }
+/// Replaces the file `cleaned`. The caller holds the lock of syncs.
+pub(super) fn write_cleaned(log: &Log, cleaned: Cleaned) -> Result<(), StorageError> {
+    cleaned.write(log)?;
+    let mut current = log.compaction.cleaned.lock();
+    let settled = current.settled();
+    *current = cleaned;
+    current.is_unsaved = false;
+    // It may have moved in the meantime.
+    current.settle(settled);
+    Ok(())
+}
 
-    /// Stores the times at which passes were settled, so that a start does not begin them anew. Nothing fails for lack of space:
-    /// the next check tries again.
-    pub(crate) fn save_settled(&self, now: Timestamp) -> Result<(), StorageError> {
-        if !self.compaction.cleaned.lock().is_unsaved {
-            return Ok(());
-        }
-        let _sync = self.lock_sync();
-        self.check_online().map_err(StorageError::Offline)?;
-        let mut cleaned = self.compaction.cleaned.lock().clone();
-        cleaned.date_settled(now);
-        match self.write_cleaned(cleaned) {
-            Err(error) if error.is_transient() => Ok(()),
-            written => written,
-        }
+/// Stores the times at which passes were settled, so that a start does not begin them anew. Nothing fails for lack of space:
+/// the next check tries again.
+pub(crate) fn save_settled(log: &Log, now: Timestamp) -> Result<(), StorageError> {
+    if !log.compaction.cleaned.lock().is_unsaved {
+        return Ok(());
     }
+    let _sync = log.lock_sync();
+    log.check_online().map_err(StorageError::Offline)?;
+    let mut cleaned = log.compaction.cleaned.lock().clone();
+    cleaned.date_settled(now);
+    match write_cleaned(log, cleaned) {
+        Err(error) if error.is_transient() => Ok(()),
+        written => written,
+    }
+}
 
-    /// When the last pass was completed; `None`: never, or too long ago to be known.
-    #[must_use]
-    pub fn last_compacted(&self) -> Option<Timestamp> {
-        self.compaction.cleaned.lock().last_pass()
-    }
+/// When the last pass was completed; `None`: never, or too long ago to be known.
+#[must_use]
+pub fn last_compacted(log: &Log) -> Option<Timestamp> {
+    log.compaction.cleaned.lock().last_pass()
 }
 
 #[cfg(test)]

@@ -10,11 +10,14 @@ use super::outcomes::Unfinished;
 use super::range::{self, SegmentInfo};
 use super::swap::Source;
 use super::{Compaction, Phase, Stop};
+use crate::compaction::swap;
 use crate::data_dir::layout::SegmentName;
 use crate::error::StorageError;
 use crate::log::Log;
+use crate::log::aborted_index;
 use crate::log::transactions::AbortedTransaction;
 use crate::mutant::{Mutant, mutate};
+use crate::segment::times;
 
 /// A copy of adjacent segments in progress.
 #[derive(Debug, Default)]
@@ -184,8 +187,8 @@ impl Compaction {
         let mut aborted = Vec::new();
         for source in &copying.sources {
             // The copy inherits the time of its sources, and is not checked again.
-            self.log.check_floor(&source.segment)?;
-            match self.log.aborted_of(&source.segment) {
+            times::check_floor(&self.log, &source.segment)?;
+            match aborted_index::aborted_of(&self.log, &source.segment) {
                 Ok(found) => aborted.extend(found.iter().copied()),
                 Err(_) if source.segment.is_gone() => return Ok(false),
                 Err(error) => return Err(self.log.cannot_read(error).into()),
@@ -205,7 +208,7 @@ impl Compaction {
         let mut swap = || {
             let time = target.keep_time(disk, written_ms.unwrap_or(i64::MIN))?;
             let seal = target.finish(disk, first_append.map(Timestamp::millis), time, &aborted)?;
-            self.log.swap(&copying.sources, &seal, time)
+            swap::replace_segments(&self.log, &copying.sources, &seal, time)
         };
         let swapped = swap();
         self.report.written_bytes += target.take_bytes();

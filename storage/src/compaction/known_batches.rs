@@ -13,6 +13,7 @@ use crate::log::Log;
 use crate::log::checkpoint::RecoveryPoint;
 use crate::producer::state::Producers;
 use crate::producer::tracking::Headers;
+use crate::producer::tracking::snapshots;
 
 /// See the module.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct KnownBatches {
 impl KnownBatches {
     /// Begins with the newest snapshot before `end`. `None`: the log has never had producers.
     pub(super) fn begin(log: &Log, end: Offset) -> Result<Option<Self>, ReadError> {
-        let Some((mut rebuilt, from)) = log.newest_producers(end)? else {
+        let Some((mut rebuilt, from)) = snapshots::newest_producers(log, end)? else {
             return Ok(None);
         };
         rebuilt.producers.bound_by(&log.shared.producers);

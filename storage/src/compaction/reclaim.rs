@@ -23,9 +23,11 @@ use crate::error::{ReadError, StorageError};
 use crate::io::map::Map;
 use crate::log::Log;
 use crate::producer::snapshot as producer_snapshot;
+use crate::producer::tracking::snapshots;
+use crate::segment::times;
 use crate::segment::{BatchPlace, Segment, Walk};
 
-/// A segment that is copied only to erase trimmed records waits one [review](Log::review_trimmed) for each so many of its bytes.
+/// A segment that is copied only to erase trimmed records waits one [review](review_trimmed) for each so many of its bytes.
 /// That limits what a log which is trimmed all the time writes in addition.
 const BYTES_PER_REVIEW: u64 = 8 << 20;
 
@@ -44,149 +46,144 @@ impl Remnants {
     }
 }
 
-impl Log {
-    /// The bytes that [`Self::begin_reclaim`] would copy; `None` if there is nothing to gain.
-    #[must_use]
-    pub fn reclaimable(&self) -> Option<Dirt> {
-        let (segment, kept) = self.first_kept_batch()?;
-        let bytes = segment.log_bytes() - kept.position;
-        Some(Dirt {
-            dirty_bytes: bytes,
-            bytes,
-            is_due: true,
-            is_overdue: false,
-        })
-    }
+/// The bytes that [`begin`] would copy; `None` if there is nothing to gain.
+#[must_use]
+pub fn reclaimable(log: &Log) -> Option<Dirt> {
+    let (segment, kept) = first_kept_batch(log)?;
+    let bytes = segment.log_bytes() - kept.position;
+    Some(Dirt {
+        dirty_bytes: bytes,
+        bytes,
+        is_due: true,
+        is_overdue: false,
+    })
+}
 
-    /// Lets the records that a trim has left in the first segment become [reclaimable](Self::reclaimable), however few they are.
-    /// Call this with each check of retention. May wait for the disk.
-    pub fn review_trimmed(&self, now: Timestamp) {
-        let (remnants, start) = (&self.compaction.remnants, self.log_start().get());
-        let first = self.trimmed_segment().filter(|first| {
-            remnants.none_before.load(Ordering::Relaxed) != start
-                && !self.may_be_expiring(first, now)
-        });
-        let Some(first) = first else {
-            remnants.reviews.store(0, Ordering::Relaxed);
-            return;
-        };
-        count(&remnants.reviews);
-        if !remnants.are_due(&first) {
-            return;
-        }
-        if self.first_kept_batch().is_some() {
-            count(&self.shared.counters.trims_to_reclaim);
-            self.changes().note();
-        } else {
-            remnants.none_before.store(start, Ordering::Relaxed);
-            remnants.reviews.store(0, Ordering::Relaxed);
-        }
+/// Lets the records that a trim has left in the first segment become [reclaimable](reclaimable), however few they are.
+/// Call this with each check of retention. May wait for the disk.
+pub fn review_trimmed(log: &Log, now: Timestamp) {
+    let (remnants, start) = (&log.compaction.remnants, log.log_start().get());
+    let first = trimmed_segment(log).filter(|first| {
+        remnants.none_before.load(Ordering::Relaxed) != start && !may_be_expiring(log, first, now)
+    });
+    let Some(first) = first else {
+        remnants.reviews.store(0, Ordering::Relaxed);
+        return;
+    };
+    count(&remnants.reviews);
+    if !remnants.are_due(&first) {
+        return;
     }
-
-    /// Whether retention or the tier may have moved the log start into this segment, and will remove the rest of it. That is usual
-    /// on a follower, whose segments begin elsewhere than those of its leader.
-    fn may_be_expiring(&self, first: &Segment, now: Timestamp) -> bool {
-        let options = self.options();
-        let age_ms = first
-            .first_append()
-            .map(|at| now.millis().saturating_sub(at.millis()));
-        options.is_tiered
-            || options
-                .retention_ms
-                .is_some_and(|keep| age_ms >= Some(keep))
-            || options
-                .retention_bytes
-                .is_some_and(|keep| self.size_bytes() >= keep)
+    if first_kept_batch(log).is_some() {
+        count(&log.shared.counters.trims_to_reclaim);
+        log.changes().note();
+    } else {
+        remnants.none_before.store(start, Ordering::Relaxed);
+        remnants.reviews.store(0, Ordering::Relaxed);
     }
+}
 
-    /// The batch at the log start, if the batches before it are worth a copy of its segment, or are due to be erased.
-    fn first_kept_batch(&self) -> Option<(Arc<Segment>, BatchPlace)> {
-        let first = self.trimmed_segment()?;
-        let is_due = self.compaction.remnants.are_due(&first);
-        if !(is_due || self.is_worth_a_copy(first.log_bytes()))
-            || self.shared.format() < COMPACTION_FORMAT
-            || self.check_online().is_err()
-        {
-            return None;
-        }
-        // Readers and the scrubber report a segment that cannot be read.
-        let map = self.map_of(&first).ok()?;
-        let kept = self.find_batch(&first, &map, self.log_start(), first.log_bytes());
-        let kept = kept.ok()??;
-        let is_wanted = self.is_worth_a_copy(kept.position)
-            || (is_due && has_records_before(&first, &map, kept.position).ok()?);
-        is_wanted.then_some((first, kept))
+/// Whether retention or the tier may have moved the log start into this segment, and will remove the rest of it. That is usual
+/// on a follower, whose segments begin elsewhere than those of its leader.
+fn may_be_expiring(log: &Log, first: &Segment, now: Timestamp) -> bool {
+    let options = log.options();
+    let age_ms = first
+        .first_append()
+        .map(|at| now.millis().saturating_sub(at.millis()));
+    options.is_tiered
+        || options
+            .retention_ms
+            .is_some_and(|keep| age_ms >= Some(keep))
+        || options
+            .retention_bytes
+            .is_some_and(|keep| log.size_bytes() >= keep)
+}
+
+/// The batch at the log start, if the batches before it are worth a copy of its segment, or are due to be erased.
+fn first_kept_batch(log: &Log) -> Option<(Arc<Segment>, BatchPlace)> {
+    let first = trimmed_segment(log)?;
+    let is_due = log.compaction.remnants.are_due(&first);
+    if !(is_due || is_worth_a_copy(log, first.log_bytes()))
+        || log.shared.format() < COMPACTION_FORMAT
+        || log.check_online().is_err()
+    {
+        return None;
     }
+    // Readers and the scrubber report a segment that cannot be read.
+    let map = log.map_of(&first).ok()?;
+    let kept = log.find_batch(&first, &map, log.log_start(), first.log_bytes());
+    let kept = kept.ok()??;
+    let is_wanted = is_worth_a_copy(log, kept.position)
+        || (is_due && has_records_before(&first, &map, kept.position).ok()?);
+    is_wanted.then_some((first, kept))
+}
 
-    /// The first segment, if the log starts within it. Reads no file.
-    fn trimmed_segment(&self) -> Option<Arc<Segment>> {
-        // The compactor asks this of every log, so one that was never trimmed answers without a lock.
-        if self.log_start() == Offset::ZERO {
-            return None;
-        }
-        let first = self.segments.first()?;
-        (first.base < self.log_start()).then_some(first)
+/// The first segment, if the log starts within it. Reads no file.
+fn trimmed_segment(log: &Log) -> Option<Arc<Segment>> {
+    // The compactor asks this of every log, so one that was never trimmed answers without a lock.
+    if log.log_start() == Offset::ZERO {
+        return None;
     }
+    let first = log.segments.first()?;
+    (first.base < log.log_start()).then_some(first)
+}
 
-    /// The same, if it is large enough for a copy.
-    pub(crate) fn large_trimmed_segment(&self) -> Option<Arc<Segment>> {
-        self.trimmed_segment()
-            .filter(|first| self.is_worth_a_copy(first.log_bytes()))
+/// The same, if it is large enough for a copy.
+pub(crate) fn large_trimmed_segment(log: &Log) -> Option<Arc<Segment>> {
+    trimmed_segment(log).filter(|first| is_worth_a_copy(log, first.log_bytes()))
+}
+
+/// Whether to copy the rest of a segment to free so many bytes: they are at least half of the log. So a log of several
+/// segments is never copied, and no copy writes more than it frees.
+#[must_use]
+pub fn is_worth_a_copy(log: &Log, freed_bytes: u64) -> bool {
+    let left = log.size_bytes().saturating_sub(freed_bytes);
+    freed_bytes >= left.max(log.shared.options.allocation_bytes_min)
+}
+
+/// Begins a pass that frees the space before the log start; `None` if there is nothing to gain. One pass at a time may
+/// work on a log, of this kind or the other.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn begin(log: &Log, now: Timestamp) -> Result<Option<Compaction>, StorageError> {
+    // Under this lock the log start is not one that a failing trim takes back.
+    let mut sync = log.lock_sync();
+    let (Some(owner), Some((segment, kept))) = (log.me.upgrade(), first_kept_batch(log)) else {
+        return Ok(None);
+    };
+    log.compaction.remnants.reviews.store(0, Ordering::Relaxed);
+    let end = kept.header.base_offset;
+    if log.segment_count() == 1 {
+        log.roll()?;
     }
-
-    /// Whether to copy the rest of a segment to free so many bytes: they are at least half of the log. So a log of several
-    /// segments is never copied, and no copy writes more than it frees.
-    #[must_use]
-    pub fn is_worth_a_copy(&self, freed_bytes: u64) -> bool {
-        let left = self.size_bytes().saturating_sub(freed_bytes);
-        freed_bytes >= left.max(self.shared.options.allocation_bytes_min)
-    }
-
-    /// Begins a pass that frees the space before the log start; `None` if there is nothing to gain. One pass at a time may
-    /// work on a log, of this kind or the other.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn begin_reclaim(&self, now: Timestamp) -> Result<Option<Compaction>, StorageError> {
-        // Under this lock the log start is not one that a failing trim takes back.
-        let mut sync = self.lock_sync();
-        let (Some(log), Some((segment, kept))) = (self.me.upgrade(), self.first_kept_batch())
-        else {
-            return Ok(None);
-        };
-        self.compaction.remnants.reviews.store(0, Ordering::Relaxed);
-        let end = kept.header.base_offset;
-        if self.segment_count() == 1 {
-            self.roll()?;
-        }
-        // After a kill, the log start may be in the page cache alone.
-        self.sync_locked(&mut sync, FlushReason::Checkpoint)?;
-        self.seal_locked(&mut sync)?;
-        // As before segments are deleted: no start may rebuild the producers from batches that are gone.
-        self.save_producers_before_trim(&mut sync, segment.end())?;
-        producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < end)?;
-        self.dated_segments(now);
-        Ok(Some(Compaction {
-            log,
-            tombstone_retention_ms: 0,
-            truncations: self.offsets.truncations(),
+    // After a kill, the log start may be in the page cache alone.
+    log.sync_locked(&mut sync, FlushReason::Checkpoint)?;
+    log.seal_locked(&mut sync)?;
+    // As before segments are deleted: no start may rebuild the producers from batches that are gone.
+    snapshots::save_before_trim(log, &mut sync, segment.end())?;
+    producer_snapshot::remove(log.shared.disk(), &log.dir, |at| at < end)?;
+    times::dated_segments(log, now);
+    Ok(Some(Compaction {
+        log: owner,
+        tombstone_retention_ms: 0,
+        truncations: log.offsets.truncations(),
+        tombstones_end: Offset::ZERO,
+        markers_known_to: Offset::ZERO,
+        rules: Rules {
+            is_reclaim: true,
+            keys: KeyMap::new(end, 0, 0),
+            end,
+            last_record: Offset::MAX,
             tombstones_end: Offset::ZERO,
-            markers_known_to: Offset::ZERO,
-            rules: Rules {
-                is_reclaim: true,
-                keys: KeyMap::new(end, 0, 0),
-                end,
-                last_record: Offset::MAX,
-                tombstones_end: Offset::ZERO,
-                known_batches: HashSet::new(),
-                outcomes: Outcomes::new(ExpiryTime::suspended(now), 0, (Offset::ZERO, None)),
-                counts: Counts::default(),
-                unfolded_bytes: 0,
-            },
-            phase: Phase::Copying(Offset::ZERO, None),
-            report: CompactionReport::default(),
-        }))
-    }
+            known_batches: HashSet::new(),
+            outcomes: Outcomes::new(ExpiryTime::suspended(now), 0, (Offset::ZERO, None)),
+            counts: Counts::default(),
+            unfolded_bytes: 0,
+        },
+        phase: Phase::Copying(Offset::ZERO, None),
+        report: CompactionReport::default(),
+    }))
 }
 
 /// Whether a segment has more than the fillers of an earlier copy before a position.

@@ -35,66 +35,62 @@ impl Source {
     }
 }
 
-impl Log {
-    /// Replaces segments by the one that `seal` describes, whose files are durable. Returns `false` if one of them was
-    /// truncated, trimmed or replaced since: then nothing was changed.
-    ///
-    /// The seal is the commit point: a start that finds it removes the segments that it covers, and one that does not
-    /// removes the copy. The lock of syncs is held from the comparison to the end, because a trim or a truncation in
-    /// between would be undone by the seal.
-    pub(super) fn swap(
-        &self,
-        sources: &[Source],
-        seal: &Seal,
-        time: Option<SavedTime>,
-    ) -> Result<bool, StorageError> {
-        let _sync = self.lock_sync();
-        self.check_online().map_err(StorageError::Offline)?;
-        let is_listed =
-            |source: &Source| self.segments.contains_sealed(&source.segment, &source.seal);
-        if !sources.iter().all(is_listed) {
-            return Ok(false);
-        }
-        let state = SegmentState::sealed(seal);
-        let segment = Segment::new(Arc::clone(&self.dir), seal.name(), state);
-        // This process has written it, from batches that it had verified.
-        segment.unverified.remove(&(0..seal.log_bytes));
-        let appends = sources.iter().map(|source| source.segment.last_append_ms());
-        segment.inherit_times(time, appends.max().unwrap_or(i64::MAX));
-        self.commit_seal(&segment, seal)?;
-        let unfinished = Unfinished { log: self };
-        {
-            // Appends add segments at the end meanwhile.
-            let _writer = self.writer.lock();
-            self.segments
-                .replace(seal.base_offset..seal.end_offset, segment);
-        }
-        for source in sources {
-            source.segment.leave();
-        }
-        std::mem::forget(unfinished);
-        for source in sources {
-            self.unlink(&source.segment);
-        }
-        let compacted = &self.shared.counters.segments_compacted;
-        compacted.fetch_add(sources.len() as u64, Ordering::Relaxed);
-        self.check_between_appends();
-        Ok(true)
+/// Replaces segments by the one that `seal` describes, whose files are durable. Returns `false` if one of them was
+/// truncated, trimmed or replaced since: then nothing was changed.
+///
+/// The seal is the commit point: a start that finds it removes the segments that it covers, and one that does not
+/// removes the copy. The lock of syncs is held from the comparison to the end, because a trim or a truncation in
+/// between would be undone by the seal.
+pub(super) fn replace_segments(
+    log: &Log,
+    sources: &[Source],
+    seal: &Seal,
+    time: Option<SavedTime>,
+) -> Result<bool, StorageError> {
+    let _sync = log.lock_sync();
+    log.check_online().map_err(StorageError::Offline)?;
+    let is_listed = |source: &Source| log.segments.contains_sealed(&source.segment, &source.seal);
+    if !sources.iter().all(is_listed) {
+        return Ok(false);
     }
+    let state = SegmentState::sealed(seal);
+    let segment = Segment::new(Arc::clone(&log.dir), seal.name(), state);
+    // This process has written it, from batches that it had verified.
+    segment.unverified.remove(&(0..seal.log_bytes));
+    let appends = sources.iter().map(|source| source.segment.last_append_ms());
+    segment.inherit_times(time, appends.max().unwrap_or(i64::MAX));
+    commit_seal(log, &segment, seal)?;
+    let unfinished = Unfinished { log };
+    {
+        // Appends add segments at the end meanwhile.
+        let _writer = log.writer.lock();
+        log.segments
+            .replace(seal.base_offset..seal.end_offset, segment);
+    }
+    for source in sources {
+        source.segment.leave();
+    }
+    std::mem::forget(unfinished);
+    for source in sources {
+        log.unlink(&source.segment);
+    }
+    let compacted = &log.shared.counters.segments_compacted;
+    compacted.fetch_add(sources.len() as u64, Ordering::Relaxed);
+    log.check_between_appends();
+    Ok(true)
+}
 
-    fn commit_seal(&self, segment: &Segment, seal: &Seal) -> Result<(), StorageError> {
-        let disk = self.shared.disk();
-        let path = segment.path(SegmentFileKind::Seal);
-        let Err(error) = seal.write(disk, &path) else {
-            return Ok(());
-        };
-        // The seal may be there all the same. If the log went on with the old segments, the next start would undo
-        // whatever happens to them from now on.
-        let undone =
-            remove_if_there(disk, &path).and_then(|()| outlast(|| disk.sync_names(&self.dir)));
-        match undone {
-            Ok(()) => Err(self.failed(error)),
-            Err(_) => Err(self.failed_half_way(error)),
-        }
+fn commit_seal(log: &Log, segment: &Segment, seal: &Seal) -> Result<(), StorageError> {
+    let disk = log.shared.disk();
+    let path = segment.path(SegmentFileKind::Seal);
+    let Err(error) = seal.write(disk, &path) else {
+        return Ok(());
+    };
+    // The seal may be there all the same. If the log went on with the old segments, the next start would undo
+    // whatever happens to them from now on.
+    let undone = remove_if_there(disk, &path).and_then(|()| outlast(|| disk.sync_names(&log.dir)));
+    match undone {
+        Ok(()) => Err(log.failed(error)),
+        Err(_) => Err(log.failed_half_way(error)),
     }
 }

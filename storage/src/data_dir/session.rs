@@ -66,6 +66,7 @@ use crate::engine::{Engine, OpenedLog, parallel};
 use crate::error::{IoError, OpenError, StorageError};
 use crate::io::disk::{Disk, Lock};
 use crate::io::small_file::{self, Fields, Kind, SmallFileError, require};
+use crate::log::suspicion;
 use crate::mutant::{Mutant, mutate};
 
 pub(crate) const KIND: Kind = *b"HWbe";
@@ -112,7 +113,7 @@ pub enum Doubt {
     /// A log is missing, or has changed since the engine was closed.
     #[error("the logs are not as they were when they were closed")]
     NotAsClosed,
-    /// A log [lacks records](crate::Log::is_incomplete) that it had synced.
+    /// A log [lacks records](crate::log::suspicion::is_incomplete) that it had synced.
     #[error("the disk has lost or changed a part of the log at {0}")]
     Incomplete(PathBuf),
     /// The recovered data could not be made durable.
@@ -493,7 +494,7 @@ impl Engine {
             && record.is_some_and(|record| record.has_same_mount(self.disk(), self.dir()))
     }
 
-    /// Promises that the registration names every [incomplete](Engine::incomplete_logs) log of a partition as damaged. Then
+    /// Promises that the registration names every [incomplete](crate::log::suspicion::incomplete_logs) log of a partition as damaged. Then
     /// [`Engine::session_evidence`] still vouches for what the other logs have synced. Call this before it.
     pub fn reports_incomplete_logs(&self) {
         self.last_life.findings.lock().reports_incomplete = true;
@@ -514,7 +515,8 @@ impl Engine {
             Err(doubt) => (SessionEnd::Unclean, Some(doubt)),
         };
         let identity = &self.identity;
-        let hides_loss = !findings.reports_incomplete && !self.incomplete_logs().is_empty();
+        let hides_loss =
+            !findings.reports_incomplete && !suspicion::incomplete_logs(self).is_empty();
         let record = life.record.as_ref();
         let record = record.filter(|_| !findings.is_disowned && !hides_loss);
         let record = record.filter(|record| record.directory == identity.dir.into_bytes());
@@ -571,7 +573,7 @@ impl Engine {
         if findings.is_disowned {
             return Err(Doubt::NoLife);
         }
-        if let Some(meta) = self.incomplete_logs().first() {
+        if let Some(meta) = suspicion::incomplete_logs(self).first() {
             return Err(Doubt::Incomplete(self.dir().join(meta.dir_name())));
         }
         let as_closed = self.was_clean() && !findings.not_as_closed;
@@ -630,7 +632,7 @@ impl Engine {
         self.session_evidence();
         let disk = self.disk();
         LifeRecord::of(disk, self.dir(), &self.identity, broker_epoch).write(disk, self.dir())?;
-        self.forget_incomplete_logs()?;
+        suspicion::forget_incomplete_logs(self)?;
         // The new record has made it void, so its removal need not be durable.
         crate::log::trim::remove_if_there(disk, &self.dir().join(layout::LAST_CLOSE))?;
         if !self.has_failed() {

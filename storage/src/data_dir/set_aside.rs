@@ -4,7 +4,7 @@
 //! records. At most two are kept for each partition: the newest, and the one with the most records. On a disk that
 //! keeps failing, every rebuilt replica fails as well, and most of them contain next to nothing.
 //!
-//! They must not preserve what their topic deletes, so they lose their segments as it does ([`Engine::expire_set_aside`]).
+//! They must not preserve what their topic deletes, so they lose their segments as it does ([`expire_all`]).
 //!
 //! Each check of retention removes the oldest segments of such a log, and its directory with the last of them, as long as one of
 //! these holds:
@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 
+use crate::compaction::cleaned;
 use crate::data_dir::layout::{self, SegmentFileKind, SegmentName};
 use crate::engine::background::{Maintenance, Shared};
 use crate::engine::deletion::remove_dir;
@@ -33,76 +34,80 @@ use crate::log::{Log, checkpoint};
 use crate::segment::scan::{ScanStart, scan};
 use crate::segment::seal::Seal;
 
-impl Engine {
-    /// Sets a damaged log aside, whether it is open or was refused at the start: its directory becomes
-    /// `<directory>.damaged-<n>` and is kept, never to be opened again. Older ones of the same partition are removed in
-    /// the background, except for one that has more records. Then [`Engine::create_log`] creates a new log.
-    ///
-    /// Waits for a sync of that log that is in progress, so do not call this on a thread that must not block. Durable
-    /// when this returns. Readers keep what they have.
-    ///
-    /// # Errors
-    /// The directory does not exist; the disk fails.
-    pub fn set_aside_log(&self, meta: &PartitionMeta) -> Result<PathBuf, StorageError> {
-        let name = meta.dir_name();
-        let log = self.logs.lock().remove(&key(meta));
-        if let Some(log) = &log {
-            let _sync = log.lock_sync();
-            let mut data = log.data.lock();
-            log.go_offline(OfflineReason::SetAside);
-            // No replay reaches the directory under its new name.
-            log.write_back(&mut data);
-            data.has_left_dir = true;
-            let mut writer = log.writer.lock();
-            writer.active = None;
-            writer.prepared = None;
-        }
-        let older = set_aside_of(&self.shared, self.dir(), &name)?;
-        let number = older.last().map_or(1, |number| number.saturating_add(1));
-        let kept = self.rename_dir(meta, &layout::set_aside_name(&name, number))?;
-        self.disk().sync_names(self.dir())?;
-        self.shared.journal.forget([key(meta)]);
-        if !older.is_empty() {
-            let path = self.dir().join(name);
-            self.shared.maintain.push(Maintenance::ReviewSetAside(path));
-        }
-        Ok(kept)
+/// Sets a damaged log aside, whether it is open or was refused at the start: its directory becomes
+/// `<directory>.damaged-<n>` and is kept, never to be opened again. Older ones of the same partition are removed in
+/// the background, except for one that has more records. Then [`Engine::create_log`] creates a new log.
+///
+/// Waits for a sync of that log that is in progress, so do not call this on a thread that must not block. Durable
+/// when this returns. Readers keep what they have.
+///
+/// # Errors
+/// The directory does not exist; the disk fails.
+pub fn set_aside_log(engine: &Engine, meta: &PartitionMeta) -> Result<PathBuf, StorageError> {
+    let name = meta.dir_name();
+    let log = engine.logs.lock().remove(&key(meta));
+    if let Some(log) = &log {
+        let _sync = log.lock_sync();
+        let mut data = log.data.lock();
+        log.go_offline(OfflineReason::SetAside);
+        // No replay reaches the directory under its new name.
+        log.write_back(&mut data);
+        data.has_left_dir = true;
+        let mut writer = log.writer.lock();
+        writer.active = None;
+        writer.prepared = None;
     }
-
-    /// Removes from the logs that were set aside what their topics have deleted. `start_of` gives the offset before which a
-    /// partition has deleted its records: [`Offset::MAX`] if its topic was deleted, and 0 if that is not known. May wait for the disk.
-    ///
-    /// # Errors
-    /// The first failure of the disk; the other logs were tried nevertheless.
-    pub fn expire_set_aside(
-        &self,
-        start_of: &dyn Fn(TopicId, PartitionId) -> Offset,
-    ) -> Result<(), IoError> {
-        let mut outcome = Ok(());
-        for name in self.disk().names_in(self.dir())? {
-            let parsed = layout::parse_set_aside_name(&name);
-            let Some(of) = parsed.and_then(|(of, _)| layout::parse_partition_dir_name(of)) else {
-                continue;
-            };
-            let successor = self.logs.lock().get(&of).cloned();
-            let (dir, start) = (self.dir().join(&name), start_of(of.0, of.1));
-            outcome = outcome.and(expire(self.disk(), &dir, start, successor.as_deref()));
-        }
-        outcome
+    let older = set_aside_of(&engine.shared, engine.dir(), &name)?;
+    let number = older.last().map_or(1, |number| number.saturating_add(1));
+    let kept = engine.rename_dir(meta, &layout::set_aside_name(&name, number))?;
+    engine.disk().sync_names(engine.dir())?;
+    engine.shared.journal.forget([key(meta)]);
+    if !older.is_empty() {
+        let path = engine.dir().join(name);
+        engine
+            .shared
+            .maintain
+            .push(Maintenance::ReviewSetAside(path));
     }
+    Ok(kept)
+}
 
-    /// At a start: warns about damaged logs that are kept, and resumes interrupted removals.
-    pub(crate) fn review_set_aside(&self, names: &[String]) {
-        let mut partitions = BTreeSet::new();
-        for name in names {
-            let path = self.dir().join(name);
-            tracing::warn!(path = %path.display(), "damaged log, kept and not used; remove it when nobody needs it");
-            if let Some((of, _)) = layout::parse_set_aside_name(name)
-                && !partitions.insert(of)
-            {
-                let path = self.dir().join(of);
-                self.shared.maintain.push(Maintenance::ReviewSetAside(path));
-            }
+/// Removes from the logs that were set aside what their topics have deleted. `start_of` gives the offset before which a
+/// partition has deleted its records: [`Offset::MAX`] if its topic was deleted, and 0 if that is not known. May wait for the disk.
+///
+/// # Errors
+/// The first failure of the disk; the other logs were tried nevertheless.
+pub fn expire_all(
+    engine: &Engine,
+    start_of: &dyn Fn(TopicId, PartitionId) -> Offset,
+) -> Result<(), IoError> {
+    let mut outcome = Ok(());
+    for name in engine.disk().names_in(engine.dir())? {
+        let parsed = layout::parse_set_aside_name(&name);
+        let Some(of) = parsed.and_then(|(of, _)| layout::parse_partition_dir_name(of)) else {
+            continue;
+        };
+        let successor = engine.logs.lock().get(&of).cloned();
+        let (dir, start) = (engine.dir().join(&name), start_of(of.0, of.1));
+        outcome = outcome.and(expire(engine.disk(), &dir, start, successor.as_deref()));
+    }
+    outcome
+}
+
+/// At a start: warns about damaged logs that are kept, and resumes interrupted removals.
+pub(crate) fn queue_review(engine: &Engine, names: &[String]) {
+    let mut partitions = BTreeSet::new();
+    for name in names {
+        let path = engine.dir().join(name);
+        tracing::warn!(path = %path.display(), "damaged log, kept and not used; remove it when nobody needs it");
+        if let Some((of, _)) = layout::parse_set_aside_name(name)
+            && !partitions.insert(of)
+        {
+            let path = engine.dir().join(of);
+            engine
+                .shared
+                .maintain
+                .push(Maintenance::ReviewSetAside(path));
         }
     }
 }
@@ -115,7 +120,7 @@ fn expire(
     successor: Option<&Log>,
 ) -> Result<(), IoError> {
     if start < Offset::MAX {
-        let clean_end = successor.map_or(Offset::ZERO, Log::clean_end);
+        let clean_end = successor.map_or(Offset::ZERO, cleaned::clean_end);
         // With the same epoch at its last offset, the segment has no record that the successor never had.
         let is_compacted = |end: Offset, epoch: Option<LeaderEpoch>| {
             let last = Offset::new(end.get().saturating_sub(1));
@@ -233,6 +238,8 @@ fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compaction;
+    use crate::compaction::cleaned;
     use crate::io::sim_disk::{Dice, SimDisk};
     use crate::testing::{
         create, exactly, first_segment, ms, one_record, open_only_log, partition, start,
@@ -268,7 +275,7 @@ mod tests {
         assert!(matches!(refused, OpenError::PartitionMeta { .. }));
         let refused = engine.create_log(meta(), LogOptions::default());
         assert!(refused.is_err(), "it is in the way");
-        let first = engine.set_aside_log(&meta()).unwrap();
+        let first = set_aside_log(&engine, &meta()).unwrap();
         assert!(first.to_str().unwrap().ends_with(".damaged-1"), "{first:?}");
         let kept = disk.content(&first_segment(&first)).unwrap();
         assert_eq!(kept[..200], bytes[..200], "nothing of it is touched");
@@ -276,13 +283,13 @@ mod tests {
         // Set aside while it is open.
         let log = create(&engine, meta());
         append(&log, 2);
-        let second = engine.set_aside_log(&meta()).unwrap();
+        let second = set_aside_log(&engine, &meta()).unwrap();
         assert!(second.to_str().unwrap().ends_with(".damaged-2"));
         assert!(matches!(log.health(), LogHealth::Offline(_)));
         assert!(engine.log(&meta()).is_none());
         let fresh = create(&engine, meta());
         append(&fresh, 3);
-        let again = engine.set_aside_log(&partition(9));
+        let again = set_aside_log(&engine, &partition(9));
         assert!(matches!(again, Err(StorageError::NotFound { .. })));
         drop((fresh, log));
 
@@ -335,9 +342,9 @@ mod tests {
         for steps in steps {
             let engine = start(&SimDisk::new());
             fill(&engine, &create(&engine, meta()), &[1, 1, 1]);
-            let kept = engine.set_aside_log(&meta()).unwrap();
+            let kept = set_aside_log(&engine, &meta()).unwrap();
             for (log_start, left) in steps {
-                engine.expire_set_aside(&|_, _| *log_start).unwrap();
+                expire_all(&engine, &|_, _| *log_start).unwrap();
                 assert_eq!(bases_in(&engine, &kept), *left, "from {log_start}");
             }
         }
@@ -349,7 +356,7 @@ mod tests {
             let engine = start(&SimDisk::new());
             engine.allow_compaction().unwrap();
             fill(&engine, &create(&engine, meta()), &[1, 1, 1]);
-            let kept = engine.set_aside_log(&meta()).unwrap();
+            let kept = set_aside_log(&engine, &meta()).unwrap();
             let options = LogOptions {
                 compaction: Some(CompactionOptions {
                     lag_min_ms: 0,
@@ -361,7 +368,7 @@ mod tests {
             };
             let log = engine.create_log(meta(), options).unwrap();
             fill(&engine, &log, &epochs);
-            engine.expire_set_aside(&|_, _| Offset::ZERO).unwrap();
+            expire_all(&engine, &|_, _| Offset::ZERO).unwrap();
             assert_eq!(bases_in(&engine, &kept), Some(vec![0, 1, 2]));
 
             let input = CompactionInput {
@@ -370,13 +377,13 @@ mod tests {
                 high_watermark: log.end(),
                 memory_bytes: 1 << 20,
             };
-            let mut pass = log.begin_compaction(&input).unwrap().unwrap();
+            let mut pass = compaction::begin(&log, &input).unwrap().unwrap();
             while matches!(
                 pass.step(1 << 20, ms(10)).unwrap(),
                 CompactionStep::Working(_)
             ) {}
-            assert_eq!(log.clean_end().get(), 3);
-            engine.expire_set_aside(&|_, _| Offset::ZERO).unwrap();
+            assert_eq!(cleaned::clean_end(&log).get(), 3);
+            expire_all(&engine, &|_, _| Offset::ZERO).unwrap();
             assert_eq!(bases_in(&engine, &kept), left);
         }
     }
@@ -407,7 +414,7 @@ mod tests {
             let log = create(&engine, meta());
             (0..records).for_each(|tag| append(&log, tag));
             drop(log);
-            engine.set_aside_log(&meta()).unwrap();
+            set_aside_log(&engine, &meta()).unwrap();
             assert_eq!(kept(&engine), left, "after one with {records} records");
         }
     }

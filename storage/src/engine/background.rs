@@ -37,7 +37,10 @@ use crate::journal::{self, Journal};
 use crate::log::Log;
 use crate::log::cold_read::ReadAhead;
 use crate::log::header_checks::HeaderChecks;
+use crate::log::trimmed;
 use crate::producer::budget::ProducerBudget;
+use crate::recovery::repair;
+use crate::recovery::verify;
 use crate::segment::tail::Sizes;
 use crate::segment::tail_file::Descriptors;
 use crate::segment::{Segment, folios};
@@ -394,15 +397,15 @@ pub(crate) fn run_maintenance(shared: &Shared, job: Maintenance) {
         Maintenance::Verify(log) => {
             // An orderly close does not wait for it.
             if !shared.maintain.is_stopped() {
-                log.verify_last_segment();
+                verify::last_segment(&log);
             }
         }
         Maintenance::Repair(log, segment) => {
             if !shared.maintain.is_stopped() {
-                log.repair(&segment);
+                repair::run(&log, &segment);
             }
         }
-        Maintenance::RemoveTrimmed(log) => log.continue_removal(),
+        Maintenance::RemoveTrimmed(log) => trimmed::continue_removal(&log),
         Maintenance::RemoveDirs(dirs) => crate::engine::deletion::remove_dirs(shared, &dirs),
         Maintenance::ReviewSetAside(path) => {
             if let Err(error) = crate::data_dir::set_aside::review(shared, &path) {

@@ -3,13 +3,9 @@
 //! A change is noted *after* it is visible, and a scan reads the count *before* it begins. So each change is seen by the scan,
 //! or makes the next count differ. Noting a change that is none only costs a scan.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 use parking_lot::Mutex;
-
-use crate::engine::Engine;
-use crate::log::Log;
 
 /// The changes of all logs of an engine. The engine notes those of their records, segments, starts, clean and settled ends, and
 /// that they go offline. The owner of the logs may note its own.
@@ -41,27 +37,13 @@ impl Changes {
     }
 }
 
-impl Engine {
-    /// The changes of all logs.
-    #[must_use]
-    pub fn changes(&self) -> &Arc<Changes> {
-        &self.shared.changes
-    }
-}
-
-impl Log {
-    /// The changes of all logs of this log's engine.
-    #[must_use]
-    pub fn changes(&self) -> &Changes {
-        &self.shared.changes
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use highwater_protocol::expiry_time::ExpiryTime;
     use highwater_protocol::ids::{LeaderEpoch, Offset};
 
+    use crate::compaction::cleaned;
+    use crate::log::retention;
     use crate::testing::{create, meta, ms, one_record, start_in};
 
     #[test]
@@ -86,12 +68,12 @@ mod tests {
         assert!(counts(&|| {
             log.trim_prefix(Offset::new(1)).unwrap();
         }));
-        assert!(counts(&|| log.settle(Offset::new(1))));
+        assert!(counts(&|| cleaned::settle(&log, Offset::new(1))));
 
         let look = || {
-            log.settle(Offset::new(1));
+            cleaned::settle(&log, Offset::new(1));
             let now = ExpiryTime::exact(ms(1));
-            log.apply_retention(now, log.end()).unwrap();
+            retention::apply(&log, now, log.end()).unwrap();
         };
         // The first retention may have a segment's time to save.
         look();

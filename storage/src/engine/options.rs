@@ -54,7 +54,7 @@ pub struct LogOptions {
     pub flush_bytes: u64,
     /// Whether opening the log frees all space behind its last batch, even a little that the next append allocates again.
     pub frees_space_at_open: bool,
-    /// Whether other replicas may resume within this log, so that it keeps the snapshots for [`crate::Log::producers_at`].
+    /// Whether other replicas may resume within this log, so that it keeps the snapshots for `earlier::producers_at`.
     pub is_tiered: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Limits the disk space that all logs together allocate ahead, and takes it back when the disk fills.
 //!
-//! The engine does not measure the disk: its owner calls [`Engine::fit_to_room`]. Until then there is no limit.
+//! The engine does not measure the disk: its owner calls [`fit_to_room`]. Until then there is no limit.
 //!
 //! The *room* is the free space above `storage.min.free.bytes`. It limits the space that holds no data:
 //!
@@ -88,7 +88,7 @@ impl Allowance {
         logs.retain(|log| except.is_none_or(|except| !log.ptr_eq(except)));
         for log in logs.iter().filter_map(Weak::upgrade) {
             if let Some(mut writer) = log.writer.try_lock_for(WRITER_WAIT) {
-                log.give_back(&mut writer, kept);
+                give_back(&log, &mut writer, kept);
             }
         }
     }
@@ -143,70 +143,66 @@ pub(crate) struct KeptZeros {
     pub(crate) _share: Share,
 }
 
-impl Engine {
-    /// Tells the engine how many more bytes may be written to its disk. Call this about once a second, on a thread that may
-    /// block. Returns whether space was given back, so that the measurement is out of date.
-    pub fn fit_to_room(&self, room_bytes: u64) -> bool {
-        let (allowance, limit) = (&self.shared.allowance, room_bytes / ROOM_PART);
-        allowance.limit.store(limit, Ordering::Relaxed);
-        // The first half and the even shares make three quarters, so nothing is cut while room and logs stay the same.
-        let is_exceeded = allowance.held() > limit - limit / 8;
-        if is_exceeded {
-            allowance.take_back(allowance.even_share(), None);
-        }
-        self.end_journal_above(room_bytes / JOURNAL_PART) || is_exceeded
+/// Tells the engine how many more bytes may be written to its disk. Call this about once a second, on a thread that may
+/// block. Returns whether space was given back, so that the measurement is out of date.
+pub fn fit_to_room(engine: &Engine, room_bytes: u64) -> bool {
+    let (allowance, limit) = (&engine.shared.allowance, room_bytes / ROOM_PART);
+    allowance.limit.store(limit, Ordering::Relaxed);
+    // The first half and the even shares make three quarters, so nothing is cut while room and logs stay the same.
+    let is_exceeded = allowance.held() > limit - limit / 8;
+    if is_exceeded {
+        allowance.take_back(allowance.even_share(), None);
+    }
+    engine.end_journal_above(room_bytes / JOURNAL_PART) || is_exceeded
+}
+
+/// An append has found the disk full: all logs give back what they hold ahead.
+pub(crate) fn take_back_all(log: &Log, writer: &mut Writer) {
+    let allowance = &log.shared.allowance;
+    if allowance.held() > 0 {
+        give_back(log, writer, 0);
+        allowance.take_back(0, Some(&log.me));
     }
 }
 
-impl Log {
-    /// An append has found the disk full: all logs give back what they hold ahead.
-    pub(crate) fn take_back_all(&self, writer: &mut Writer) {
-        let allowance = &self.shared.allowance;
-        if allowance.held() > 0 {
-            self.give_back(writer, 0);
-            allowance.take_back(0, Some(&self.me));
-        }
-    }
-
-    /// Leaves each file of this log at most `kept` bytes ahead.
-    fn give_back(&self, writer: &mut Writer, kept: u64) {
-        self.free_kept_zeros(writer, kept);
-        let list = self.segments.list();
-        let open = list.iter().rev().map_while(|segment| {
-            let tail = segment.tail()?;
-            Some((tail, segment.path(SegmentFileKind::Log)))
-        });
-        let open: Vec<_> = open.collect();
-        let prepared = writer.prepared.iter().map(|next| (&next.tail, &next.path));
-        for (tail, path) in open
-            .iter()
-            .map(|(tail, path)| (&**tail, path))
-            .chain(prepared)
-        {
-            if !self.health.is_online() {
-                // Its files may be another log's by now. They count as used space.
-                tail.share.set(0);
-            } else if let Err(error) = tail.give_back(path, kept) {
-                tracing::debug!(%error, "cannot free space that was allocated ahead");
-            }
-        }
-    }
-
-    /// Frees the zeros that recovery has left, if they are more than `kept`.
-    pub(crate) fn free_kept_zeros(&self, writer: &mut Writer, kept: u64) {
-        let zeros = writer.kept_zeros.take_if(|zeros| zeros.bytes > kept);
-        let Some(zeros) = zeros.filter(|_| self.health.is_online()) else {
-            return;
-        };
-        let cut = self.shared.disk().open(&zeros.path).and_then(|file| {
-            // A truncation may have shortened the file.
-            if file.size()? > zeros.position {
-                file.set_len(zeros.position)?;
-            }
-            Ok(())
-        });
-        if let Err(error) = cut.map_err(IoError::on("cut", &zeros.path)) {
+/// Leaves each file of this log at most `kept` bytes ahead.
+fn give_back(log: &Log, writer: &mut Writer, kept: u64) {
+    free_kept_zeros(log, writer, kept);
+    let list = log.segments.list();
+    let open = list.iter().rev().map_while(|segment| {
+        let tail = segment.tail()?;
+        Some((tail, segment.path(SegmentFileKind::Log)))
+    });
+    let open: Vec<_> = open.collect();
+    let prepared = writer.prepared.iter().map(|next| (&next.tail, &next.path));
+    for (tail, path) in open
+        .iter()
+        .map(|(tail, path)| (&**tail, path))
+        .chain(prepared)
+    {
+        if !log.health.is_online() {
+            // Its files may be another log's by now. They count as used space.
+            tail.share.set(0);
+        } else if let Err(error) = tail.give_back(path, kept) {
             tracing::debug!(%error, "cannot free space that was allocated ahead");
         }
+    }
+}
+
+/// Frees the zeros that recovery has left, if they are more than `kept`.
+pub(crate) fn free_kept_zeros(log: &Log, writer: &mut Writer, kept: u64) {
+    let zeros = writer.kept_zeros.take_if(|zeros| zeros.bytes > kept);
+    let Some(zeros) = zeros.filter(|_| log.health.is_online()) else {
+        return;
+    };
+    let cut = log.shared.disk().open(&zeros.path).and_then(|file| {
+        // A truncation may have shortened the file.
+        if file.size()? > zeros.position {
+            file.set_len(zeros.position)?;
+        }
+        Ok(())
+    });
+    if let Err(error) = cut.map_err(IoError::on("cut", &zeros.path)) {
+        tracing::debug!(%error, "cannot free space that was allocated ahead");
     }
 }

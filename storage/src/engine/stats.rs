@@ -37,7 +37,7 @@ pub struct EngineStats {
     pub segments_deleted: u64,
     /// Segments replaced by compaction.
     pub segments_compacted: u64,
-    /// Trims after which a log may be [reclaimable](crate::Log::reclaimable).
+    /// Trims after which a log may be [reclaimable](crate::compaction::reclaim::reclaimable).
     pub trims_to_reclaim: u64,
     /// Sealed segments that are mapped right now.
     pub mapped_segments: u64,

@@ -70,31 +70,29 @@ impl Journal {
     }
 }
 
-impl Log {
-    /// Prepares a truncation or a restart. While the guard is held, the log has no entry that counts, and neither a commit nor
-    /// a sync can move its durable end or call its callbacks. After a transient error the log is unchanged.
-    pub(crate) fn leave_journal(
-        &self,
-        _sync: &mut SyncState,
-    ) -> Result<MutexGuard<'_, DataState>, StorageError> {
-        let _waiter = self.await_syncs();
-        let mut data = self.data.lock();
-        // The sync that held the lock may have failed.
-        self.check_online().map_err(StorageError::Offline)?;
-        if let Some(active) = &self.writer.lock().active {
-            active.tail.synced_room.store(0, Ordering::Release);
-        }
-        let mut fences = self.shared.journal.fences_for([key(self.meta())]);
-        if let Some((_, fence)) = fences.pop_first() {
-            // A crash after the fence may bring the log back whole.
-            mutate!(self.sync_before_fence(&mut data)?, FenceBeforeSync => ());
-            fence
-                .write(&self.shared, &self.dir)
-                .and_then(|()| self.shared.disk().sync_names(&self.dir))
-                .map_err(|error| self.failed(error))?;
-        }
-        Ok(data)
+/// Prepares a truncation or a restart. While the guard is held, the log has no entry that counts, and neither a commit nor
+/// a sync can move its durable end or call its callbacks. After a transient error the log is unchanged.
+pub(crate) fn leave_journal<'a>(
+    log: &'a Log,
+    _sync: &mut SyncState,
+) -> Result<MutexGuard<'a, DataState>, StorageError> {
+    let _waiter = log.await_syncs();
+    let mut data = log.data.lock();
+    // The sync that held the lock may have failed.
+    log.check_online().map_err(StorageError::Offline)?;
+    if let Some(active) = &log.writer.lock().active {
+        active.tail.synced_room.store(0, Ordering::Release);
     }
+    let mut fences = log.shared.journal.fences_for([key(log.meta())]);
+    if let Some((_, fence)) = fences.pop_first() {
+        // A crash after the fence may bring the log back whole.
+        mutate!(log.sync_before_fence(&mut data)?, FenceBeforeSync => ());
+        fence
+            .write(&log.shared, &log.dir)
+            .and_then(|()| log.shared.disk().sync_names(&log.dir))
+            .map_err(|error| log.failed(error))?;
+    }
+    Ok(data)
 }
 
 /// What mutants do in place of the code above.

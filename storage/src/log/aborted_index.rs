@@ -4,7 +4,9 @@
 //! The seal has length and checksum of the file. If it is lost or damaged, the entries are read from the batches again,
 //! from the last producer snapshot before the segment, and the file is written again.
 
+use crate::log::read_damage;
 use crate::log::segments::index_of;
+use crate::recovery::repair;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -105,127 +107,125 @@ pub(crate) fn keep_unsealed(
     Ok(())
 }
 
-impl Log {
-    /// The aborted transactions with records in a range before the last stable offset, in the order of their first
-    /// offsets.
-    ///
-    /// # Errors
-    /// The log is offline, or a segment cannot be read.
-    pub fn aborted_transactions(
-        &self,
-        range: Range<Offset>,
-    ) -> Result<Vec<AbortedTransaction>, ReadError> {
-        self.check_online()?;
-        loop {
-            let segments = self.segments.list();
-            if let Some(found) = self.aborted_listed(&segments, range.clone())? {
-                return Ok(found);
-            }
+/// The aborted transactions with records in a range before the last stable offset, in the order of their first
+/// offsets.
+///
+/// # Errors
+/// The log is offline, or a segment cannot be read.
+pub fn aborted_transactions(
+    log: &Log,
+    range: Range<Offset>,
+) -> Result<Vec<AbortedTransaction>, ReadError> {
+    log.check_online()?;
+    loop {
+        let segments = log.segments.list();
+        if let Some(found) = aborted_listed(log, &segments, range.clone())? {
+            return Ok(found);
         }
     }
+}
 
-    /// The same according to the given segments; `None` if one of them was compacted or removed since the list was read.
-    pub(crate) fn aborted_listed(
-        &self,
-        segments: &[Arc<Segment>],
-        range: Range<Offset>,
-    ) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
-        if range.is_empty() || !self.transactions.is_used() {
-            return Ok(Some(Vec::new()));
-        }
-        // In this order: when a segment is sealed in the meantime, its entries are here or in its file, or in both.
-        let mut found = Overlap::of(range);
-        self.transactions.find_aborted(&mut found);
-        let mut next = segments.partition_point(|segment| segment.end() <= found.range.start);
-        found.is_complete = false;
-        while let Some(segment) = segments.get(next) {
-            next += 1;
-            // A segment that is not sealed is followed by none that is, except after a lost seal.
-            let Some(seal) = segment.seal() else { continue };
-            if seal.aborted_bytes == 0 {
-                next = self.skip_without_aborted(segments, next);
-                continue;
-            }
-            match self.load_aborted(segment, &seal) {
-                Ok(aborted) => {
-                    let from = found.range.start;
-                    let first = aborted.partition_point(|one| one.marker < from);
-                    found.look_at(&aborted[first..]);
-                    self.repair_if_needed(segment);
-                }
-                Err(_) if segment.is_gone() => return Ok(None),
-                Err(error) => return Err(self.on_failed_read(error)),
-            }
-            if found.is_complete {
-                break;
-            }
-        }
-        let mut found = found.found;
-        found.sort_unstable_by_key(|one| (one.first, one.marker));
-        found.dedup();
-        Ok(Some(found))
+/// The same according to the given segments; `None` if one of them was compacted or removed since the list was read.
+pub(crate) fn aborted_listed(
+    log: &Log,
+    segments: &[Arc<Segment>],
+    range: Range<Offset>,
+) -> Result<Option<Vec<AbortedTransaction>>, ReadError> {
+    if range.is_empty() || !log.transactions.is_used() {
+        return Ok(Some(Vec::new()));
     }
-
-    /// The index of the first segment from `from` on that may have aborted transactions.
-    fn skip_without_aborted(&self, segments: &[Arc<Segment>], from: usize) -> usize {
-        if from + 1 >= segments.len() {
-            return from;
+    // In this order: when a segment is sealed in the meantime, its entries are here or in its file, or in both.
+    let mut found = Overlap::of(range);
+    log.transactions.find_aborted(&mut found);
+    let mut next = segments.partition_point(|segment| segment.end() <= found.range.start);
+    found.is_complete = false;
+    while let Some(segment) = segments.get(next) {
+        next += 1;
+        // A segment that is not sealed is followed by none that is, except after a lost seal.
+        let Some(seal) = segment.seal() else { continue };
+        if seal.aborted_bytes == 0 {
+            next = skip_without_aborted(log, segments, next);
+            continue;
         }
-        let mut places = self.aborted_places.lock();
-        // The places may be those of a newer list, which lacks markers whose records this one still has.
-        if !self.segments.is_current(segments) {
-            return from;
-        }
-        let uncovered = places.extend(segments);
-        let offsets = &places.offsets;
-        let place = offsets.get(offsets.partition_point(|one| one.end <= segments[from].base));
-        let found = place.map_or(uncovered, |place| {
-            segments.partition_point(|segment| segment.end() <= place.start)
-        });
-        found.max(from)
-    }
-
-    /// The aborted transactions of a sealed segment.
-    fn load_aborted(&self, segment: &Arc<Segment>, seal: &Seal) -> Result<Aborted, ReadError> {
-        if let Some(loaded) = segment.aborted() {
-            return Ok(loaded);
-        }
-        segment.check_may_wait()?;
-        let disk = self.shared.disk();
-        let path = segment.path(SegmentFileKind::Aborted);
-        let bytes = match small_file::read_all(disk, &path) {
-            Err(error) if error.is_transient() => return Err(error.into()),
-            read => read.ok().flatten().unwrap_or_default(),
-        };
-        let is_whole = fits_seal(&bytes, seal);
-        let aborted: Aborted = match AbortedTransaction::decode(&bytes).filter(|_| is_whole) {
-            Some(entries) => entries.into(),
-            None if segment.is_gone() => {
-                return Err(IoError::on("open", &path)(std::io::ErrorKind::NotFound.into()).into());
+        match load_aborted(log, segment, &seal) {
+            Ok(aborted) => {
+                let from = found.range.start;
+                let first = aborted.partition_point(|one| one.marker < from);
+                found.look_at(&aborted[first..]);
+                repair::queue_if_needed(log, segment);
             }
-            None => {
-                tracing::warn!(path = %path.display(), "the list of aborted transactions does not fit its seal; reading the batches");
-                segment.needs_repair.store(true, Ordering::Relaxed);
-                let saved = producer_snapshot::list(disk, &self.dir)?;
-                scan_aborted(disk, &self.dir, &self.segments.list(), &saved, segment)?.into()
-            }
-        };
-        segment.set_aborted(Some(Arc::clone(&aborted)));
-        self.shared.maps.on_mapped(segment);
-        Ok(aborted)
-    }
-
-    /// The aborted transactions of any segment.
-    pub(crate) fn aborted_of(&self, segment: &Arc<Segment>) -> Result<Aborted, ReadError> {
-        let offsets = segment.base..segment.end();
-        match segment.seal() {
-            Some(seal) if seal.aborted_bytes == 0 => Ok(Aborted::default()),
-            Some(seal) => self.load_aborted(segment, &seal),
-            None => Ok(mutate!(
-                self.transactions.aborted(offsets).into(),
-                SealForgetsAborted => Aborted::default()
-            )),
+            Err(_) if segment.is_gone() => return Ok(None),
+            Err(error) => return Err(read_damage::on_failed_read(log, error)),
         }
+        if found.is_complete {
+            break;
+        }
+    }
+    let mut found = found.found;
+    found.sort_unstable_by_key(|one| (one.first, one.marker));
+    found.dedup();
+    Ok(Some(found))
+}
+
+/// The index of the first segment from `from` on that may have aborted transactions.
+fn skip_without_aborted(log: &Log, segments: &[Arc<Segment>], from: usize) -> usize {
+    if from + 1 >= segments.len() {
+        return from;
+    }
+    let mut places = log.aborted_places.lock();
+    // The places may be those of a newer list, which lacks markers whose records this one still has.
+    if !log.segments.is_current(segments) {
+        return from;
+    }
+    let uncovered = places.extend(segments);
+    let offsets = &places.offsets;
+    let place = offsets.get(offsets.partition_point(|one| one.end <= segments[from].base));
+    let found = place.map_or(uncovered, |place| {
+        segments.partition_point(|segment| segment.end() <= place.start)
+    });
+    found.max(from)
+}
+
+/// The aborted transactions of a sealed segment.
+fn load_aborted(log: &Log, segment: &Arc<Segment>, seal: &Seal) -> Result<Aborted, ReadError> {
+    if let Some(loaded) = segment.aborted() {
+        return Ok(loaded);
+    }
+    segment.check_may_wait()?;
+    let disk = log.shared.disk();
+    let path = segment.path(SegmentFileKind::Aborted);
+    let bytes = match small_file::read_all(disk, &path) {
+        Err(error) if error.is_transient() => return Err(error.into()),
+        read => read.ok().flatten().unwrap_or_default(),
+    };
+    let is_whole = fits_seal(&bytes, seal);
+    let aborted: Aborted = match AbortedTransaction::decode(&bytes).filter(|_| is_whole) {
+        Some(entries) => entries.into(),
+        None if segment.is_gone() => {
+            return Err(IoError::on("open", &path)(std::io::ErrorKind::NotFound.into()).into());
+        }
+        None => {
+            tracing::warn!(path = %path.display(), "the list of aborted transactions does not fit its seal; reading the batches");
+            segment.needs_repair.store(true, Ordering::Relaxed);
+            let saved = producer_snapshot::list(disk, &log.dir)?;
+            scan_aborted(disk, &log.dir, &log.segments.list(), &saved, segment)?.into()
+        }
+    };
+    segment.set_aborted(Some(Arc::clone(&aborted)));
+    log.shared.maps.on_mapped(segment);
+    Ok(aborted)
+}
+
+/// The aborted transactions of any segment.
+pub(crate) fn aborted_of(log: &Log, segment: &Arc<Segment>) -> Result<Aborted, ReadError> {
+    let offsets = segment.base..segment.end();
+    match segment.seal() {
+        Some(seal) if seal.aborted_bytes == 0 => Ok(Aborted::default()),
+        Some(seal) => load_aborted(log, segment, &seal),
+        None => Ok(mutate!(
+            log.transactions.aborted(offsets).into(),
+            SealForgetsAborted => Aborted::default()
+        )),
     }
 }
 

@@ -27,6 +27,7 @@ use crate::data_dir::identity::COMPACTION_FORMAT;
 use crate::data_dir::layout::SegmentFileKind;
 use crate::engine::background::{FlushReason, Maintenance};
 use crate::engine::options::SyncLimits;
+use crate::engine::preallocation;
 use crate::engine::stats::count;
 use crate::error::{AppendError, IoError, OfflineReason};
 use crate::io::disk::DiskFile;
@@ -238,7 +239,7 @@ impl Log {
         let is_full = |error: &AppendError| matches!(error, AppendError::DiskFull { .. });
         let mut stored = self.store_placed(writer, batches, end_offset, origin, now);
         if stored.as_ref().is_err_and(is_full) {
-            self.take_back_all(writer);
+            preallocation::take_back_all(self, writer);
             stored = self.store_placed(writer, batches, end_offset, origin, now);
             if stored.as_ref().is_err_and(is_full) {
                 count(&self.shared.counters.disk_full_refusals);

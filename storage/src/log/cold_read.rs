@@ -12,6 +12,7 @@ use crate::io::map::Map;
 use crate::io::scheduler::{PIECE_BYTES, Work};
 use crate::log::Log;
 use crate::log::read::ReadSlice;
+use crate::log::read_damage;
 use crate::segment::Segment;
 
 const PIECE: usize = PIECE_BYTES as usize;
@@ -65,66 +66,64 @@ fn load(shared: &Shared, segment: &Weak<Segment>, map: &Map, range: &Range<usize
     }
 }
 
-impl Log {
-    /// [`Log::bring_in_for`] a reader that others wait for.
-    ///
-    /// # Errors
-    /// The disk fails or bytes are damaged; they must not be used then.
-    pub fn bring_in(&self, slice: &ReadSlice) -> Result<(), ReadError> {
-        self.bring_in_for(Work::UrgentRead, slice)
-    }
+/// [`bring_in_for`] a reader that others wait for.
+///
+/// # Errors
+/// The disk fails or bytes are damaged; they must not be used then.
+pub fn bring_in(log: &Log, slice: &ReadSlice) -> Result<(), ReadError> {
+    bring_in_for(log, Work::UrgentRead, slice)
+}
 
-    /// Loads the bytes of a slice into memory, and verifies those that come from the disk or are older than this process. Blocks
-    /// until the work has had its turns at the disk, so do not call this on a thread that must not block. Cheap if the slice is
-    /// resident.
-    ///
-    /// # Errors
-    /// The disk fails or bytes are damaged; they must not be used then.
-    pub fn bring_in_for(&self, work: Work, slice: &ReadSlice) -> Result<(), ReadError> {
-        let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
-            return Ok(());
-        };
-        let (map, range) = (&source.map, &source.range);
-        // The next `read` looks at the headers of about as many bytes again, on a thread that must not wait for the disk.
-        let next_bytes = (range.len() + PIECE).min(READ_AHEAD_BYTES + PIECE);
-        let wanted = range.start..range.end + next_bytes;
-        load(&self.shared, &source.segment, map, &wanted, work);
-        self.read_ahead(&source.segment, map, wanted.end, work);
-        let Some(segment) = source.segment.upgrade() else {
-            let loaded = map.populate_read(range.clone());
-            loaded.map_err(IoError::on("read", self.dir()))?;
-            return Ok(self.verify_removed(map, &source.positions())?);
-        };
-        segment.note_load(map, &source.positions());
-        let verified = match map.populate_read(range.clone()) {
-            Ok(()) => self.verify_once(&segment, map, &source.positions()),
-            Err(error) => Err(segment.read_failed(error).into()),
-        };
-        match verified {
-            Err(error) if !segment.is_gone() => Err(self.on_failed_read(error)),
-            verified => verified,
-        }
+/// Loads the bytes of a slice into memory, and verifies those that come from the disk or are older than this process. Blocks
+/// until the work has had its turns at the disk, so do not call this on a thread that must not block. Cheap if the slice is
+/// resident.
+///
+/// # Errors
+/// The disk fails or bytes are damaged; they must not be used then.
+pub fn bring_in_for(log: &Log, work: Work, slice: &ReadSlice) -> Result<(), ReadError> {
+    let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
+        return Ok(());
+    };
+    let (map, range) = (&source.map, &source.range);
+    // The next `read` looks at the headers of about as many bytes again, on a thread that must not wait for the disk.
+    let next_bytes = (range.len() + PIECE).min(READ_AHEAD_BYTES + PIECE);
+    let wanted = range.start..range.end + next_bytes;
+    load(&log.shared, &source.segment, map, &wanted, work);
+    read_ahead(log, &source.segment, map, wanted.end, work);
+    let Some(segment) = source.segment.upgrade() else {
+        let loaded = map.populate_read(range.clone());
+        loaded.map_err(IoError::on("read", log.dir()))?;
+        return Ok(read_damage::verify_removed(log, map, &source.positions())?);
+    };
+    segment.note_load(map, &source.positions());
+    let verified = match map.populate_read(range.clone()) {
+        Ok(()) => read_damage::verify_once(log, &segment, map, &source.positions()),
+        Err(error) => Err(segment.read_failed(error).into()),
+    };
+    match verified {
+        Err(error) if !segment.is_gone() => Err(read_damage::on_failed_read(log, error)),
+        verified => verified,
     }
+}
 
-    fn read_ahead(&self, segment: &Weak<Segment>, map: &Arc<Map>, from: usize, work: Work) {
-        let range = from..map.published().min(from + READ_AHEAD_BYTES);
-        let queue = &self.shared.read_ahead;
-        if !range.is_empty()
-            && self.shared.has_threads()
-            && map.needs_disk(range.clone())
-            && queue.len() < READ_AHEADS_MAX
-        {
-            queue.push(ReadAhead {
-                segment: Weak::clone(segment),
-                map: Arc::downgrade(map),
-                range,
-                // Nobody waits for these bytes yet.
-                work: if work.is_urgent() {
-                    Work::History
-                } else {
-                    work
-                },
-            });
-        }
+fn read_ahead(log: &Log, segment: &Weak<Segment>, map: &Arc<Map>, from: usize, work: Work) {
+    let range = from..map.published().min(from + READ_AHEAD_BYTES);
+    let queue = &log.shared.read_ahead;
+    if !range.is_empty()
+        && log.shared.has_threads()
+        && map.needs_disk(range.clone())
+        && queue.len() < READ_AHEADS_MAX
+    {
+        queue.push(ReadAhead {
+            segment: Weak::clone(segment),
+            map: Arc::downgrade(map),
+            range,
+            // Nobody waits for these bytes yet.
+            work: if work.is_urgent() {
+                Work::History
+            } else {
+                work
+            },
+        });
     }
 }

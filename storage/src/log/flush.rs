@@ -38,14 +38,17 @@ use crate::error::{IoError, OfflineReason, ReadError, StorageError};
 use crate::io::disk::Disk;
 use crate::io::scheduler::Measure;
 use crate::io::small_file;
+use crate::log::aborted_index;
 use crate::log::aborted_index::write_aborted;
 use crate::log::checkpoint::{self, RecoveryPoint};
 use crate::log::{DataState, IndexWritten, Log, SyncState};
 use crate::mutant::{Mutant, mutate};
 use crate::producer::snapshot::ProducerSnapshot;
+use crate::producer::tracking::snapshots;
 use crate::segment::seal::{LogChecksum, Seal};
 use crate::segment::tail::{Tail, to_usize};
 use crate::segment::time_index::{self, IndexBuilder};
+use crate::segment::times;
 use crate::segment::{Segment, SegmentIndex, Walk, offset_index};
 
 /// Any sync writes the checkpoint if it has been out of date for this long,
@@ -122,7 +125,7 @@ impl Log {
             sync.checkpoint_dirty = true;
         }
         self.check_between_appends();
-        self.write_producer_snapshots(sync, dirty.producers)?;
+        snapshots::write(self, sync, dirty.producers)?;
         if !sync.checkpoint_dirty && !dirty.epochs {
             return Ok(point.offset);
         }
@@ -144,7 +147,7 @@ impl Log {
             self.write_epochs_before_checkpoint(sync)?;
         }
         if sync.checkpoint_dirty {
-            self.save_new_times(sync)?;
+            times::save_new_times(self, sync)?;
             self.write_checkpoint(sync, point)?;
         }
         sync.deferred_since = None;
@@ -287,7 +290,7 @@ impl Log {
             .inspect(|tail| tail.before_room_sync());
         let (mut producers, mut epochs) = (Vec::new(), false);
         if let Next::Checkpoint(sync) = next {
-            producers = self.take_producer_copies(&mut writer, sync, &point);
+            producers = snapshots::take_copies(self, &mut writer, sync, &point);
             // Epochs of a log without records distinguish nothing, so they are not synced: closing ten thousand idle logs
             // must not cost ten thousand syncs. But a file that names lost epochs must be replaced.
             epochs = writer.epochs_dirty && (self.segment_count() > 0 || sync.is_checkpoint_urgent);
@@ -540,7 +543,7 @@ impl Log {
         // Replaced, not rewritten: a reader may have mapped the old index file.
         small_file::replace_unsynced_name(disk, &segment.path(Index), &offsets)?;
         small_file::replace_unsynced_name(disk, &segment.path(TimeIndex), &times)?;
-        let aborted = self.aborted_of(segment);
+        let aborted = aborted_index::aborted_of(self, segment);
         let aborted = aborted.map_err(|error| self.cannot_read(error))?;
         let path = segment.path(SegmentFileKind::Aborted);
         let (aborted_bytes, aborted_crc) = write_aborted(disk, &path, &aborted)?;

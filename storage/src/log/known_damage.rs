@@ -26,7 +26,7 @@ use crate::segment::seal::Seal;
 /// The damage with which a log is online.
 #[derive(Debug, Default)]
 pub(crate) struct KnownDamage {
-    /// See [`Log::set_has_other_copy`].
+    /// See [`set_has_other_copy`].
     has_other_copy: AtomicBool,
     /// The damaged segments, each with what was last found in it.
     segments: Mutex<Vec<(Weak<Segment>, String)>>,
@@ -44,107 +44,105 @@ fn is_in_log(segment: &Weak<Segment>) -> bool {
     segment.upgrade().is_some_and(|segment| !segment.is_gone())
 }
 
-impl Log {
-    /// See [`Log::set_has_other_copy`].
-    #[must_use]
-    pub fn has_other_copy(&self) -> bool {
-        self.known_damage.has_other_copy.load(Ordering::Relaxed)
-    }
+/// See [`set_has_other_copy`].
+#[must_use]
+pub fn has_other_copy(log: &Log) -> bool {
+    log.known_damage.has_other_copy.load(Ordering::Relaxed)
+}
 
-    /// Says whether another replica has all committed records and can take over. Only then does damage take the log offline,
-    /// also damage that was found before.
-    pub fn set_has_other_copy(&self, has_other_copy: bool) {
-        let known = &self.known_damage;
-        let found = {
-            let mut segments = known.segments.lock();
-            known
-                .has_other_copy
-                .store(has_other_copy, Ordering::Relaxed);
-            segments.retain(|(segment, _)| is_in_log(segment));
-            segments.first().map(|(_, found)| found.clone())
-        };
-        if has_other_copy && let Some(found) = found {
-            self.keep_damage(&found);
-            self.set_offline(OfflineReason::DamagedBefore(found));
-            // The caller may hold locks that the callbacks need, so a flush thread calls them.
-            self.request_flush();
+/// Says whether another replica has all committed records and can take over. Only then does damage take the log offline,
+/// also damage that was found before.
+pub fn set_has_other_copy(log: &Log, has_other_copy: bool) {
+    let known = &log.known_damage;
+    let found = {
+        let mut segments = known.segments.lock();
+        known
+            .has_other_copy
+            .store(has_other_copy, Ordering::Relaxed);
+        segments.retain(|(segment, _)| is_in_log(segment));
+        segments.first().map(|(_, found)| found.clone())
+    };
+    if has_other_copy && let Some(found) = found {
+        keep_damage(log, &found);
+        log.set_offline(OfflineReason::DamagedBefore(found));
+        // The caller may hold locks that the callbacks need, so a flush thread calls them.
+        log.request_flush();
+    }
+}
+
+/// The number of segments with whose damage the log is online.
+#[must_use]
+pub fn damaged_segments(log: &Log) -> usize {
+    let known = log.known_damage.segments.lock();
+    known.iter().filter(|(one, _)| is_in_log(one)).count()
+}
+
+/// Whether the log stays online with this damage. If so, it is noted, and reads verify its segment again.
+pub(crate) fn bears_damage(log: &Log, damage: &Damage) -> bool {
+    // Held throughout, so that a copy which appears meanwhile finds the note.
+    let mut known = log.known_damage.segments.lock();
+    if has_other_copy(log) {
+        return false;
+    }
+    let list = log.segments.list();
+    let mut listed = list.iter();
+    if let Some(segment) = listed.find(|one| one.path(SegmentFileKind::Log) == damage.file) {
+        known.retain(|(one, _)| is_in_log(one) && one.as_ptr() != Arc::as_ptr(segment));
+        known.push((Arc::downgrade(segment), damage.to_string()));
+        if segment.unverified.on_damage(damage.position) {
+            segment.unverified.insert(0..segment.log_bytes());
+            tracing::error!(
+                topic = %log.meta().topic, partition = %log.meta().partition, segment_end = %segment.end(), %damage,
+                "no other complete replica is running, so the log stays online without the damaged batches"
+            );
         }
     }
+    true
+}
 
-    /// The number of segments with whose damage the log is online.
-    #[must_use]
-    pub fn damaged_segments(&self) -> usize {
-        let known = self.known_damage.segments.lock();
-        known.iter().filter(|(one, _)| is_in_log(one)).count()
+/// Judges damage that other work than a read has found. Returns the error for that work.
+pub(crate) fn on_damage(log: &Log, damage: Damage) -> StorageError {
+    if bears_damage(log, &damage) {
+        return unreadable(&damage);
     }
+    keep_damage(log, &damage);
+    StorageError::Offline(log.go_offline(OfflineReason::Damaged(damage)))
+}
 
-    /// Whether the log stays online with this damage. If so, it is noted, and reads verify its segment again.
-    pub(crate) fn bears_damage(&self, damage: &Damage) -> bool {
-        // Held throughout, so that a copy which appears meanwhile finds the note.
-        let mut known = self.known_damage.segments.lock();
-        if self.has_other_copy() {
-            return false;
-        }
-        let list = self.segments.list();
-        let mut listed = list.iter();
-        if let Some(segment) = listed.find(|one| one.path(SegmentFileKind::Log) == damage.file) {
-            known.retain(|(one, _)| is_in_log(one) && one.as_ptr() != Arc::as_ptr(segment));
-            known.push((Arc::downgrade(segment), damage.to_string()));
-            if segment.unverified.on_damage(damage.position) {
-                segment.unverified.insert(0..segment.log_bytes());
-                tracing::error!(
-                    topic = %self.meta().topic, partition = %self.meta().partition, segment_end = %segment.end(), %damage,
-                    "no other complete replica is running, so the log stays online without the damaged batches"
-                );
-            }
-        }
-        true
+/// The same for a sealed segment. `None`: the segment was replaced or truncated in the meantime, or the log is offline already.
+pub(crate) fn on_damaged_segment(
+    log: &Log,
+    segment: &Arc<Segment>,
+    seal: &Seal,
+    damage: Damage,
+) -> Option<StorageError> {
+    // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
+    let sync = log.lock_sync();
+    if !log.segments.contains_sealed(segment, seal) || log.check_online().is_err() {
+        return None;
     }
-
-    /// Judges damage that other work than a read has found. Returns the error for that work.
-    pub(crate) fn on_damage(&self, damage: Damage) -> StorageError {
-        if self.bears_damage(&damage) {
-            return unreadable(&damage);
-        }
-        self.keep_damage(&damage);
-        StorageError::Offline(self.go_offline(OfflineReason::Damaged(damage)))
+    if bears_damage(log, &damage) {
+        return Some(unreadable(&damage));
     }
-
-    /// The same for a sealed segment. `None`: the segment was replaced or truncated in the meantime, or the log is offline already.
-    pub(crate) fn on_damaged_segment(
-        &self,
-        segment: &Arc<Segment>,
-        seal: &Seal,
-        damage: Damage,
-    ) -> Option<StorageError> {
-        // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
-        let sync = self.lock_sync();
-        if !self.segments.contains_sealed(segment, seal) || self.check_online().is_err() {
-            return None;
-        }
-        if self.bears_damage(&damage) {
-            return Some(unreadable(&damage));
-        }
-        self.keep_damage(&damage);
-        let (reason, is_first) = self.set_offline(OfflineReason::Damaged(damage));
-        drop(sync);
-        if is_first {
-            self.note_io_failure();
-            self.notify_durable();
-        }
-        Some(StorageError::Offline(reason))
+    keep_damage(log, &damage);
+    let (reason, is_first) = log.set_offline(OfflineReason::Damaged(damage));
+    drop(sync);
+    if is_first {
+        log.note_io_failure();
+        log.notify_durable();
     }
+    Some(StorageError::Offline(reason))
+}
 
-    /// Records the damage for later starts. Only while the log is online: once it is offline, another log may take its
-    /// directory.
-    pub(crate) fn keep_damage(&self, damage: &dyn Display) {
-        if self.check_online().is_err() {
-            return;
-        }
-        let path = self.dir.join(layout::DAMAGED);
-        if let Err(error) = small_file::leave_note(self.shared.disk(), &path, &damage.to_string()) {
-            tracing::warn!(%error, "the next start will not know that the log is damaged");
-        }
+/// Records the damage for later starts. Only while the log is online: once it is offline, another log may take its
+/// directory.
+pub(crate) fn keep_damage(log: &Log, damage: &dyn Display) {
+    if log.check_online().is_err() {
+        return;
+    }
+    let path = log.dir.join(layout::DAMAGED);
+    if let Err(error) = small_file::leave_note(log.shared.disk(), &path, &damage.to_string()) {
+        tracing::warn!(%error, "the next start will not know that the log is damaged");
     }
 }
 

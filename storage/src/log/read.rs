@@ -1,7 +1,7 @@
 //! Reads: slices of the maps, found through the indexes, without copying.
 //!
 //! Recent data is read without a system call and without a lock that may block. Data that may be only on disk is loaded
-//! in a way that reports a disk error as an error: [`Log::bring_in`] does that for the bytes of a slice, on a thread
+//! in a way that reports a disk error as an error: `cold_read::bring_in` does that for the bytes of a slice, on a thread
 //! that may block. It also verifies bytes that come from the disk or are older than this process (`read_damage`).
 
 use std::ops::{ControlFlow, Range};
@@ -15,7 +15,10 @@ use highwater_protocol::record_batch::BatchHeader;
 use crate::error::{DamageKind, ReadError};
 use crate::io::map::Map;
 use crate::log::Log;
+use crate::log::aborted_index;
+use crate::log::read_damage;
 use crate::log::transactions::AbortedTransaction;
+use crate::recovery::repair;
 use crate::segment::file_range::FileRange;
 use crate::segment::offset_index::{self, IndexEntry};
 use crate::segment::tail::to_usize;
@@ -40,9 +43,9 @@ pub struct ReadSlice {
     pub next: Offset,
     /// The offset after the batches without records at the start, if there are any. Compaction leaves such batches.
     pub empty_until: Option<Offset>,
-    /// Whether all bytes are in memory and known to be intact. Otherwise they must not be used before [`Log::bring_in`].
+    /// Whether all bytes are in memory and known to be intact. Otherwise they must not be used before `cold_read::bring_in`.
     pub resident: bool,
-    /// Whether this process has appended the bytes just now. Older ones may have changed in memory: see [`Log::recheck`].
+    /// Whether this process has appended the bytes just now. Older ones may have changed in memory: see `read_damage::recheck`.
     pub is_fresh: bool,
     /// The place of the records in their file; `None` without records.
     pub source: Option<FileRange>,
@@ -120,7 +123,7 @@ impl Log {
                 continue;
             };
             // A trim drops the entries of unsealed segments.
-            if let Some(aborted) = self.aborted_listed(&segments, from..slice.next)?
+            if let Some(aborted) = aborted_index::aborted_listed(self, &segments, from..slice.next)?
                 && from >= self.log_start()
             {
                 return Ok((slice, aborted));
@@ -164,7 +167,7 @@ impl Log {
         };
         match self.read_segment(segment, from, bound, bytes_max) {
             Err(_) if segment.is_gone() => Ok(None),
-            Err(error) => Err(self.on_failed_read(error)),
+            Err(error) => Err(read_damage::on_failed_read(self, error)),
             Ok(slice) => Ok(Some(slice)),
         }
     }
@@ -213,7 +216,7 @@ impl Log {
             let is_empty = |place: &BatchPlace| place.header.record_count == 0;
             while let Some(empty) = batches.next()?.filter(is_empty) {
                 // Readers skip these batches without bringing them in.
-                self.verify_once(segment, &map, &empty.range())?;
+                read_damage::verify_once(self, segment, &map, &empty.range())?;
                 empty_until = Some(empty.header.next_offset());
             }
         }
@@ -301,7 +304,7 @@ impl Log {
                     Ok(None) => {}
                     Ok(found) => return Ok(found.filter(|(offset, _)| *offset < bound)),
                     Err(_) if segment.is_gone() => continue 'again,
-                    Err(error) => return Err(self.on_failed_read(error)),
+                    Err(error) => return Err(read_damage::on_failed_read(self, error)),
                 }
             }
             return Ok(None);
@@ -348,7 +351,7 @@ impl Log {
                 match self.newest_time_in(segment, offsets) {
                     Ok(found) => newest = newest.max(found),
                     Err(_) if segment.is_gone() => continue 'again,
-                    Err(error) => return Err(self.on_failed_read(error)),
+                    Err(error) => return Err(read_damage::on_failed_read(self, error)),
                 }
             }
             return Ok(newest);
@@ -377,7 +380,7 @@ impl Log {
         let mut walk = walk(segment, &map, position, last.end_position()).at_entry(floor);
         let mut newest = None;
         while let Some(place) = walk.next()? {
-            self.verify_once(segment, &map, &place.range())?;
+            read_damage::verify_once(self, segment, &map, &place.range())?;
             if place.header.base_offset >= offsets.start {
                 newest = newest.max(place.header.newest_timestamp());
             } else if place.header.next_offset() > offsets.start {
@@ -445,7 +448,7 @@ impl Log {
                 Ok(None) => {}
                 Ok(found) => return Ok(ControlFlow::Break(found)),
                 Err(_) if segment.is_gone() => return Ok(ControlFlow::Continue(())),
-                Err(error) => return Err(self.on_failed_read(error)),
+                Err(error) => return Err(read_damage::on_failed_read(self, error)),
             }
         }
         Ok(ControlFlow::Break(None))
@@ -465,7 +468,7 @@ impl Log {
         let position = u64::from(floor.position);
         let mut walk = walk(segment, &map, position, segment.log_bytes()).at_entry(floor);
         while let Some(place) = walk.next()? {
-            self.verify_once(segment, &map, &place.range())?;
+            read_damage::verify_once(self, segment, &map, &place.range())?;
             let header = place.header;
             if header.base_offset >= bound {
                 break;
@@ -495,13 +498,13 @@ impl Log {
         let mut walk = Walk::new(segment, &map, position, segment.log_bytes()).at_entry(floor);
         while let Some(place) = walk.next()? {
             // A changed timestamp would make the look-up pass its batch.
-            self.verify_once(segment, &map, &place.range())?;
+            read_damage::verify_once(self, segment, &map, &place.range())?;
             let newest = place.header.newest_timestamp();
             if newest < Some(timestamp) || place.header.next_offset() <= start {
                 continue;
             }
             if segment.note_load(&map, &place.range()) {
-                self.verify_once(segment, &map, &place.range())?;
+                read_damage::verify_once(self, segment, &map, &place.range())?;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());
             map.load(range.clone())
@@ -529,7 +532,7 @@ impl Log {
         use_it: impl FnOnce(&[u8], &[u8]) -> T,
     ) -> Result<T, ReadError> {
         let found = segment.with_index(self.shared.disk(), map, use_it)?;
-        self.repair_if_needed(segment);
+        repair::queue_if_needed(self, segment);
         Ok(found)
     }
 

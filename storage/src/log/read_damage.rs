@@ -2,12 +2,12 @@
 //!
 //! Bytes that this process has neither written nor verified are verified when they are first read, and so are all bytes that
 //! come from the disk again (`segment::loads`). Other bytes may have changed in the page cache, so they are verified at each read for
-//! which nobody else does that ([`Log::recheck`]).
+//! which nobody else does that ([`recheck`]).
 //!
 //! # What is verified
 //!
 //! Verification covers the length, the CRC-32C, the offsets and the leader epoch of each batch. A slice with unverified bytes
-//! does not count as resident, so it passes through `Log::bring_in`. A *warm* read is one of verified bytes that are in memory.
+//! does not count as resident, so it passes through `cold_read::bring_in`. A *warm* read is one of verified bytes that are in memory.
 //! Bytes that this process appended in the last second are exempt, so readers at the tail pay nothing.
 //!
 //! | reader | which warm reads are verified |
@@ -39,11 +39,12 @@ use crate::data_dir::layout::SegmentFileKind;
 use crate::error::{Damage, DamageKind, IoError, OfflineReason, ReadError, is_transient};
 use crate::io::map::Map;
 use crate::log::Log;
+use crate::log::known_damage;
 use crate::log::read::{ReadSlice, segment_of};
 use crate::segment::Segment;
 use crate::segment::tail::to_usize;
 
-/// How often [`Log::recheck`] verifies bytes that are in memory.
+/// How often [`recheck`] verifies bytes that are in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recheck {
     /// For a reader that may use the records without a look at their checksums.
@@ -99,136 +100,132 @@ pub(crate) fn is_damage(error: &IoError) -> bool {
         || (error.action == "read" && !may_pass(&error.source))
 }
 
-impl Log {
-    /// Verifies whole batches of a segment, unless they are in memory since this process wrote or verified them. The caller has
-    /// checked the offset of the first one. May wait for the disk.
-    pub(crate) fn verify_once(
-        &self,
-        segment: &Segment,
-        map: &Map,
-        range: &Range<u64>,
-    ) -> Result<(), ReadError> {
-        if !segment.unverified.overlaps(range) {
-            return Ok(());
-        }
-        segment.note_load(map, range);
-        map.load(to_usize(range.start)..to_usize(range.end))
-            .map_err(|source| segment.read_failed(source))?;
-        let check = |header: &BatchHeader, end: u64| self.check_epoch(segment, header, end);
-        verify_batches(map, range, check).map_err(|fault| {
-            let offset = fault.expected.unwrap_or(segment.base);
-            segment.damage(fault.position, offset, fault.kind)
-        })?;
-        segment.unverified.remove(range);
-        Ok(())
+/// Verifies whole batches of a segment, unless they are in memory since this process wrote or verified them. The caller has
+/// checked the offset of the first one. May wait for the disk.
+pub(crate) fn verify_once(
+    log: &Log,
+    segment: &Segment,
+    map: &Map,
+    range: &Range<u64>,
+) -> Result<(), ReadError> {
+    if !segment.unverified.overlaps(range) {
+        return Ok(());
     }
+    segment.note_load(map, range);
+    map.load(to_usize(range.start)..to_usize(range.end))
+        .map_err(|source| segment.read_failed(source))?;
+    let check = |header: &BatchHeader, end: u64| check_epoch(log, segment, header, end);
+    verify_batches(map, range, check).map_err(|fault| {
+        let offset = fault.expected.unwrap_or(segment.base);
+        segment.damage(fault.position, offset, fault.kind)
+    })?;
+    segment.unverified.remove(range);
+    Ok(())
+}
 
-    /// Verifies a resident slice, unless it is fresh: another program may have loaded its pages from a faulty disk, or written them.
-    /// A slice that fails is no longer resident, so [`Log::bring_in`] judges it. Does not wait for the disk.
-    pub fn recheck(&self, slice: &mut ReadSlice, when: Recheck) {
-        if slice.is_fresh || !slice.resident {
-            return;
-        }
-        // What a simulated disk shows must not depend on the real time.
-        let Some(source) = slice.source.as_ref().filter(|source| source.map.has_file()) else {
-            return;
-        };
-        let (map, positions) = (&source.map, source.positions());
-        let bytes = positions.end - positions.start;
-        if when == Recheck::WithinAllowance && !self.shared.checksum_checks.pay_for_checksums(bytes)
-        {
-            return;
-        }
-        let segment = source.segment.upgrade();
-        let check = |header: &BatchHeader, end: u64| match &segment {
-            Some(segment) => self.check_epoch(segment, header, end),
-            None => Ok(()),
-        };
-        if map.populate_read(source.range.clone()).is_ok()
-            && verify_batches(map, &positions, check).is_ok()
-        {
-            return;
-        }
-        if let Some(segment) = segment {
-            segment.unverified.insert(positions);
-        }
-        slice.resident = false;
+/// Verifies a resident slice, unless it is fresh: another program may have loaded its pages from a faulty disk, or written them.
+/// A slice that fails is no longer resident, so `cold_read::bring_in` judges it. Does not wait for the disk.
+pub fn recheck(log: &Log, slice: &mut ReadSlice, when: Recheck) {
+    if slice.is_fresh || !slice.resident {
+        return;
     }
+    // What a simulated disk shows must not depend on the real time.
+    let Some(source) = slice.source.as_ref().filter(|source| source.map.has_file()) else {
+        return;
+    };
+    let (map, positions) = (&source.map, source.positions());
+    let bytes = positions.end - positions.start;
+    if when == Recheck::WithinAllowance && !log.shared.checksum_checks.pay_for_checksums(bytes) {
+        return;
+    }
+    let segment = source.segment.upgrade();
+    let check = |header: &BatchHeader, end: u64| match &segment {
+        Some(segment) => check_epoch(log, segment, header, end),
+        None => Ok(()),
+    };
+    if map.populate_read(source.range.clone()).is_ok()
+        && verify_batches(map, &positions, check).is_ok()
+    {
+        return;
+    }
+    if let Some(segment) = segment {
+        segment.unverified.insert(positions);
+    }
+    slice.resident = false;
+}
 
-    /// For a reader that has found a wrong checksum at this offset: the next read verifies the batch, and so judges the damage.
-    pub fn distrust(&self, offset: Offset) {
-        if let Some(segment) = segment_of(&self.segments.list(), offset) {
-            segment.unverified.insert(0..segment.log_bytes());
-        }
+/// For a reader that has found a wrong checksum at this offset: the next read verifies the batch, and so judges the damage.
+pub fn distrust(log: &Log, offset: Offset) {
+    if let Some(segment) = segment_of(&log.segments.list(), offset) {
+        segment.unverified.insert(0..segment.log_bytes());
     }
+}
 
-    /// Verifies batches in memory whose segment has left the log since they were read.
-    pub(crate) fn verify_removed(&self, map: &Map, range: &Range<u64>) -> Result<(), Damage> {
-        verify_batches(map, range, |_, _| Ok(())).map_err(|fault| Damage {
-            file: self.dir().to_owned(),
-            position: fault.position,
-            offset: fault.expected.unwrap_or_default(),
-            recovery_point: self.durable_end(),
-            kind: fault.kind,
-        })
-    }
+/// Verifies batches in memory whose segment has left the log since they were read.
+pub(crate) fn verify_removed(log: &Log, map: &Map, range: &Range<u64>) -> Result<(), Damage> {
+    verify_batches(map, range, |_, _| Ok(())).map_err(|fault| Damage {
+        file: log.dir().to_owned(),
+        position: fault.position,
+        offset: fault.expected.unwrap_or_default(),
+        recovery_point: log.durable_end(),
+        kind: fault.kind,
+    })
+}
 
-    /// The checksum does not cover the epoch of a batch, so it is compared with the epochs of the log.
-    fn check_epoch(
-        &self,
-        segment: &Segment,
-        header: &BatchHeader,
-        end: u64,
-    ) -> Result<(), DamageKind> {
-        let found = header.leader_epoch.ok_or(DamageKind::EpochMissing)?;
-        let known = self.epoch_at(header.base_offset);
-        let Some(expected) = known.filter(|known| *known != found) else {
-            return Ok(());
-        };
-        // After a truncation the epochs are those of other batches. It changes the log end first, and then the segments.
-        if header.base_offset >= self.end() || segment.is_gone() || end > segment.log_bytes() {
-            return Ok(());
-        }
-        Err(DamageKind::OtherEpoch { expected, found })
+/// The checksum does not cover the epoch of a batch, so it is compared with the epochs of the log.
+fn check_epoch(
+    log: &Log,
+    segment: &Segment,
+    header: &BatchHeader,
+    end: u64,
+) -> Result<(), DamageKind> {
+    let found = header.leader_epoch.ok_or(DamageKind::EpochMissing)?;
+    let known = log.epoch_at(header.base_offset);
+    let Some(expected) = known.filter(|known| *known != found) else {
+        return Ok(());
+    };
+    // After a truncation the epochs are those of other batches. It changes the log end first, and then the segments.
+    if header.base_offset >= log.end() || segment.is_gone() || end > segment.log_bytes() {
+        return Ok(());
     }
+    Err(DamageKind::OtherEpoch { expected, found })
+}
 
-    /// Judges the error of a read, and returns the one for the reader. Takes none of the log's locks that may be held for long.
-    pub(crate) fn on_failed_read(&self, error: ReadError) -> ReadError {
-        let path = match &error {
-            ReadError::Damaged(damage) => match &damage.kind {
-                DamageKind::Unreadable(source) if may_pass(source) => None,
-                _ => Some(&damage.file),
-            },
-            ReadError::Io(failed) => is_damage(failed).then_some(&failed.path),
-            ReadError::OutOfRange { .. } | ReadError::Offline(_) => None,
-        };
-        let segments = self.segments.list();
-        let mut listed = segments.iter();
-        let segment =
-            path.and_then(|path| listed.find(|one| one.path(SegmentFileKind::Log) == *path));
-        // A segment that has left the log costs it nothing.
-        let Some(segment) = segment else {
-            return error;
-        };
-        if let Err(reason) = self.check_online() {
-            return ReadError::Offline(reason);
-        }
-        let base = segment.base;
-        let damage = match error {
-            ReadError::Damaged(damage) => damage,
-            ReadError::Io(failed) if failed.source.kind() == ErrorKind::NotFound => {
-                segment.damage(0, base, DamageKind::SegmentMissing { expected: base })
-            }
-            ReadError::Io(failed) => segment.damage(0, base, DamageKind::Unreadable(failed.source)),
-            other => return other,
-        };
-        if self.bears_damage(&damage) {
-            return ReadError::Damaged(damage);
-        }
-        self.keep_damage(&damage);
-        let (reason, _) = self.set_offline(OfflineReason::Damaged(damage));
-        // The reader may hold locks that the callbacks need, so a flush thread calls them.
-        self.request_flush();
-        ReadError::Offline(reason)
+/// Judges the error of a read, and returns the one for the reader. Takes none of the log's locks that may be held for long.
+pub(crate) fn on_failed_read(log: &Log, error: ReadError) -> ReadError {
+    let path = match &error {
+        ReadError::Damaged(damage) => match &damage.kind {
+            DamageKind::Unreadable(source) if may_pass(source) => None,
+            _ => Some(&damage.file),
+        },
+        ReadError::Io(failed) => is_damage(failed).then_some(&failed.path),
+        ReadError::OutOfRange { .. } | ReadError::Offline(_) => None,
+    };
+    let segments = log.segments.list();
+    let mut listed = segments.iter();
+    let segment = path.and_then(|path| listed.find(|one| one.path(SegmentFileKind::Log) == *path));
+    // A segment that has left the log costs it nothing.
+    let Some(segment) = segment else {
+        return error;
+    };
+    if let Err(reason) = log.check_online() {
+        return ReadError::Offline(reason);
     }
+    let base = segment.base;
+    let damage = match error {
+        ReadError::Damaged(damage) => damage,
+        ReadError::Io(failed) if failed.source.kind() == ErrorKind::NotFound => {
+            segment.damage(0, base, DamageKind::SegmentMissing { expected: base })
+        }
+        ReadError::Io(failed) => segment.damage(0, base, DamageKind::Unreadable(failed.source)),
+        other => return other,
+    };
+    if known_damage::bears_damage(log, &damage) {
+        return ReadError::Damaged(damage);
+    }
+    known_damage::keep_damage(log, &damage);
+    let (reason, _) = log.set_offline(OfflineReason::Damaged(damage));
+    // The reader may hold locks that the callbacks need, so a flush thread calls them.
+    log.request_flush();
+    ReadError::Offline(reason)
 }

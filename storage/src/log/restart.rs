@@ -23,6 +23,7 @@ use crate::error::{Damage, DamageKind, IoError, OpenError, StorageError};
 use crate::io::disk::Disk;
 use crate::io::shortage::outlast;
 use crate::io::small_file::{self, Fields, Kind, SmallFileError};
+use crate::journal::fence;
 use crate::log::checkpoint::{self, Checkpoint};
 use crate::log::epoch_checkpoint::EpochCache;
 use crate::log::trim::remove_if_there;
@@ -132,7 +133,7 @@ impl Log {
         let mut sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let data = mutate!(
-            self.leave_journal(&mut sync)?,
+            fence::leave_journal(self, &mut sync)?,
             RestartNotFenced => self.leave_journal_unfenced()?
         );
         let disk = self.shared.disk();

@@ -1,4 +1,4 @@
-//! Selects the segments that retention deletes: a pure function, and its input.
+//! Retention: [`plan`] selects the segments that have expired, as a pure function, and [`apply`] deletes them.
 //!
 //! Every replica applies retention to its own log. It deletes segments from the oldest on, while the time of the segment
 //! (`segment::times`) is more than `retention.ms` ago, or the rest of the log still has `retention.bytes`. It never deletes past
@@ -23,12 +23,19 @@
 //!   after one check of retention, and one more for each 8 MiB of the segment. It keeps the batch that contains the log start
 //!   whole. There is no such copy in a tiered log, or if retention is about to remove the segment.
 
+use std::sync::Arc;
+
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::compaction::cleaned;
+use crate::compaction::reclaim;
+use crate::error::{ReadError, StorageError};
 use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
 use crate::segment::Segment;
+use crate::segment::offset_index;
+use crate::segment::times;
 
 /// The properties of a segment that matter for retention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,75 +71,84 @@ impl SegmentInfo {
     }
 }
 
-impl Log {
-    /// The segments with records from an offset on. The first is cut there, so its size is an estimate. Opens no file.
-    /// Before records are deleted for these ages, see [`Self::ages_checked_until`].
-    #[must_use]
-    pub fn segments_from(&self, from: Offset) -> Vec<SegmentInfo> {
-        let list = self.segments.list();
-        let first = list.partition_point(|segment| segment.end() <= from);
-        let cut = list[first..].iter().map(|segment| SegmentInfo {
-            base: segment.base.max(from),
-            bytes: segment.bytes_from(from),
-            ..SegmentInfo::of(segment)
-        });
-        cut.collect()
-    }
+/// The segments with records from an offset on. The first is cut there, so its size is an estimate. Opens no file.
+/// Before records are deleted for these ages, see `times::ages_checked_until`.
+#[must_use]
+pub fn segments_from(log: &Log, from: Offset) -> Vec<SegmentInfo> {
+    let list = log.segments.list();
+    let first = list.partition_point(|segment| segment.end() <= from);
+    let cut = list[first..].iter().map(|segment| SegmentInfo {
+        base: segment.base.max(from),
+        bytes: segment.bytes_from(from),
+        ..SegmentInfo::of(segment)
+    });
+    cut.collect()
+}
 
-    /// The bytes of [`Self::segments_from`].
-    #[must_use]
-    pub fn bytes_from(&self, from: Offset) -> u64 {
-        let list = self.segments.list();
-        let first = list.partition_point(|segment| segment.end() <= from);
-        list[first..].iter().map(|one| one.bytes_from(from)).sum()
-    }
+/// The bytes of [`segments_from`].
+#[must_use]
+pub fn bytes_from(log: &Log, from: Offset) -> u64 {
+    let list = log.segments.list();
+    let first = list.partition_point(|segment| segment.end() <= from);
+    list[first..].iter().map(|one| one.bytes_from(from)).sum()
+}
 
-    /// Whether [`plan`] may select some of [`Self::segments_from`]. Only the oldest one decides that, so periodic work asks this
-    /// before it lists them all.
-    #[must_use]
-    pub fn may_expire_from(
-        &self,
-        from: Offset,
-        policy: &Policy,
-        now: ExpiryTime,
-        high_watermark: Offset,
-    ) -> bool {
-        let oldest = self.oldest_from(from, policy, SegmentInfo::of);
-        oldest.is_some_and(|(oldest, rest)| policy.may_select(&oldest, rest, now, high_watermark))
-    }
+/// Whether [`plan`] may select some of [`segments_from`]. Only the oldest one decides that, so periodic work asks this
+/// before it lists them all.
+#[must_use]
+pub fn may_expire_from(
+    log: &Log,
+    from: Offset,
+    policy: &Policy,
+    now: ExpiryTime,
+    high_watermark: Offset,
+) -> bool {
+    let oldest = oldest_from(log, from, policy, SegmentInfo::of);
+    oldest.is_some_and(|(oldest, rest)| policy.may_select(&oldest, rest, now, high_watermark))
+}
 
-    /// The first segment with records from an offset on, and the bytes of the later ones if the policy has a use for them.
-    fn oldest_from(
-        &self,
-        from: Offset,
-        policy: &Policy,
-        describe: fn(&Segment) -> SegmentInfo,
-    ) -> Option<(SegmentInfo, u64)> {
-        let list = self.segments.list();
-        let first = list.partition_point(|segment| segment.end() <= from);
-        let oldest = describe(list.get(first)?);
-        let rest = policy.retention_bytes.map_or(0, |_| {
-            let before: u64 = list[..first].iter().map(|one| one.log_bytes()).sum();
-            self.segments
-                .log_bytes(&list)
-                .saturating_sub(before + oldest.bytes)
-        });
-        Some((oldest, rest))
-    }
+/// The first segment with records from an offset on, and the bytes of the later ones if the policy has a use for them.
+fn oldest_from(
+    log: &Log,
+    from: Offset,
+    policy: &Policy,
+    describe: fn(&Segment) -> SegmentInfo,
+) -> Option<(SegmentInfo, u64)> {
+    let list = log.segments.list();
+    let first = list.partition_point(|segment| segment.end() <= from);
+    let oldest = describe(list.get(first)?);
+    let rest = policy.retention_bytes.map_or(0, |_| {
+        let before: u64 = list[..first].iter().map(|one| one.log_bytes()).sum();
+        log.segments
+            .log_bytes(&list)
+            .saturating_sub(before + oldest.bytes)
+    });
+    Some((oldest, rest))
+}
 
-    /// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in
-    /// the future does not hold them back, nor does a time that is suspended.
-    #[must_use]
-    pub fn evictable(&self, policy: &Policy, now: ExpiryTime, bound: Offset) -> Option<Offset> {
-        let list = self.dated_segments(now.stamp());
-        let now = ExpiryTime::exact(now.due());
-        let (oldest, rest) = self.oldest_from(Offset::ZERO, policy, SegmentInfo::of_written)?;
-        if !policy.may_select(&oldest, rest, now, bound) {
-            return None;
-        }
-        let infos = list.iter().map(|one| SegmentInfo::of_written(one));
-        plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > self.log_start())
+/// The end of the segments before `bound` that exceed a local retention. Their records are not deleted, so a timestamp in
+/// the future does not hold them back, nor does a time that is suspended.
+#[must_use]
+pub fn evictable(log: &Log, policy: &Policy, now: ExpiryTime, bound: Offset) -> Option<Offset> {
+    let list = times::dated_segments(log, now.stamp());
+    let now = ExpiryTime::exact(now.due());
+    let (oldest, rest) = oldest_from(log, Offset::ZERO, policy, SegmentInfo::of_written)?;
+    if !policy.may_select(&oldest, rest, now, bound) {
+        return None;
     }
+    let infos = list.iter().map(|one| SegmentInfo::of_written(one));
+    plan(&infos.collect::<Vec<_>>(), policy, now, bound).filter(|to| *to > log.log_start())
+}
+
+/// The result of applying retention.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RetentionOutcome {
+    /// Segments deleted.
+    pub segments: usize,
+    /// Bytes of the batches in the deleted segments.
+    pub bytes: u64,
+    /// Log start afterwards.
+    pub log_start: Offset,
 }
 
 /// Retention limits.
@@ -191,6 +207,212 @@ pub fn plan(
         to = Some(segment.end);
     }
     to
+}
+
+/// Deletes segments that exceed the retention time or size, also the active one, but never records at or past
+/// `high_watermark`. That needs no free space. A log that is still twice as large as it should be is trimmed within its
+/// first segment.
+///
+/// Then finishes the active segment if it is older than `segment_ms` or the retention time: otherwise a trickle of new
+/// records would keep the old ones from expiring.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn apply(
+    log: &Log,
+    now: ExpiryTime,
+    high_watermark: Offset,
+) -> Result<RetentionOutcome, StorageError> {
+    log.check_online().map_err(StorageError::Offline)?;
+    log.writer.lock().producers.state.forget_idle(now);
+    finish_trim(log)?;
+    let options = log.options();
+    let policy = Policy {
+        retention_ms: options.retention_ms,
+        retention_bytes: options.retention_bytes,
+    };
+    let list = times::dated_segments(log, now.stamp());
+    times::correct_floors(log, &list, now);
+    let mut outcome = if may_expire_from(log, Offset::ZERO, &policy, now, high_watermark) {
+        check_ages(log, &list, &policy, now, high_watermark)?;
+        delete_by(log, &list, &policy, now, high_watermark)?
+    } else {
+        nothing_deleted(log)
+    };
+    if let Some(keep) = options.retention_bytes {
+        let start = start_for_size(log, keep);
+        if let Some(to) = start.map_err(|error| log.cannot_read(error))? {
+            outcome.log_start = log.trim_prefix(to.min(high_watermark))?;
+        }
+    }
+    roll_for_retention(log, now.stamp(), policy.retention_ms)?;
+    Ok(outcome)
+}
+
+/// All of [`apply`] but the deletion, for a log that its owner trims after `retention_ms`.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn age(log: &Log, now: ExpiryTime, retention_ms: Option<i64>) -> Result<(), StorageError> {
+    log.check_online().map_err(StorageError::Offline)?;
+    log.writer.lock().producers.state.forget_idle(now);
+    finish_trim(log)?;
+    let policy = Policy {
+        retention_ms,
+        retention_bytes: None,
+    };
+    let list = times::dated_segments(log, now.stamp());
+    times::correct_floors(log, &list, now);
+    let unchecked = times::ages_checked_until(log, Offset::ZERO);
+    if may_expire_from(log, unchecked, &policy, now, Offset::MAX) {
+        check_ages(log, &list, &policy, now, Offset::MAX)?;
+    }
+    roll_for_retention(log, now.stamp(), retention_ms)
+}
+
+/// [Checks the floors](crate::segment::times::check_floor) of the segments that `policy` would delete only for their age.
+fn check_ages(
+    log: &Log,
+    list: &[Arc<Segment>],
+    policy: &Policy,
+    now: ExpiryTime,
+    high_watermark: Offset,
+) -> Result<(), StorageError> {
+    let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
+    let Some(to) = plan(&infos, policy, now, high_watermark) else {
+        return Ok(());
+    };
+    let by_size = Policy {
+        retention_ms: None,
+        ..*policy
+    };
+    let from = plan(&infos, &by_size, now, high_watermark).unwrap_or(Offset::ZERO);
+    list.iter()
+        .filter(|segment| (from..to).contains(&segment.base))
+        .try_for_each(|segment| times::check_floor(log, segment))
+}
+
+fn roll_for_retention(
+    log: &Log,
+    now: Timestamp,
+    retention_ms: Option<i64>,
+) -> Result<(), StorageError> {
+    let retention_ms = retention_ms.unwrap_or(i64::MAX);
+    let age_max_ms = log.options().segment_ms.min(retention_ms);
+    if has_unsealed_segments(log) {
+        // After a full disk, a quiet log has no roll that would try again.
+        log.queue_seal();
+    }
+    if let Err(error) = roll_if_older(log, Segment::first_arrival, age_max_ms, now) {
+        if !error.is_transient() {
+            return Err(error);
+        }
+        tracing::warn!(log = %log.dir.display(), %error, "cannot finish a segment of old records; the next retention tries again");
+    }
+    cleaned::save_settled(log, now)?;
+    times::save_times(log)
+}
+
+/// A crash during the trim of a whole log may bring its last segment back. Recovery keeps that one for further appends.
+fn finish_trim(log: &Log) -> Result<(), StorageError> {
+    let is_left = || {
+        let list = log.segments.list();
+        let first = list.first().filter(|first| first.log_bytes() > 0);
+        first.is_some_and(|first| first.end() <= log.log_start())
+    };
+    if mutate!(is_left(), TrimmedSegmentStays => false) {
+        let mut sync = log.lock_sync();
+        log.check_online().map_err(StorageError::Offline)?;
+        log.trim_locked(&mut sync, log.log_start(), None)?;
+    }
+    Ok(())
+}
+
+/// An offset within the first segment from which on the log has at least `keep` bytes, if it has twice as many now.
+/// `reclaim::begin` then frees the space.
+///
+/// # Errors
+/// The index of the segment cannot be read.
+pub fn start_for_size(log: &Log, keep: u64) -> Result<Option<Offset>, ReadError> {
+    let list = log.segments.list();
+    let excess = log.segments.log_bytes(&list).saturating_sub(keep);
+    let is_due = reclaim::is_worth_a_copy(log, excess);
+    let Some(first) = list.first().filter(|_| is_due) else {
+        return Ok(None);
+    };
+    let position = u32::try_from(excess).unwrap_or(u32::MAX);
+    let entry = first.with_index(log.shared.disk(), &log.map_of(first)?, |offsets, _| {
+        offset_index::floor_of_position(offsets, position)
+    })?;
+    let to = Offset::new(first.base.get() + u64::from(entry.relative_offset));
+    Ok(reclaim::is_worth_a_copy(log, entry.position.into()).then_some(to))
+}
+
+/// Whether a finished segment waits for its seal.
+fn has_unsealed_segments(log: &Log) -> bool {
+    let list = log.segments.list();
+    let last_finished = list.iter().rev().nth(1);
+    last_finished.is_some_and(|segment| !segment.is_sealed())
+}
+
+/// Finishes the active segment if it has `begun` at least `age_ms` ago.
+pub(crate) fn roll_if_older(
+    log: &Log,
+    begun: fn(&Segment) -> Option<Timestamp>,
+    age_ms: i64,
+    now: Timestamp,
+) -> Result<(), StorageError> {
+    let list = times::dated_segments(log, now);
+    let is_active = |last: &&Arc<Segment>| last.log_bytes() > 0 && !last.is_sealed();
+    let active = list.last().filter(is_active);
+    let first = active.and_then(|active| begun(active));
+    let is_due = first.is_some_and(|first| now.millis().saturating_sub(first.millis()) >= age_ms);
+    if is_due { log.roll() } else { Ok(()) }
+}
+
+/// Like [`apply`] for the size alone, which needs no clock.
+///
+/// # Errors
+/// The log is offline; the disk is full or failing.
+pub fn apply_size(log: &Log, high_watermark: Offset) -> Result<RetentionOutcome, StorageError> {
+    log.check_online().map_err(StorageError::Offline)?;
+    let policy = Policy {
+        retention_ms: None,
+        retention_bytes: log.writer.lock().options.retention_bytes,
+    };
+    let never = ExpiryTime::suspended(Timestamp::default());
+    if !may_expire_from(log, Offset::ZERO, &policy, never, high_watermark) {
+        return Ok(nothing_deleted(log));
+    }
+    delete_by(log, &log.segments.list(), &policy, never, high_watermark)
+}
+
+fn nothing_deleted(log: &Log) -> RetentionOutcome {
+    RetentionOutcome {
+        log_start: log.log_start(),
+        ..Default::default()
+    }
+}
+
+fn delete_by(
+    log: &Log,
+    list: &[Arc<Segment>],
+    policy: &Policy,
+    now: ExpiryTime,
+    high_watermark: Offset,
+) -> Result<RetentionOutcome, StorageError> {
+    let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
+    let to = plan(&infos, policy, now, high_watermark);
+    let before = log.size_bytes();
+    let mut outcome = nothing_deleted(log);
+    if let Some(to) = to.filter(|to| *to > outcome.log_start) {
+        outcome.log_start = log.trim_prefix(to)?;
+        // An empty last segment does not count.
+        let is_deleted = |info: &&SegmentInfo| info.base < to && info.end <= to;
+        outcome.segments = infos.iter().filter(is_deleted).count();
+        outcome.bytes = before.saturating_sub(log.size_bytes());
+    }
+    Ok(outcome)
 }
 
 #[cfg(test)]

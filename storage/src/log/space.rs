@@ -16,12 +16,14 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use crate::data_dir::inodes;
 use crate::data_dir::layout::{self, SegmentFileKind};
 use crate::engine::options::LogOptions;
+use crate::engine::preallocation;
 use crate::engine::preallocation::METADATA_RESERVE_BYTES;
 use crate::engine::stats::count;
 use crate::error::{AppendError, IoError, OfflineReason, StorageError};
 use crate::io::map::MapWriter;
 use crate::log::{Active, Log, Writer};
 use crate::mutant::{Mutant, mutate};
+use crate::producer::tracking::snapshots;
 use crate::segment::tail::{Prepared, Sizes, Tail};
 use crate::segment::{Origin, Segment};
 
@@ -128,7 +130,7 @@ impl Log {
             return Ok(());
         }
         // The tail counts only what it allocates, which is less than these zeros if space is scarce.
-        self.free_kept_zeros(writer, self.shared.allowance.even_share());
+        preallocation::free_kept_zeros(self, writer, self.shared.allowance.even_share());
         let position = segment.log_bytes();
         let capacity = writer.options.segment_bytes_bounded().max(position);
         let path = segment.path(SegmentFileKind::Log);
@@ -196,7 +198,7 @@ impl Log {
             return Err(self.refused(IoError::on("rename", &path)(error), bytes));
         }
         writer.names_dirty = true;
-        self.copy_producers_on_roll(writer, base);
+        snapshots::copy_on_roll(self, writer, base);
         writer.active = None;
         let replaced = self.segments.push(Arc::clone(&segment));
         let has_finished = self.segments.len() > 1;
@@ -324,7 +326,7 @@ mod tests {
     use super::*;
     use crate::io::sim_disk::SimDisk;
     use crate::producer::snapshot as producer_snapshot;
-    use crate::producer::tracking::SEGMENTS_PER_EXTRA_SNAPSHOT;
+    use crate::producer::tracking::snapshots::SEGMENTS_PER_EXTRA_SNAPSHOT;
     use crate::testing::{create, meta, ms, one_record, start};
 
     fn append_and_roll(log: &Log, value_bytes: usize) {

@@ -105,57 +105,56 @@ fn write_mark(disk: &dyn Disk, dir: &Path, name: &str, why: &str) -> Result<(), 
     disk.sync_names(dir)
 }
 
-impl Log {
-    /// Whether this start has proof that the log lacks records which it had synced. `false` after [`Engine::begin_life`].
-    #[must_use]
-    pub fn is_incomplete(&self) -> bool {
-        self.suspect_marks.is_incomplete.load(Ordering::Acquire)
-    }
-
-    /// Whether damage was found before this start, or the log start or the leader epochs may be wrong. Catching up corrects
-    /// none of that, so such a log must be replaced if there is another copy.
-    #[must_use]
-    pub fn is_suspect(&self) -> bool {
-        self.suspect_marks.is_suspect.load(Ordering::Acquire)
-    }
-
-    /// Takes a suspect log as it is, durably, because there is no better copy.
-    ///
-    /// # Errors
-    /// The log is offline, or the disk fails: the log stays suspect.
-    pub fn clear_suspicion(&self) -> Result<(), StorageError> {
-        let _sync = self.lock_sync();
-        self.check_online().map_err(StorageError::Offline)?;
-        // Reads find the damage again, as in any only copy.
-        remove_if_there(self.shared.disk(), &self.dir.join(layout::DAMAGED))?;
-        Ok(self.remove_mark(layout::SUSPECT, &self.suspect_marks.is_suspect)?)
-    }
-
-    fn remove_mark(&self, name: &str, flag: &AtomicBool) -> Result<(), IoError> {
-        let disk = self.shared.disk();
-        remove_if_there(disk, &self.dir.join(name))?;
-        disk.sync_names(&self.dir)?;
-        flag.store(false, Ordering::Release);
-        Ok(())
-    }
+/// Whether this start has proof that the log lacks records which it had synced. `false` after [`Engine::begin_life`].
+#[must_use]
+pub fn is_incomplete(log: &Log) -> bool {
+    log.suspect_marks.is_incomplete.load(Ordering::Acquire)
 }
 
-impl Engine {
-    /// The partitions whose open logs are [incomplete](Log::is_incomplete). Because of any of them,
-    /// [`Engine::session_evidence`] vouches for no log, unless the caller [reports them](Engine::reports_incomplete_logs).
-    #[must_use]
-    pub fn incomplete_logs(&self) -> Vec<PartitionMeta> {
-        let logs = self.logs();
-        let incomplete = logs.iter().filter(|log| log.is_incomplete());
-        incomplete.map(|log| log.meta().clone()).collect()
-    }
+/// Whether damage was found before this start, or the log start or the leader epochs may be wrong. Catching up corrects
+/// none of that, so such a log must be replaced if there is another copy.
+#[must_use]
+pub fn is_suspect(log: &Log) -> bool {
+    log.suspect_marks.is_suspect.load(Ordering::Acquire)
+}
 
-    /// Removes the marks of incomplete logs, once the controller knows of them.
-    pub(crate) fn forget_incomplete_logs(&self) -> Result<(), IoError> {
-        let logs = self.logs();
-        let mut incomplete = logs.iter().filter(|log| log.is_incomplete());
-        incomplete.try_for_each(|log| {
-            log.remove_mark(layout::INCOMPLETE, &log.suspect_marks.is_incomplete)
-        })
-    }
+/// Takes a suspect log as it is, durably, because there is no better copy.
+///
+/// # Errors
+/// The log is offline, or the disk fails: the log stays suspect.
+pub fn clear(log: &Log) -> Result<(), StorageError> {
+    let _sync = log.lock_sync();
+    log.check_online().map_err(StorageError::Offline)?;
+    // Reads find the damage again, as in any only copy.
+    remove_if_there(log.shared.disk(), &log.dir.join(layout::DAMAGED))?;
+    Ok(remove_mark(
+        log,
+        layout::SUSPECT,
+        &log.suspect_marks.is_suspect,
+    )?)
+}
+
+fn remove_mark(log: &Log, name: &str, flag: &AtomicBool) -> Result<(), IoError> {
+    let disk = log.shared.disk();
+    remove_if_there(disk, &log.dir.join(name))?;
+    disk.sync_names(&log.dir)?;
+    flag.store(false, Ordering::Release);
+    Ok(())
+}
+
+/// The partitions whose open logs are [incomplete](is_incomplete). Because of any of them,
+/// [`Engine::session_evidence`] vouches for no log, unless the caller [reports them](Engine::reports_incomplete_logs).
+#[must_use]
+pub fn incomplete_logs(engine: &Engine) -> Vec<PartitionMeta> {
+    let logs = engine.logs();
+    let incomplete = logs.iter().filter(|log| is_incomplete(log));
+    incomplete.map(|log| log.meta().clone()).collect()
+}
+
+/// Removes the marks of incomplete logs, once the controller knows of them.
+pub(crate) fn forget_incomplete_logs(engine: &Engine) -> Result<(), IoError> {
+    let logs = engine.logs();
+    let mut incomplete = logs.iter().filter(|log| is_incomplete(log));
+    incomplete
+        .try_for_each(|log| remove_mark(log, layout::INCOMPLETE, &log.suspect_marks.is_incomplete))
 }

@@ -11,13 +11,12 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use highwater_protocol::ids::{Offset, ProducerId, Timestamp};
+use highwater_protocol::ids::{Offset, ProducerId};
 use highwater_protocol::transaction_record::TransactionResult;
 use parking_lot::Mutex;
 
-use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
-use crate::producer::state::{EndedTransaction, OpenTransaction, Producers};
+use crate::producer::state::{EndedTransaction, Producers};
 
 /// An aborted transaction: readers leave out the batches of its producer from `first` on, until the marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -285,42 +284,6 @@ impl Transactions {
             state.aborted.retain(|one| !range.contains(&one.marker));
             self.publish(&state);
         }
-    }
-}
-
-impl Log {
-    /// The last stable offset for a high watermark: the records before it are committed and belong to no open
-    /// transaction.
-    #[must_use]
-    pub fn last_stable(&self, high_watermark: Offset) -> Offset {
-        if self.transactions.is_unstable() {
-            // The next snapshot lacks the transactions that end before it. With a lower high watermark after a restart they
-            // would count as stable too early, and a new follower would take their markers for lost.
-            self.offsets.advance_high_watermark(high_watermark);
-        }
-        let stable = self.transactions.last_stable(high_watermark);
-        // An open transaction may be older than the log start.
-        stable.max(self.log_start().min(high_watermark))
-    }
-
-    /// When the oldest open transaction began, by this broker's clock; about the start of the broker if it is older. `None`
-    /// if there is none.
-    #[must_use]
-    pub fn oldest_transaction(&self) -> Option<Timestamp> {
-        if !self.transactions.is_unstable() {
-            return None;
-        }
-        self.writer.lock().producers.state.oldest_began()
-    }
-
-    /// The open transactions, oldest first; at most `max` of them.
-    #[must_use]
-    pub fn open_transactions(&self, max: usize) -> Vec<OpenTransaction> {
-        if !self.transactions.is_used() {
-            return Vec::new();
-        }
-        let writer = self.writer.lock();
-        writer.producers.state.describe_open().take(max).collect()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Removing records: from the front of a log (trimming, retention) and from its end (truncation).
+//! Removing records: from the front of a log (trimming) and from its end (truncation).
 //!
 //! Bytes that a reader may have mapped are never rewritten or truncated. Whole segments are unlinked, which leaves
 //! their maps intact. A segment that is truncated in the middle keeps its file: its seal records the shorter length,
@@ -14,16 +14,16 @@
 //! So a full disk leaves the log unchanged. It unlinks all its segments before it returns, because new segments may get the same
 //! names, and recovery would take a leftover for a part of the log.
 //!
-//! `retention` selects what expires, `restart` empties a log, and `data_dir::set_aside` says when a damaged log that was set
+//! `retention` trims what has expired, `restart` empties a log, and `data_dir::set_aside` says when a damaged log that was set
 //! aside loses its records.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use highwater_protocol::expiry_time::ExpiryTime;
-use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::ids::Offset;
 
+use crate::compaction::reclaim;
 use crate::data_dir::layout::{self, SegmentFileKind};
 use crate::engine::background::FlushReason;
 use crate::engine::stats::count;
@@ -32,26 +32,20 @@ use crate::io::disk::Disk;
 use crate::io::shortage::{outlast, outlast_in_log};
 use crate::io::shrink::Deleted;
 use crate::io::small_file;
+use crate::journal::fence;
+use crate::log::aborted_index;
 use crate::log::checkpoint::{self, RecoveryPoint};
-use crate::log::retention::{self, SegmentInfo};
+use crate::log::known_damage;
 use crate::log::transactions::{AbortedTransaction, SavedTransactions};
+use crate::log::trimmed;
 use crate::log::{IndexWritten, Log, SyncState, Writer};
 use crate::mutant::{Mutant, mutate};
 use crate::producer::tracking::Derived;
+use crate::producer::tracking::earlier;
+use crate::producer::tracking::snapshots;
 use crate::segment::seal::Seal;
 use crate::segment::time_index::IndexBuilder;
-use crate::segment::{Segment, SegmentIndex, SegmentState, Walk, newest_ms, offset_index};
-
-/// The result of applying retention.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct RetentionOutcome {
-    /// Segments deleted.
-    pub segments: usize,
-    /// Bytes of the batches in the deleted segments.
-    pub bytes: u64,
-    /// Log start afterwards.
-    pub log_start: Offset,
-}
+use crate::segment::{Segment, SegmentIndex, SegmentState, Walk, newest_ms};
 
 impl Log {
     /// Deletes records before `to`, which is at most the log end: they become unreadable, and segments without other
@@ -63,7 +57,7 @@ impl Log {
     /// # Errors
     /// `to` is past the log end; the log is offline; the disk is full or failing.
     pub fn trim_prefix(&self, to: Offset) -> Result<Offset, StorageError> {
-        let producers = self.producers_for_start(to)?;
+        let producers = earlier::producers_for_start(self, to)?;
         let mut sync = self.lock_sync();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
@@ -76,7 +70,7 @@ impl Log {
         Ok(self.log_start())
     }
 
-    fn trim_locked(
+    pub(super) fn trim_locked(
         &self,
         sync: &mut SyncState,
         to: Offset,
@@ -91,8 +85,8 @@ impl Log {
             }
         }
         self.save_epochs_before_trim(sync)?;
-        self.save_producers_before_trim(sync, to)?;
-        self.save_start_producers(sync, producers)?;
+        snapshots::save_before_trim(self, sync, to)?;
+        earlier::save_start_producers(self, sync, producers)?;
         let old_start = self.offsets.advance_start(to);
         let point = sync.checkpoint.recovery_point;
         // Written to both slots: the log start must not move back even if one of them is damaged.
@@ -122,14 +116,14 @@ impl Log {
             removed
         };
         let before_start = removed.partition_point(|segment| segment.base < to);
-        self.remove_trimmed(sync, &removed[..before_start]);
+        trimmed::remove(self, sync, &removed[..before_start]);
         if let Some(last) = removed.last() {
             // No seal will take these entries over.
             self.transactions.on_sealed(Offset::ZERO..last.end());
-            self.remove_trimmed_producers();
-            self.save_start_producers(sync, None)?;
+            snapshots::remove_trimmed(self);
+            earlier::save_start_producers(self, sync, None)?;
         }
-        if self.large_trimmed_segment().is_some() {
+        if reclaim::large_trimmed_segment(self).is_some() {
             count(&self.shared.counters.trims_to_reclaim);
         }
         if removed.iter().any(|segment| segment.base == point.segment) {
@@ -250,10 +244,10 @@ impl Log {
         if cut.end < start || loses_both {
             return Err(out_of_range);
         }
-        let producers = self.producers_before(cut.end);
+        let producers = snapshots::producers_before(self, cut.end);
         let producers = producers.map_err(|error| self.cannot_read(error))?;
         let _data = mutate!(
-            self.leave_journal(&mut sync)?,
+            fence::leave_journal(self, &mut sync)?,
             TruncationNotFenced => self.leave_journal_unfenced()?
         );
         let has_written_epochs = self.prepare_cut(&mut sync, &cut)?;
@@ -358,7 +352,7 @@ impl Log {
         removed: &[Arc<Segment>],
     ) -> Result<(), StorageError> {
         // Before any append: these snapshots would not include its records.
-        outlast(|| self.remove_truncated_producers(sync, cut.end))?;
+        outlast(|| snapshots::remove_truncated(self, sync, cut.end))?;
         for segment in removed.iter().rev() {
             self.remove_files(segment);
         }
@@ -397,7 +391,7 @@ impl Log {
         match error {
             ReadError::Io(error) => StorageError::Io(error),
             ReadError::Offline(reason) => StorageError::Offline(reason),
-            ReadError::Damaged(damage) => self.on_damage(damage),
+            ReadError::Damaged(damage) => known_damage::on_damage(self, damage),
             ReadError::OutOfRange {
                 requested,
                 start,
@@ -432,7 +426,7 @@ impl Log {
             max_timestamp_ms: None,
             last_epoch: None,
             index: IndexBuilder::default(),
-            aborted: self.aborted_of(segment)?.to_vec(),
+            aborted: aborted_index::aborted_of(self, segment)?.to_vec(),
         };
         let mut end = segment.base;
         let mut walk = Walk::new(segment, &map, 0, segment.log_bytes());
@@ -450,216 +444,6 @@ impl Log {
         kept.aborted.retain(|one| one.marker < end);
         let kept = (kept.log_bytes > 0).then_some(kept);
         Ok(Cut { end, kept })
-    }
-
-    /// Deletes segments that exceed the retention time or size, also the active one, but never records at or past
-    /// `high_watermark`. That needs no free space. A log that is still twice as large as it should be is trimmed within its
-    /// first segment.
-    ///
-    /// Then finishes the active segment if it is older than `segment_ms` or the retention time: otherwise a trickle of new
-    /// records would keep the old ones from expiring.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn apply_retention(
-        &self,
-        now: ExpiryTime,
-        high_watermark: Offset,
-    ) -> Result<RetentionOutcome, StorageError> {
-        self.check_online().map_err(StorageError::Offline)?;
-        self.writer.lock().producers.state.forget_idle(now);
-        self.finish_trim()?;
-        let options = self.options();
-        let policy = retention::Policy {
-            retention_ms: options.retention_ms,
-            retention_bytes: options.retention_bytes,
-        };
-        let list = self.dated_segments(now.stamp());
-        self.correct_floors(&list, now);
-        let mut outcome = if self.may_expire_from(Offset::ZERO, &policy, now, high_watermark) {
-            self.check_ages(&list, &policy, now, high_watermark)?;
-            self.delete_by(&list, &policy, now, high_watermark)?
-        } else {
-            self.nothing_deleted()
-        };
-        if let Some(keep) = options.retention_bytes {
-            let start = self.start_for_size(keep);
-            if let Some(to) = start.map_err(|error| self.cannot_read(error))? {
-                outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
-            }
-        }
-        self.roll_for_retention(now.stamp(), policy.retention_ms)?;
-        Ok(outcome)
-    }
-
-    /// All of [`Log::apply_retention`] but the deletion, for a log that its owner trims after `retention_ms`.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn age(&self, now: ExpiryTime, retention_ms: Option<i64>) -> Result<(), StorageError> {
-        self.check_online().map_err(StorageError::Offline)?;
-        self.writer.lock().producers.state.forget_idle(now);
-        self.finish_trim()?;
-        let policy = retention::Policy {
-            retention_ms,
-            retention_bytes: None,
-        };
-        let list = self.dated_segments(now.stamp());
-        self.correct_floors(&list, now);
-        let unchecked = self.ages_checked_until(Offset::ZERO);
-        if self.may_expire_from(unchecked, &policy, now, Offset::MAX) {
-            self.check_ages(&list, &policy, now, Offset::MAX)?;
-        }
-        self.roll_for_retention(now.stamp(), retention_ms)
-    }
-
-    /// [Checks the floors](Self::check_floor) of the segments that `policy` would delete only for their age.
-    fn check_ages(
-        &self,
-        list: &[Arc<Segment>],
-        policy: &retention::Policy,
-        now: ExpiryTime,
-        high_watermark: Offset,
-    ) -> Result<(), StorageError> {
-        let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
-        let Some(to) = retention::plan(&infos, policy, now, high_watermark) else {
-            return Ok(());
-        };
-        let by_size = retention::Policy {
-            retention_ms: None,
-            ..*policy
-        };
-        let from = retention::plan(&infos, &by_size, now, high_watermark).unwrap_or(Offset::ZERO);
-        list.iter()
-            .filter(|segment| (from..to).contains(&segment.base))
-            .try_for_each(|segment| self.check_floor(segment))
-    }
-
-    fn roll_for_retention(
-        &self,
-        now: Timestamp,
-        retention_ms: Option<i64>,
-    ) -> Result<(), StorageError> {
-        let retention_ms = retention_ms.unwrap_or(i64::MAX);
-        let age_max_ms = self.options().segment_ms.min(retention_ms);
-        if self.has_unsealed_segments() {
-            // After a full disk, a quiet log has no roll that would try again.
-            self.queue_seal();
-        }
-        if let Err(error) = self.roll_if_older(Segment::first_arrival, age_max_ms, now) {
-            if !error.is_transient() {
-                return Err(error);
-            }
-            tracing::warn!(log = %self.dir.display(), %error, "cannot finish a segment of old records; the next retention tries again");
-        }
-        self.save_settled(now)?;
-        self.save_times()
-    }
-
-    /// A crash during the trim of a whole log may bring its last segment back. Recovery keeps that one for further appends.
-    fn finish_trim(&self) -> Result<(), StorageError> {
-        let is_left = || {
-            let list = self.segments.list();
-            let first = list.first().filter(|first| first.log_bytes() > 0);
-            first.is_some_and(|first| first.end() <= self.log_start())
-        };
-        if mutate!(is_left(), TrimmedSegmentStays => false) {
-            let mut sync = self.lock_sync();
-            self.check_online().map_err(StorageError::Offline)?;
-            self.trim_locked(&mut sync, self.log_start(), None)?;
-        }
-        Ok(())
-    }
-
-    /// An offset within the first segment from which on the log has at least `keep` bytes, if it has twice as many now.
-    /// [`Self::begin_reclaim`] then frees the space.
-    ///
-    /// # Errors
-    /// The index of the segment cannot be read.
-    pub fn start_for_size(&self, keep: u64) -> Result<Option<Offset>, ReadError> {
-        let list = self.segments.list();
-        let excess = self.segments.log_bytes(&list).saturating_sub(keep);
-        let is_due = self.is_worth_a_copy(excess);
-        let Some(first) = list.first().filter(|_| is_due) else {
-            return Ok(None);
-        };
-        let position = u32::try_from(excess).unwrap_or(u32::MAX);
-        let entry = first.with_index(self.shared.disk(), &self.map_of(first)?, |offsets, _| {
-            offset_index::floor_of_position(offsets, position)
-        })?;
-        let to = Offset::new(first.base.get() + u64::from(entry.relative_offset));
-        Ok(self.is_worth_a_copy(entry.position.into()).then_some(to))
-    }
-
-    /// Whether a finished segment waits for its seal.
-    fn has_unsealed_segments(&self) -> bool {
-        let list = self.segments.list();
-        let last_finished = list.iter().rev().nth(1);
-        last_finished.is_some_and(|segment| !segment.is_sealed())
-    }
-
-    /// Finishes the active segment if it has `begun` at least `age_ms` ago.
-    pub(crate) fn roll_if_older(
-        &self,
-        begun: fn(&Segment) -> Option<Timestamp>,
-        age_ms: i64,
-        now: Timestamp,
-    ) -> Result<(), StorageError> {
-        let list = self.dated_segments(now);
-        let is_active = |last: &&Arc<Segment>| last.log_bytes() > 0 && !last.is_sealed();
-        let active = list.last().filter(is_active);
-        let first = active.and_then(|active| begun(active));
-        let is_due =
-            first.is_some_and(|first| now.millis().saturating_sub(first.millis()) >= age_ms);
-        if is_due { self.roll() } else { Ok(()) }
-    }
-
-    /// Like [`Log::apply_retention`] for the size alone, which needs no clock.
-    ///
-    /// # Errors
-    /// The log is offline; the disk is full or failing.
-    pub fn apply_size_retention(
-        &self,
-        high_watermark: Offset,
-    ) -> Result<RetentionOutcome, StorageError> {
-        self.check_online().map_err(StorageError::Offline)?;
-        let policy = retention::Policy {
-            retention_ms: None,
-            retention_bytes: self.writer.lock().options.retention_bytes,
-        };
-        let never = ExpiryTime::suspended(Timestamp::default());
-        if !self.may_expire_from(Offset::ZERO, &policy, never, high_watermark) {
-            return Ok(self.nothing_deleted());
-        }
-        self.delete_by(&self.segments.list(), &policy, never, high_watermark)
-    }
-
-    fn nothing_deleted(&self) -> RetentionOutcome {
-        RetentionOutcome {
-            log_start: self.log_start(),
-            ..Default::default()
-        }
-    }
-
-    fn delete_by(
-        &self,
-        list: &[Arc<Segment>],
-        policy: &retention::Policy,
-        now: ExpiryTime,
-        high_watermark: Offset,
-    ) -> Result<RetentionOutcome, StorageError> {
-        let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
-        let to = retention::plan(&infos, policy, now, high_watermark);
-        let before = self.size_bytes();
-        let mut outcome = self.nothing_deleted();
-        if let Some(to) = to.filter(|to| *to > outcome.log_start) {
-            outcome.log_start = self.trim_prefix(to)?;
-            // An empty last segment does not count.
-            let is_deleted = |info: &&SegmentInfo| info.base < to && info.end <= to;
-            outcome.segments = infos.iter().filter(is_deleted).count();
-            outcome.bytes = before.saturating_sub(self.size_bytes());
-        }
-        Ok(outcome)
     }
 }
 

@@ -33,49 +33,47 @@ impl Trimmed {
     }
 }
 
-impl Log {
-    /// Begins to remove the files of segments that have left the log. The first step is not deferred, because a full disk needs
-    /// the space at once.
-    pub(crate) fn remove_trimmed(&self, sync: &mut SyncState, segments: &[Arc<Segment>]) {
-        sync.trimmed
-            .segments
-            .extend(segments.iter().map(Arc::clone));
-        self.removal_step(&mut sync.trimmed);
-        for segment in segments {
-            segment.detach_tail();
-        }
+/// Begins to remove the files of segments that have left the log. The first step is not deferred, because a full disk needs
+/// the space at once.
+pub(crate) fn remove(log: &Log, sync: &mut SyncState, segments: &[Arc<Segment>]) {
+    sync.trimmed
+        .segments
+        .extend(segments.iter().map(Arc::clone));
+    removal_step(log, &mut sync.trimmed);
+    for segment in segments {
+        segment.detach_tail();
     }
+}
 
-    /// Background task: takes the next step.
-    pub(crate) fn continue_removal(&self) {
-        let mut sync = self.lock_sync();
-        sync.trimmed.is_queued = false;
-        // The directory of a log that was deleted or set aside may be another log's.
-        if self.check_online().is_ok() {
-            self.removal_step(&mut sync.trimmed);
-        }
+/// Background task: takes the next step.
+pub(crate) fn continue_removal(log: &Log) {
+    let mut sync = log.lock_sync();
+    sync.trimmed.is_queued = false;
+    // The directory of a log that was deleted or set aside may be another log's.
+    if log.check_online().is_ok() {
+        removal_step(log, &mut sync.trimmed);
     }
+}
 
-    /// Takes all remaining steps, so that the next start finds the log as it was closed.
-    pub(crate) fn remove_all_trimmed(&self, sync: &mut SyncState) {
-        for segment in sync.trimmed.segments.drain(..) {
-            self.remove_files(&segment);
-        }
+/// Takes all remaining steps, so that the next start finds the log as it was closed.
+pub(crate) fn remove_all(log: &Log, sync: &mut SyncState) {
+    for segment in sync.trimmed.segments.drain(..) {
+        log.remove_files(&segment);
     }
+}
 
-    fn removal_step(&self, trimmed: &mut Trimmed) {
-        let step = trimmed.segments.len().min(STEP_SEGMENTS);
-        for segment in trimmed.segments.drain(..step) {
-            self.remove_files(&segment);
-        }
-        if trimmed.segments.is_empty() {
-            trimmed.segments.shrink_to_fit();
-        } else if !trimmed.is_queued
-            && let Some(log) = self.me.upgrade()
-        {
-            trimmed.is_queued = true;
-            self.shared.maintain.push(Maintenance::RemoveTrimmed(log));
-        }
+fn removal_step(log: &Log, trimmed: &mut Trimmed) {
+    let step = trimmed.segments.len().min(STEP_SEGMENTS);
+    for segment in trimmed.segments.drain(..step) {
+        log.remove_files(&segment);
+    }
+    if trimmed.segments.is_empty() {
+        trimmed.segments.shrink_to_fit();
+    } else if !trimmed.is_queued
+        && let Some(owner) = log.me.upgrade()
+    {
+        trimmed.is_queued = true;
+        log.shared.maintain.push(Maintenance::RemoveTrimmed(owner));
     }
 }
 
@@ -166,7 +164,7 @@ mod tests {
         log.trim_prefix(end).unwrap();
         for _ in 0..2 {
             check();
-            log.continue_removal();
+            continue_removal(&log);
         }
         assert_eq!(segment_files(&disk), 0);
         check();

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use super::compacted_transactions::Transactions;
 use super::*;
+use crate::compaction;
+use crate::compaction::cleaned;
 use crate::{Compaction, CompactionInput, CompactionOptions, CompactionReport, CompactionStep};
 
 pub(super) const RETENTION_MS: i64 = 5;
@@ -220,7 +222,7 @@ impl Keyed {
             high_watermark,
             memory_bytes,
         };
-        self.pass = self.log().begin_compaction(&input)?;
+        self.pass = compaction::begin(self.log(), &input)?;
         Ok(self.pass.is_some())
     }
 
@@ -265,8 +267,8 @@ impl Keyed {
 
     /// All replicas have compacted as far as this one.
     pub(super) fn settle(&mut self) {
-        let clean_end = self.log().clean_end();
-        self.log().settle(clean_end);
+        let clean_end = cleaned::clean_end(self.log());
+        cleaned::settle(self.log(), clean_end);
         self.truth.settled = self.truth.settled.max(clean_end.get());
     }
 
@@ -461,7 +463,7 @@ fn run(ops: &[Op]) {
             Op::Truncate(percent) => {
                 let (start, end) = (keyed.truth.start, keyed.truth.end);
                 let to = start + (end - start) * percent / 100;
-                let clean_end = keyed.log().clean_end().get();
+                let clean_end = cleaned::clean_end(keyed.log()).get();
                 match keyed.log().truncate_suffix(Offset::new(to)) {
                     Ok(new_end) => {
                         let is_allowed = new_end.get() >= clean_end || new_end.get() == end;
@@ -481,7 +483,7 @@ fn run(ops: &[Op]) {
                     now: keyed.truth.now,
                     ..Truth::beginning_at(to)
                 };
-                assert_eq!(keyed.log().clean_end().get(), to, "{context}");
+                assert_eq!(cleaned::clean_end(keyed.log()).get(), to, "{context}");
             }
             Op::WriteBack(seed) => keyed.harness.disk.write_back_some(&mut Dice::new(*seed)),
             Op::Crash(seed) => keyed.reopen(Some(&mut Dice::new(*seed)), &context),

@@ -9,6 +9,7 @@ use super::compacted::{Keyed, RETENTION_MS};
 use super::transactions::{ABORT, COMMIT, marker};
 use super::*;
 use crate::Permission;
+use crate::log::cold_read;
 
 /// Producer 0 of these tests has this id.
 const FIRST_ID: u64 = 20;
@@ -115,7 +116,7 @@ impl Keyed {
         while at < stable {
             let bound = Offset::new(stable);
             let (slice, aborted) = log.read_committed(Offset::new(at), bound, 3000).unwrap();
-            log.bring_in(&slice).unwrap();
+            cold_read::bring_in(log, &slice).unwrap();
             // As clients do.
             let mut left_out = BTreeSet::new();
             let mut ahead = aborted.iter().peekable();

@@ -5,6 +5,8 @@ use highwater_protocol::record_batch::set_producer;
 use super::compacted::{Keyed, RETENTION_MS, Truth, eager};
 use super::*;
 use crate::CompactionStep;
+use crate::compaction;
+use crate::compaction::cleaned;
 use crate::data_dir::layout;
 
 /// Appends more records, finishes their segment and compacts the log. Tombstones that were compacted before expire.
@@ -93,15 +95,18 @@ fn truncation_into_the_compacted_part_of_a_log_is_refused() {
 fn resetting_a_log_durably_resets_its_compaction_progress() {
     let mut keyed = Keyed::new();
     go_on(&mut keyed, &[1, 1, 1, 1, 2]);
-    assert!(keyed.log().clean_end() > Offset::ZERO && keyed.log().settled_end() > Offset::ZERO);
+    assert!(
+        cleaned::clean_end(keyed.log()) > Offset::ZERO
+            && cleaned::settled_end(keyed.log()) > Offset::ZERO
+    );
     keyed.log().restart_at(Offset::ZERO).unwrap();
     keyed.truth = Truth::beginning_at(0);
     for restarted in [false, true] {
         if restarted {
             keyed.reopen(None, "restarted");
         }
-        assert_eq!(keyed.log().clean_end(), Offset::ZERO);
-        assert_eq!(keyed.log().settled_end(), Offset::ZERO);
+        assert_eq!(cleaned::clean_end(keyed.log()), Offset::ZERO);
+        assert_eq!(cleaned::settled_end(keyed.log()), Offset::ZERO);
     }
 }
 
@@ -112,14 +117,14 @@ fn a_replica_that_becomes_leader_does_not_treat_offsets_beyond_its_log_end_as_co
     let mut keyed = Keyed::new();
     keyed.append(&[vec![1], vec![2], vec![3]]).unwrap();
     keyed.flush().unwrap();
-    keyed.log().settle_at(Offset::new(100)).unwrap();
+    cleaned::settle_at(keyed.log(), Offset::new(100)).unwrap();
     assert_cut_is_refused(&keyed, 2);
     keyed.reopen(None, "being filled");
-    assert_eq!(keyed.log().settled_end(), Offset::new(100));
+    assert_eq!(cleaned::settled_end(keyed.log()), Offset::new(100));
     keyed.log().assign_epoch(LeaderEpoch::new(2)).unwrap();
-    assert_eq!(keyed.log().settled_end(), Offset::new(3));
+    assert_eq!(cleaned::settled_end(keyed.log()), Offset::new(3));
     keyed.reopen(None, "leads");
-    assert_eq!(keyed.log().settled_end(), Offset::new(3));
+    assert_eq!(cleaned::settled_end(keyed.log()), Offset::new(3));
 }
 
 /// Whatever happens to the segments between two steps of a pass stays as it is.
@@ -274,7 +279,7 @@ fn compaction_keeps_tombstones_that_follow_an_unreadable_batch() {
 fn a_log_is_not_compacted_again_until_it_has_new_records() {
     fn is_due(keyed: &Keyed) -> bool {
         let log = keyed.log();
-        log.dirt(ExpiryTime::exact(keyed.now()), log.durable_end())
+        compaction::dirt(log, ExpiryTime::exact(keyed.now()), log.durable_end())
             .unwrap()
             .is_due
     }
@@ -314,7 +319,7 @@ fn compaction_takes_several_passes_if_the_keys_do_not_fit_in_memory() {
     }
     assert!(passes >= 4, "{passes}");
     keyed.check("compacted");
-    assert_eq!(keyed.log().clean_end().get(), keyed.truth.end);
+    assert_eq!(cleaned::clean_end(keyed.log()).get(), keyed.truth.end);
 }
 
 #[test]
@@ -381,7 +386,7 @@ fn compaction_starts_only_after_the_data_directory_format_is_upgraded() {
             high_watermark: harness.log().durable_end(),
             memory_bytes: 0,
         };
-        harness.log().begin_compaction(&input).unwrap().is_some()
+        compaction::begin(harness.log(), &input).unwrap().is_some()
     };
     harness.append(3, 2, 500).unwrap();
     harness.seal();

@@ -2,6 +2,11 @@
 
 use super::*;
 use crate::data_dir::layout::{self, segment_path};
+use crate::log::cold_read;
+use crate::log::known_damage;
+use crate::log::read_damage;
+use crate::log::suspicion;
+use crate::recovery::scrub;
 use crate::{LogHealth, ReadError};
 
 /// A sealed segment of eight records and a last one of two, after an orderly close. Their timestamps count from 1. Also
@@ -25,7 +30,7 @@ fn consume(log: &Log, bytes_max: usize) -> (Vec<u8>, Option<ReadError>) {
     let (mut from, mut bytes) = (log.log_start(), Vec::new());
     while from < log.end() {
         let slice = log.read(from, log.end(), bytes_max);
-        match slice.and_then(|slice| log.bring_in(&slice).map(|()| slice)) {
+        match slice.and_then(|slice| cold_read::bring_in(log, &slice).map(|()| slice)) {
             Ok(slice) => {
                 bytes.extend_from_slice(&slice.records);
                 from = slice.next;
@@ -52,14 +57,14 @@ fn a_bit_flip_takes_a_replicated_log_offline_before_corrupt_data_is_served() {
             let mut harness = Harness::stopped(whole.disk.copy());
             harness.disk.corrupt(&path, at, flip).unwrap();
             harness.open().unwrap();
-            harness.log().set_has_other_copy(true);
+            known_damage::set_has_other_copy(harness.log(), true);
             let (served, error) = consume(harness.log(), bytes_max);
             let context = format!("{flip} at {at}: {error:?}");
             assert!(content.starts_with(&served), "{context}");
             assert!(matches!(error, Some(ReadError::Offline(_))), "{context}");
             harness.kill();
             harness.open().unwrap();
-            assert!(harness.log().is_suspect(), "{context}");
+            assert!(suspicion::is_suspect(harness.log()), "{context}");
         }
     }
 }
@@ -76,11 +81,11 @@ fn a_log_without_other_replicas_stays_online_and_refuses_only_the_corrupt_batch(
     assert_eq!(served.len(), 3 * bytes, "a retry ends before the damage");
     assert!(matches!(error, Some(ReadError::Damaged(_))), "{error:?}");
     let behind = log.read(Offset::new(4), log.end(), 1 << 20).unwrap();
-    log.bring_in(&behind).unwrap();
+    cold_read::bring_in(log, &behind).unwrap();
     assert_eq!(behind.next.get(), 8);
     assert!(!is_offline(log));
 
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(log, true);
     assert!(is_offline(log));
 }
 
@@ -91,12 +96,12 @@ fn an_only_copy_opens_with_a_flipped_bit_in_its_last_batch_after_an_orderly_clos
     harness.disk.corrupt(&path, bytes + 200, 1).unwrap();
     assert!(!harness.open().unwrap().clean);
     harness.engine().run_pending();
-    assert_eq!(harness.log().damaged_segments(), 1);
+    assert_eq!(known_damage::damaged_segments(harness.log()), 1);
     harness.append_flushed(1, 1, 100);
     let log = harness.log();
     assert_eq!(consume(log, 1 << 20).0.len(), 9 * bytes);
     let later = log.read(Offset::new(10), log.end(), 1).unwrap();
-    log.bring_in(&later).unwrap();
+    cold_read::bring_in(log, &later).unwrap();
     assert_eq!(later.next.get(), 11);
 }
 
@@ -111,7 +116,7 @@ fn bytes_from_disk_are_verified_once_and_fresh_appends_need_no_verification() {
     for from in [2, 9] {
         let slice = read(from);
         assert!(!slice.resident && !log.is_resident(&slice));
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         assert!(read(from).resident && log.is_resident(&slice));
     }
     assert!(!read(3).resident);
@@ -129,7 +134,7 @@ fn a_lookup_that_meets_a_corrupt_batch_header_fails_and_takes_the_log_offline() 
         let path = first_segment(&dir());
         harness.disk.corrupt(&path, 3 * bytes + at, 1).unwrap();
         harness.open().unwrap();
-        harness.log().set_has_other_copy(true);
+        known_damage::set_has_other_copy(harness.log(), true);
         assert!(look_up(harness.log()).is_err(), "byte {at}");
         assert!(is_offline(harness.log()), "byte {at}");
     }
@@ -140,7 +145,7 @@ fn a_missing_segment_takes_the_log_offline_but_running_out_of_descriptors_does_n
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = harness.log();
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(log, true);
     harness.disk.set_out_of_descriptors(true);
     assert!(consume(log, 1).1.is_some_and(|error| error.is_transient()));
     assert!(!is_offline(log));
@@ -154,17 +159,17 @@ fn a_transient_read_error_does_not_take_the_log_offline() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = harness.log();
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(log, true);
     let segment = Arc::clone(&log.segments.list()[0]);
     for code in [libc::ETIMEDOUT, libc::EINTR, libc::EAGAIN, libc::ENOMEM] {
         let error = || std::io::Error::from_raw_os_error(code);
-        log.on_failed_read(segment.read_failed(error()).into());
+        read_damage::on_failed_read(log, segment.read_failed(error()).into());
         let kind = DamageKind::Unreadable(error());
-        log.on_failed_read(segment.damage(0, Offset::ZERO, kind).into());
+        read_damage::on_failed_read(log, segment.damage(0, Offset::ZERO, kind).into());
         assert!(!is_offline(log), "{}", error());
     }
     let error = std::io::Error::from_raw_os_error(libc::EIO);
-    log.on_failed_read(segment.read_failed(error).into());
+    read_damage::on_failed_read(log, segment.read_failed(error).into());
     assert!(is_offline(log));
 }
 
@@ -173,12 +178,12 @@ fn a_truncation_during_a_read_is_not_mistaken_for_corruption() {
     let (mut harness, _) = closed();
     harness.open().unwrap();
     let log = Arc::clone(harness.log());
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(&log, true);
     let slice = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
     harness.truncate(4).unwrap();
     harness.assign_next_epoch().unwrap();
     harness.append_flushed(6, 1, 100);
-    log.bring_in(&slice).unwrap();
+    cold_read::bring_in(&log, &slice).unwrap();
     assert!(!is_offline(&log));
 }
 
@@ -223,7 +228,7 @@ fn scrubbing_triggers_the_repair_of_a_corrupt_index() {
     let before = harness.disk.content(&path).unwrap();
     harness.disk.corrupt(&path, 5, 1).unwrap();
     harness.open().unwrap();
-    assert!(harness.log().begin_scrub(Offset::ZERO).unwrap().is_some());
+    assert!(scrub::begin(harness.log(), Offset::ZERO).unwrap().is_some());
     harness.engine().run_pending();
     assert_eq!(harness.disk.content(&path).unwrap(), before);
 }

@@ -4,6 +4,10 @@ use super::compacted::Keyed;
 use super::lifetimes::{NONE, TICK, World, finish, keep_all};
 use super::*;
 use crate::CompactionOptions;
+use crate::compaction;
+use crate::compaction::reclaim;
+use crate::log::retention;
+use crate::segment::times;
 
 const RETENTION_MS: i64 = 200;
 const LONG_AGO: i64 = 5;
@@ -96,7 +100,7 @@ fn a_clock_that_was_ahead_does_not_keep_the_records_that_arrived_meanwhile() {
     let right = std::mem::replace(&mut world.now, FAR_AHEAD);
     world.append(&[(1, true, right)]);
     let log = world.log();
-    let start_after = |now| log.apply_retention(now, log.end()).unwrap().log_start;
+    let start_after = |now| retention::apply(log, now, log.end()).unwrap().log_start;
     // Neither a time in doubt nor one before the timestamps moves the arrival back.
     start_after(ExpiryTime::suspended(ms(right)));
     start_after(ExpiryTime::exact(ms(right)).with_ages_up_to(RETENTION_MS));
@@ -181,10 +185,10 @@ fn retention_does_not_delete_a_segment_early_if_the_file_with_its_append_time_is
 fn the_max_timestamp_of_a_segment_is_recomputed_if_its_timestamp_file_is_lost() {
     let world = without_any_floor();
     let (log, from) = (world.log(), Offset::ZERO);
-    let age = || log.segments_from(from)[0].max_timestamp_ms;
-    assert!(age() > Some(LONG_AGO) || log.ages_checked_until(from) == from);
-    log.check_ages_in(from..log.end(), ms(world.now)).unwrap();
-    assert_eq!(log.ages_checked_until(from), Offset::MAX);
+    let age = || retention::segments_from(log, from)[0].max_timestamp_ms;
+    assert!(age() > Some(LONG_AGO) || times::ages_checked_until(log, from) == from);
+    times::check_ages_in(log, from..log.end(), ms(world.now)).unwrap();
+    assert_eq!(times::ages_checked_until(log, from), Offset::MAX);
     assert_eq!(age(), Some(world.now));
 }
 
@@ -338,9 +342,7 @@ fn compaction_removes_expired_tombstones_from_an_idle_log() {
     assert_eq!(world.readable(), [0, 1]);
     world.wait(2 * TICK);
     assert_eq!(world.readable(), [1]);
-    let dirt = world
-        .log()
-        .dirt(ExpiryTime::exact(ms(FAR_AHEAD)), Offset::MAX);
+    let dirt = compaction::dirt(world.log(), ExpiryTime::exact(ms(FAR_AHEAD)), Offset::MAX);
     assert!(!dirt.unwrap().is_due);
 }
 
@@ -422,9 +424,9 @@ fn producer_state_survives_the_rewrite_of_a_partly_deleted_segment() {
     }
     world.restart(None);
     let now = ms(1);
-    finish(world.log().begin_reclaim(now).unwrap(), now);
+    finish(reclaim::begin(world.log(), now).unwrap(), now);
     assert!(world.log().size_bytes() < 300);
-    assert!(world.log().reclaimable().is_none());
+    assert!(reclaim::reclaimable(world.log()).is_none());
     world.restart(None);
     assert!(is_recognized(&world, &retry));
 }
@@ -433,7 +435,7 @@ fn producer_state_survives_the_rewrite_of_a_partly_deleted_segment() {
 fn the_log_recovers_from_a_crash_at_any_step_of_rewriting_a_partly_deleted_segment() {
     let now = ms(1);
     let reclaim = |world: &World| -> Result<(), StorageError> {
-        let mut pass = world.log().begin_reclaim(now)?.unwrap();
+        let mut pass = reclaim::begin(world.log(), now)?.unwrap();
         while let crate::CompactionStep::Working(_) = pass.step(1000, now)? {}
         Ok(())
     };
@@ -446,7 +448,7 @@ fn the_log_recovers_from_a_crash_at_any_step_of_rewriting_a_partly_deleted_segme
         // The removal of the old files may fail unnoticed.
         let _ = reclaim(&world);
         world.restart(Some(&mut Dice::new(at)));
-        finish(world.log().begin_reclaim(now).unwrap(), now);
+        finish(reclaim::begin(world.log(), now).unwrap(), now);
         let log = world.log();
         assert!(log.size_bytes() < 300, "crash at {at}");
         assert_eq!((log.log_start().get(), log.end().get()), (4, 5));
@@ -465,10 +467,7 @@ fn a_transaction_stays_open_after_retention_deletes_all_records() {
         keyed.flush().unwrap();
         keyed.log().set_options(deleting());
         let (later, end) = (ms(1000), keyed.log().end());
-        let outcome = keyed
-            .log()
-            .apply_retention(ExpiryTime::exact(later), end)
-            .unwrap();
+        let outcome = retention::apply(keyed.log(), ExpiryTime::exact(later), end).unwrap();
         assert_eq!(outcome.log_start, end);
         keyed.truth.start = end.get();
         keyed.reopen(Some(&mut Dice::new(1)), "expired");

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
+use crate::log::retention;
 
 #[test]
 fn a_failed_sync_takes_the_log_offline_and_a_restart_discards_unsynced_records() {
@@ -152,9 +153,7 @@ fn retention_frees_disk_space_even_if_no_new_file_can_be_created() {
     harness.disk.set_capacity(Some(used));
     harness.disk.refuse_files("");
     let last = harness.log().end();
-    let outcome = harness
-        .log()
-        .apply_retention(ExpiryTime::exact(now), harness.log().end());
+    let outcome = retention::apply(harness.log(), ExpiryTime::exact(now), harness.log().end());
     assert_eq!(outcome.unwrap().log_start, last);
     assert!(harness.disk.used_bytes() < used);
     harness.model.start = last.get();

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::CompactionOptions;
+use crate::compaction;
+use crate::log::aborted_index;
+use crate::log::retention;
 use crate::log::retention::Policy;
 use crate::testing::{exactly, looks_of};
 
@@ -63,12 +66,12 @@ fn periodic_work_skips_the_segments_of_an_unchanged_log() {
     let harness = long_log();
     let (log, now) = (harness.log(), exactly(2000));
     let end = log.end();
-    assert_skips_segments(|| log.apply_retention(now, end).unwrap());
-    assert_skips_segments(|| log.apply_size_retention(end).unwrap());
-    assert_skips_segments(|| log.age(now, Some(1)).unwrap());
-    assert_skips_segments(|| log.evictable(&POLICY, now, end));
-    assert_skips_segments(|| log.dirt(now, end));
-    assert_skips_segments(|| log.roll_for_compaction(now.stamp()).unwrap());
+    assert_skips_segments(|| retention::apply(log, now, end).unwrap());
+    assert_skips_segments(|| retention::apply_size(log, end).unwrap());
+    assert_skips_segments(|| retention::age(log, now, Some(1)).unwrap());
+    assert_skips_segments(|| retention::evictable(log, &POLICY, now, end));
+    assert_skips_segments(|| compaction::dirt(log, now, end));
+    assert_skips_segments(|| compaction::roll_if_due(log, now.stamp()).unwrap());
 }
 
 #[test]
@@ -76,14 +79,14 @@ fn retention_of_an_unchanged_log_follows_the_clock_and_the_settings() {
     let harness = long_log();
     let log = harness.log();
     let start_at = |now| {
-        let outcome = log.apply_retention(exactly(now), log.end()).unwrap();
+        let outcome = retention::apply(log, exactly(now), log.end()).unwrap();
         outcome.log_start.get()
     };
     assert_eq!([2000, 10_000, 10_001, 10_001].map(start_at), [0, 0, 1, 1]);
     assert_eq!(start_at(10), 1);
     assert_eq!(log.segments.list()[50].first_append(), Some(ms(10)));
     log.set_options(LogOptions {
-        retention_bytes: Some(log.bytes_from(Offset::new(5))),
+        retention_bytes: Some(retention::bytes_from(log, Offset::new(5))),
         ..options()
     });
     assert_eq!(start_at(10), 5);
@@ -94,8 +97,8 @@ fn the_compactable_part_of_an_unchanged_log_follows_the_clock_and_the_settings()
     let harness = long_log();
     let log = harness.log();
     let check = |now: ExpiryTime, stable_end: u64, end: u64| {
-        let dirt = log.dirt(now, Offset::new(stable_end)).unwrap();
-        let bytes = log.size_bytes() - log.bytes_from(Offset::new(end));
+        let dirt = compaction::dirt(log, now, Offset::new(stable_end)).unwrap();
+        let bytes = log.size_bytes() - retention::bytes_from(log, Offset::new(end));
         assert_eq!((dirt.bytes, dirt.dirty_bytes), (bytes, bytes), "{end}");
     };
     check(exactly(1049), 100, 50);
@@ -119,7 +122,7 @@ fn the_compactable_part_of_an_unchanged_log_follows_the_clock_and_the_settings()
 fn a_log_tells_when_time_alone_can_make_its_compaction_due() {
     let harness = long_log();
     let log = harness.log();
-    let deadline = |now| log.compaction_deadline(exactly(now), log.end()).millis();
+    let deadline = |now| compaction::deadline(log, exactly(now), log.end()).millis();
     assert_eq!([1049, 2000, 5000].map(deadline), [1050, 5000, i64::MAX]);
     let record = batch(1, 10, 6000, 0);
     log.append(&record, LeaderEpoch::new(1), ms(6000)).unwrap();
@@ -144,7 +147,7 @@ fn a_read_skips_only_segments_without_aborted_transactions() {
     let log = Arc::clone(harness.log());
     let first = Offset::ZERO..Offset::new(1);
     let markers = |range: &Range<Offset>| -> Vec<Offset> {
-        let found = log.aborted_transactions(range.clone()).unwrap();
+        let found = aborted_index::aborted_transactions(&log, range.clone()).unwrap();
         found.iter().map(|one| one.marker).collect()
     };
     harness.begin_transaction(7).unwrap();
@@ -164,5 +167,8 @@ fn a_read_skips_only_segments_without_aborted_transactions() {
     let old = log.segments.list();
     harness.trim(95).unwrap();
     assert!(markers(&later).is_empty());
-    assert_ne!(log.aborted_listed(&old, first).unwrap(), Some(Vec::new()));
+    assert_ne!(
+        aborted_index::aborted_listed(&log, &old, first).unwrap(),
+        Some(Vec::new())
+    );
 }

@@ -10,6 +10,7 @@ use highwater_protocol::ids::StartNumber;
 use super::compacted::Keyed;
 use super::machine::{Machine, PAGE, Removal, journal_path};
 use super::*;
+use crate::data_dir::set_aside;
 use crate::journal::block::{ENTRY_HEADER_BYTES, HEADER_BYTES, Header};
 use crate::{EngineStats, journal};
 
@@ -183,7 +184,7 @@ fn deleting_records_that_are_durable_only_in_the_write_ahead_journal_is_crash_sa
 
 #[test]
 fn journal_entries_of_a_removed_log_are_not_replayed_into_a_recreated_log() {
-    let set_aside: Removal = |engine, meta| engine.set_aside_log(meta).map(drop);
+    let set_aside: Removal = |engine, meta| set_aside::set_aside_log(engine, meta).map(drop);
     let removals: [Removal; 2] = [Engine::delete_log, set_aside];
     for remove in removals {
         let prepare = || Machine::new(2);
@@ -198,7 +199,7 @@ fn journal_entries_of_a_removed_log_are_not_replayed_into_a_recreated_log() {
 #[test]
 fn a_log_directory_that_is_moved_aside_keeps_its_acknowledged_records_after_a_crash() {
     let machine = Machine::new(1);
-    let kept = machine.engine().set_aside_log(&meta()).unwrap();
+    let kept = set_aside::set_aside_log(machine.engine(), &meta()).unwrap();
     let batches = machine.logs[0].model.batches.iter();
     let bytes: Vec<u8> = batches.flat_map(|one| one.bytes.clone()).collect();
     for seed in 0..16 {

@@ -7,6 +7,7 @@ use highwater_protocol::ids::BrokerEpoch;
 use super::machine::{Machine, PAGE, journal_path};
 use super::*;
 use crate::data_dir::layout;
+use crate::data_dir::set_aside;
 
 const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 
@@ -59,7 +60,7 @@ fn the_journal_keeps_the_records_of_a_log_whose_sync_has_failed() {
     assert!(stats.journal_bytes <= RING_BYTES, "{stats:?}");
     assert!(machine.survives(2, "the journal is full") > 0);
 
-    machine.engine().set_aside_log(&meta()).unwrap();
+    set_aside::set_aside_log(machine.engine(), &meta()).unwrap();
     assert!(machine.uses_journal(1));
 }
 

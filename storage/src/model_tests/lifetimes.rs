@@ -14,6 +14,10 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::compaction;
+use crate::compaction::cleaned;
+use crate::compaction::reclaim;
+use crate::log::retention;
 use crate::{Compaction, CompactionInput, CompactionOptions, CompactionStep};
 
 /// Time between two checks.
@@ -247,22 +251,19 @@ impl World {
         let (log, now) = (Arc::clone(self.log()), self.clock());
         let engine = Arc::clone(self.harness.engine());
         let end = log.flush().unwrap();
-        log.apply_retention(ExpiryTime::exact(now), end).unwrap();
-        finish(log.begin_reclaim(now).unwrap(), now);
-        log.roll_for_compaction(now).unwrap();
+        retention::apply(&log, ExpiryTime::exact(now), end).unwrap();
+        finish(reclaim::begin(&log, now).unwrap(), now);
+        compaction::roll_if_due(&log, now).unwrap();
         engine.run_pending();
-        log.settle(log.clean_end());
-        if log
-            .dirt(ExpiryTime::exact(now), end)
-            .is_some_and(|dirt| dirt.is_due)
-        {
+        cleaned::settle(&log, cleaned::clean_end(&log));
+        if compaction::dirt(&log, ExpiryTime::exact(now), end).is_some_and(|dirt| dirt.is_due) {
             let input = CompactionInput {
                 now: ExpiryTime::exact(now),
                 stable_end: end,
                 high_watermark: end,
                 memory_bytes: 1 << 20,
             };
-            finish(log.begin_compaction(&input).unwrap(), now);
+            finish(compaction::begin(&log, &input).unwrap(), now);
         }
         self.is_checked = true;
         self.forgotten = self.forgotten.min(self.now);

@@ -4,6 +4,7 @@ use super::*;
 use crate::data_dir::layout;
 use crate::data_dir::session::is_unborn;
 use crate::journal;
+use crate::log::suspicion;
 
 /// The unit of the journal.
 pub(super) const PAGE: usize = 4096;
@@ -220,7 +221,7 @@ impl Machine {
         self.recover(context);
         let stats = self.engine().stats();
         assert!(!stats.journal_was_damaged, "{context}: damage");
-        let incomplete = self.engine().incomplete_logs();
+        let incomplete = suspicion::incomplete_logs(self.engine());
         assert!(incomplete.is_empty(), "{context}: {incomplete:?}");
         stats.journal_restored_bytes
     }

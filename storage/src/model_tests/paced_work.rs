@@ -3,6 +3,8 @@
 use rustix::fs::{Advice, fadvise};
 
 use super::*;
+use crate::log::cold_read;
+use crate::recovery::scrub;
 use crate::{ReadSlice, ScrubStep, Work};
 
 /// More than two pieces of the scheduler.
@@ -81,10 +83,10 @@ fn scrubbing_counts_each_byte_of_a_segment_under_its_own_kind_of_work() {
     let engine = testing::start_in(dir.path());
     let log = with_sealed_segment(&engine);
     let used = work_in(&engine, || {
-        let mut scrub = log.begin_scrub(Offset::ZERO).unwrap().unwrap();
+        let mut scrub = scrub::begin(&log, Offset::ZERO).unwrap().unwrap();
         while matches!(scrub.step(1 << 20).unwrap(), ScrubStep::Read { .. }) {}
     });
-    assert_eq!(used, [(Work::Scrub, log.sealed_segments()[0].bytes)]);
+    assert_eq!(used, [(Work::Scrub, scrub::sealed_segments(&log)[0].bytes)]);
 }
 
 #[test]
@@ -106,7 +108,9 @@ fn a_read_from_the_disk_counts_under_the_kind_of_work_of_its_reader() {
             // Some file systems, such as tmpfs, keep their pages.
             return;
         }
-        let used = work_in(&engine, || log.bring_in_for(work, &slice).unwrap());
+        let used = work_in(&engine, || {
+            cold_read::bring_in_for(&log, work, &slice).unwrap();
+        });
         assert!(used.len() == 1 && used[0].0 == work, "{work:?}: {used:?}");
         let covers_slice = used[0].1 >= slice.records.len() as u64;
         assert!(covers_slice, "{work:?}: {used:?}");

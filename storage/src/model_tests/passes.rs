@@ -4,6 +4,8 @@ use super::compacted::{Keyed, RETENTION_MS};
 use super::compaction::{first_batch_has_records, go_on};
 use super::*;
 use crate::CompactionStep;
+use crate::compaction::cleaned;
+use crate::log::known_damage;
 use crate::producer::snapshot as producer_snapshot;
 
 /// Most of what a step may read beyond its limit: a segment of these tests, and a batch.
@@ -64,7 +66,7 @@ fn compaction_takes_a_replicated_log_offline_if_a_batch_has_a_corrupt_leader_epo
     // Only these are read for their keys. The others are read to be copied.
     fill(&mut keyed, 30);
     let first = Arc::clone(&keyed.log().segments.list()[0]);
-    assert!(first.end() <= keyed.log().clean_end());
+    assert!(first.end() <= cleaned::clean_end(keyed.log()));
     let path = first.path(SegmentFileKind::Log);
     keyed.harness.disk.corrupt(&path, 15, 2).unwrap();
     let error = keyed.compact().unwrap_err();
@@ -73,7 +75,7 @@ fn compaction_takes_a_replicated_log_offline_if_a_batch_has_a_corrupt_leader_epo
     keyed.pass = None;
     // Without what the first pass has noted, the next one must find the damage itself.
     keyed.log().known_damage.forget(&first);
-    keyed.log().set_has_other_copy(true);
+    known_damage::set_has_other_copy(keyed.log(), true);
     let error = keyed.compact().unwrap_err();
     let StorageError::Offline(reason) = &error else {
         panic!("{error}")

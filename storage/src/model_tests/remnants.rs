@@ -2,6 +2,7 @@
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
+use crate::compaction::reclaim;
 use crate::io::sim_disk::SimDisk;
 use crate::testing::{meta, ms, one_record, start};
 use crate::{CompactionStep, LogOptions};
@@ -23,11 +24,11 @@ fn trimmed_batches_leave_the_disk_after_a_review_unless_retention_is_about_to_re
         }
         log.flush().unwrap();
         log.trim_prefix(Offset::new(1)).unwrap();
-        assert!(log.reclaimable().is_none());
+        assert!(reclaim::reclaimable(&log).is_none());
 
         let now = ms(100);
-        log.review_trimmed(now);
-        if let Some(mut pass) = log.begin_reclaim(now).unwrap() {
+        reclaim::review_trimmed(&log, now);
+        if let Some(mut pass) = reclaim::begin(&log, now).unwrap() {
             while matches!(pass.step(1000, now).unwrap(), CompactionStep::Working(_)) {}
         }
         engine.run_pending();
@@ -42,7 +43,10 @@ fn trimmed_batches_leave_the_disk_after_a_review_unless_retention_is_about_to_re
         };
         let copies = (copies_of(b"secret"), copies_of(b"public"));
         assert_eq!(copies, (usize::from(!is_erased), 2), "{retention_ms:?}");
-        log.review_trimmed(now);
-        assert!(log.reclaimable().is_none(), "fillers are not copied again");
+        reclaim::review_trimmed(&log, now);
+        assert!(
+            reclaim::reclaimable(&log).is_none(),
+            "fillers are not copied again"
+        );
     }
 }

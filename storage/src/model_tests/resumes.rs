@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::ProducersAt;
+use crate::log::retention;
 use crate::log::retention::Policy;
 use crate::producer::snapshot as producer_snapshot;
+use crate::producer::tracking::earlier;
 
 fn tiered() -> LogOptions {
     LogOptions {
@@ -33,7 +35,7 @@ fn base_of(harness: &Harness, batch: usize) -> Offset {
 /// Compares the producers before a batch with the model. Returns the bytes that were read.
 #[track_caller]
 fn check_before(harness: &Harness, batch: usize) -> u64 {
-    let (found, scanned) = harness.log().producers_at(base_of(harness, batch)).unwrap();
+    let (found, scanned) = earlier::producers_at(harness.log(), base_of(harness, batch)).unwrap();
     let expected = producers::replay(&harness.model.batches[..batch]);
     assert_eq!(
         found.0.producers.sorted(),
@@ -53,23 +55,18 @@ fn rebuilding_producer_state_at_the_last_uploaded_offset_reads_little_of_the_log
             .len()
     };
     let before = saved(&harness);
-    harness.log().set_tier_end(base_of(&harness, 40));
+    earlier::set_tier_end(harness.log(), base_of(&harness, 40));
     harness.append_flushed(4, 2, 800);
     assert!(saved(&harness) < before);
     harness.restart();
     assert!(check_before(&harness, 40) < 7000);
     assert_eq!(check_before(&harness, 40), 0, "the result was saved");
     let within = base_of(&harness, 40).next();
-    let (found, _) = harness.log().producers_at(within).unwrap();
+    let (found, _) = earlier::producers_at(harness.log(), within).unwrap();
     assert_eq!(found.offset(), within);
     assert!(found.clone().moved_to(base_of(&harness, 40)).is_some());
     assert!(found.moved_to(Offset::new(1)).is_none());
-    assert!(
-        harness
-            .log()
-            .producers_at(harness.log().end().next())
-            .is_err()
-    );
+    assert!(earlier::producers_at(harness.log(), harness.log().end().next()).is_err());
 }
 
 #[test]
@@ -85,7 +82,7 @@ fn a_tiered_log_can_rebuild_producer_state_after_its_oldest_local_records_are_de
             check_before(&harness, batch + 2);
         }
         harness.disk.set_capacity(None);
-        harness.log().set_tier_end(harness.log().end());
+        earlier::set_tier_end(harness.log(), harness.log().end());
         for _ in 0..5 {
             harness.append_flushed(4, 2, 800);
         }
@@ -100,7 +97,9 @@ fn a_tiered_log_can_rebuild_producer_state_after_its_oldest_local_records_are_de
 
 fn offered() -> ProducersAt {
     let leader = long_log(false);
-    leader.log().producers_at(base_of(&leader, 50)).unwrap().0
+    earlier::producers_at(leader.log(), base_of(&leader, 50))
+        .unwrap()
+        .0
 }
 
 /// A follower whose last records only the journal has made durable.
@@ -190,15 +189,15 @@ fn a_tiered_log_reports_its_local_size_and_which_local_segments_can_be_deleted()
         .iter()
         .map(|one| one.bytes.len())
         .sum();
-    assert!(log.bytes_from(from).abs_diff(exact as u64) < 100);
-    let parts = log.segments_from(from);
+    assert!(retention::bytes_from(log, from).abs_diff(exact as u64) < 100);
+    let parts = retention::segments_from(log, from);
     assert_eq!(parts[0].base, from);
     assert_eq!(
         parts.iter().map(|part| part.bytes).sum::<u64>(),
-        log.bytes_from(from)
+        retention::bytes_from(log, from)
     );
     assert_eq!(
-        [Offset::ZERO, log.end()].map(|at| log.bytes_from(at)),
+        [Offset::ZERO, log.end()].map(|at| retention::bytes_from(log, at)),
         [log.size_bytes(), 0]
     );
     let all = Policy {
@@ -206,11 +205,11 @@ fn a_tiered_log_reports_its_local_size_and_which_local_segments_can_be_deleted()
         retention_bytes: Some(0),
     };
     assert_eq!(
-        log.evictable(&all, ExpiryTime::exact(ms(0)), parts[0].end.next()),
+        retention::evictable(log, &all, ExpiryTime::exact(ms(0)), parts[0].end.next()),
         Some(parts[0].end)
     );
     assert_eq!(
-        log.evictable(&Policy::default(), ExpiryTime::exact(ms(0)), log.end()),
+        retention::evictable(log, &Policy::default(), ExpiryTime::exact(ms(0)), log.end()),
         None
     );
 }

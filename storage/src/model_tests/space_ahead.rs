@@ -4,6 +4,7 @@ use highwater_protocol::ids::TopicName;
 
 use super::machine::Machine;
 use super::*;
+use crate::engine::preallocation;
 
 const MIB: u64 = 1 << 20;
 
@@ -42,12 +43,15 @@ fn ahead(engine: &Engine) -> u64 {
 fn all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead() {
     for (logs, bytes) in [(3, 1_000_000), (200, 100)] {
         let engine = testing::start(&SimDisk::new());
-        engine.fit_to_room(16 * MIB);
+        preallocation::fit_to_room(&engine, 16 * MIB);
         fill(&engine, logs, bytes);
         assert!((1..=MIB).contains(&ahead(&engine)), "{logs} logs");
-        assert!(engine.fit_to_room(MIB));
+        assert!(preallocation::fit_to_room(&engine, MIB));
         assert!(ahead(&engine) <= MIB / 16, "{logs} logs");
-        assert!(!engine.fit_to_room(MIB), "nothing is cut twice");
+        assert!(
+            !preallocation::fit_to_room(&engine, MIB),
+            "nothing is cut twice"
+        );
     }
 }
 
@@ -55,9 +59,9 @@ fn all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead() {
 fn a_roomy_disk_does_not_shorten_the_steps_of_allocation() {
     let [unlimited, roomy] = [u64::MAX, 1024 * MIB].map(|room| {
         let engine = testing::start(&SimDisk::new());
-        engine.fit_to_room(room);
+        preallocation::fit_to_room(&engine, room);
         fill(&engine, 3, 1_000_000);
-        assert!(!engine.fit_to_room(room));
+        assert!(!preallocation::fit_to_room(&engine, room));
         ahead(&engine)
     });
     assert_eq!(roomy, unlimited);
@@ -90,7 +94,7 @@ fn a_mapped_segment_and_a_prepared_one_take_appends_after_their_space_was_given_
     let read = log.read(Offset::ZERO, log.end(), usize::MAX).unwrap();
     let copy = read.records.to_vec();
     assert!(ahead(&engine) > MIB);
-    engine.fit_to_room(0);
+    preallocation::fit_to_room(&engine, 0);
     assert_eq!(ahead(&engine), 0);
     for _ in 0..200 {
         append(&log, 1000).unwrap();
@@ -112,7 +116,7 @@ fn the_zeros_that_a_start_has_kept_are_given_back_without_an_append() {
     let engine = testing::start(&disk);
     let (log, _) = testing::open_only_log(&engine).unwrap();
     assert!(ahead(&engine) > 0);
-    engine.fit_to_room(0);
+    preallocation::fit_to_room(&engine, 0);
     assert_eq!(ahead(&engine), 0);
     assert_eq!(append(&log, 100).unwrap().end_offset.get(), 2);
 }
@@ -128,7 +132,7 @@ fn the_metadata_log_keeps_its_space_when_all_others_give_theirs_back() {
     };
     let log = testing::create(&engine, meta);
     append(&log, 100).unwrap();
-    assert!(engine.fit_to_room(0));
+    assert!(preallocation::fit_to_room(&engine, 0));
     disk.set_capacity(Some(0));
     append(&log, 60_000).unwrap();
 }
@@ -136,9 +140,9 @@ fn the_metadata_log_keeps_its_space_when_all_others_give_theirs_back() {
 #[test]
 fn a_journal_that_has_become_too_large_for_the_room_ends_without_a_loss() {
     let mut machine = Machine::new(2);
-    machine.engine().fit_to_room(8 * RING_BYTES);
+    preallocation::fit_to_room(machine.engine(), 8 * RING_BYTES);
     assert!(machine.has_journal());
-    assert!(machine.engine().fit_to_room(7 * RING_BYTES));
+    assert!(preallocation::fit_to_room(machine.engine(), 7 * RING_BYTES));
     assert!(!machine.has_journal());
     machine.survives(8, "without the journal");
 }
@@ -149,7 +153,7 @@ fn the_journal_does_not_rely_on_space_that_was_given_back() {
     for is_during_sync in [false, true] {
         let mut machine = Machine::new(1);
         let log = Arc::clone(machine.log(0));
-        let give_back = move || log.take_back_all(&mut log.writer.lock());
+        let give_back = move || preallocation::take_back_all(&log, &mut log.writer.lock());
         if is_during_sync {
             machine.disk.before_sync(give_back);
             machine.logs[0].flush().unwrap();
@@ -168,7 +172,7 @@ fn the_size_of_a_log_on_disk_covers_the_blocks_of_all_its_files() {
     for batches in [1, 40] {
         let harness = Harness::with_flushed(batches, 2, 700);
         harness.engine().run_pending();
-        harness.engine().fit_to_room(0);
+        preallocation::fit_to_room(harness.engine(), 0);
         let mut files = harness.disk.files();
         files.retain(|path| path.starts_with(dir()));
         let sizes = files

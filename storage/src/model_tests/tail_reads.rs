@@ -1,6 +1,8 @@
 //! Reads that begin where earlier ones have ended.
 
 use super::*;
+use crate::log::cold_read;
+use crate::log::known_damage;
 use crate::segment::offset_index::IndexEntry;
 
 /// Reads each batch alone, and compares it with the model.
@@ -9,7 +11,7 @@ fn read_each_batch(harness: &Harness) {
     let mut from = Offset::ZERO;
     for batch in &harness.model.batches {
         let slice = log.read(from, log.end(), 1).unwrap();
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         assert_eq!(slice.records[..], batch.bytes[..]);
         from = slice.next;
     }
@@ -40,7 +42,7 @@ fn a_wrong_hint_is_neither_followed_nor_taken_for_damage() {
     // At another batch, within one, and beyond the end.
     for position in [0, 7, u32::MAX] {
         let harness = Harness::with_flushed(4, 1, 20);
-        harness.log().set_has_other_copy(true);
+        known_damage::set_has_other_copy(harness.log(), true);
         harness.log().segments.list()[0].read_ends.note(IndexEntry {
             relative_offset: 2,
             position,

@@ -4,6 +4,7 @@ use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::*;
+use crate::log::aborted_index;
 use crate::producer::budget::ProducerBudget;
 use crate::producer::state::{MarkerError, Producer, Producers};
 use crate::{AbortedTransaction, Guard, Permission};
@@ -100,7 +101,7 @@ impl Harness {
 
         for from in [model.start, model.start.midpoint(model.end())] {
             let range = Offset::new(from)..log.end();
-            let found = log.aborted_transactions(range).unwrap();
+            let found = aborted_index::aborted_transactions(log, range).unwrap();
             let is_sorted = found.is_sorted_by_key(|one| one.first);
             assert!(is_sorted, "{context}: {found:?}");
             let matches = |one: &AbortedTransaction, (id, first, marker, result): &Ended| {
@@ -225,8 +226,7 @@ impl Harness {
 
     pub(super) fn aborted(&self) -> Vec<AbortedTransaction> {
         let log = self.log();
-        log.aborted_transactions(log.log_start()..log.end())
-            .unwrap()
+        aborted_index::aborted_transactions(log, log.log_start()..log.end()).unwrap()
     }
 }
 

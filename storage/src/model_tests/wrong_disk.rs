@@ -7,6 +7,7 @@ use super::machine::Machine;
 use super::*;
 use crate::Doubt;
 use crate::data_dir::layout;
+use crate::log::suspicion;
 
 const LIFE: BrokerEpoch = BrokerEpoch::new(7);
 
@@ -45,10 +46,10 @@ fn recovery_reports_data_loss_if_an_fsynced_batch_preceding_journaled_records_is
         machine.start();
         let engine = machine.engine();
         open_all(engine);
-        assert_eq!(engine.incomplete_logs(), [meta()]);
+        assert_eq!(suspicion::incomplete_logs(engine), [meta()]);
         let log = engine.log(&meta()).unwrap();
         assert_eq!(log.end().get(), 2, "an only copy goes on from here");
-        assert!(!log.is_suspect());
+        assert!(!suspicion::is_suspect(&log));
         if is_reported {
             engine.reports_incomplete_logs();
         }
@@ -61,7 +62,7 @@ fn recovery_reports_data_loss_if_an_fsynced_batch_preceding_journaled_records_is
         let mut next = machine.after(Some(1));
         next.start();
         open_all(next.engine());
-        assert!(next.engine().incomplete_logs().is_empty());
+        assert!(suspicion::incomplete_logs(next.engine()).is_empty());
     }
 }
 
@@ -73,7 +74,7 @@ fn recovery_reports_data_loss_if_a_journal_entry_starts_beyond_the_end_of_its_se
     machine.disk.plant(&path, &content[..at]);
     machine.start();
     open_all(machine.engine());
-    assert_eq!(machine.engine().incomplete_logs(), [meta()]);
+    assert_eq!(suspicion::incomplete_logs(machine.engine()), [meta()]);
 }
 
 #[test]
@@ -91,7 +92,11 @@ fn recovery_still_reports_data_loss_from_a_corrupt_batch_after_a_power_loss_duri
         let is_whole = next.start_and_lose_power(step);
         next.start();
         open_all(next.engine());
-        assert_eq!(next.engine().incomplete_logs(), [meta()], "step {step}");
+        assert_eq!(
+            suspicion::incomplete_logs(next.engine()),
+            [meta()],
+            "step {step}"
+        );
         if is_whole {
             return;
         }
@@ -127,7 +132,7 @@ fn recovery_reports_data_loss_if_a_log_is_shorter_than_at_its_clean_shutdown() {
     let mut harness = Harness::stopped(closed_with_older_log());
     assert!(!harness.open().unwrap().clean);
     assert_eq!(harness.log().end().get(), 2);
-    assert!(harness.log().is_incomplete() && !harness.log().is_suspect());
+    assert!(suspicion::is_incomplete(harness.log()) && !suspicion::is_suspect(harness.log()));
     let evidence = harness.engine().session_evidence();
     assert_eq!(evidence.end, SessionEnd::Unclean);
     assert_eq!(evidence.last_broker_epoch, None);
@@ -135,7 +140,7 @@ fn recovery_reports_data_loss_if_a_log_is_shorter_than_at_its_clean_shutdown() {
     // The next incarnation is not measured by that close.
     harness.engine().begin_life(BrokerEpoch::new(8)).unwrap();
     harness.restart();
-    assert!(!harness.log().is_incomplete());
+    assert!(!suspicion::is_incomplete(harness.log()));
 }
 
 #[test]
@@ -151,7 +156,7 @@ fn recovery_still_reports_lost_records_after_a_crash_during_startup() {
         harness.stop();
         harness.disk.crash(&mut Dice::new(step));
         harness.open().unwrap();
-        assert!(harness.log().is_incomplete(), "step {step}");
+        assert!(suspicion::is_incomplete(harness.log()), "step {step}");
         if is_whole {
             return;
         }
@@ -177,14 +182,14 @@ fn a_log_that_lost_its_checkpoint_and_first_segment_still_reports_data_loss_afte
     // The new checkpoint is no proof either.
     harness.log().flush().unwrap();
     harness.reboot(1);
-    assert!(harness.log().is_incomplete() && harness.log().is_suspect());
+    assert!(suspicion::is_incomplete(harness.log()) && suspicion::is_suspect(harness.log()));
 
     harness.engine().begin_life(LIFE).unwrap();
     harness.reboot(2);
-    assert!(!harness.log().is_incomplete() && harness.log().is_suspect());
-    harness.log().clear_suspicion().unwrap();
+    assert!(!suspicion::is_incomplete(harness.log()) && suspicion::is_suspect(harness.log()));
+    suspicion::clear(harness.log()).unwrap();
     harness.reboot(3);
-    assert!(!harness.log().is_suspect());
+    assert!(!suspicion::is_suspect(harness.log()));
 }
 
 #[test]
@@ -209,7 +214,7 @@ fn recovery_detects_a_stale_leader_epoch_file_and_restores_the_latest_epoch() {
     harness.kill();
     harness.disk.plant(&path, &older);
     harness.open().unwrap();
-    assert!(harness.log().is_suspect());
+    assert!(suspicion::is_suspect(harness.log()));
     assert_eq!(harness.log().latest_epoch(), Some(LeaderEpoch::new(2)));
     harness.check_recovered("with an older file");
 }
@@ -232,7 +237,7 @@ fn recovery_detects_a_changed_epoch_in_the_last_synced_batch_with_or_without_an_
         }
         let report = harness.open().unwrap();
         assert!(
-            report.index_rebuilt && harness.log().is_suspect(),
+            report.index_rebuilt && suspicion::is_suspect(harness.log()),
             "{has_index}"
         );
         assert_eq!(harness.log().high_watermark_checkpoint(), intact_end);

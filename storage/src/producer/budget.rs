@@ -32,7 +32,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use highwater_protocol::ids::{ProducerId, Timestamp};
 
-use crate::engine::Engine;
 use crate::producer::state::PRODUCERS_MAX;
 
 /// After this long, clients have given up their last batches. By default, ours and Java's retry for 2 minutes, and librdkafka
@@ -137,6 +136,11 @@ impl ProducerBudget {
         max / self.holders.load(Ordering::Relaxed).max(1)
     }
 
+    /// Appends that were refused since the start.
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
     /// Active producers that were removed since the start.
     pub(crate) fn active_removed(&self) -> u64 {
         self.active_removed.load(Ordering::Relaxed)
@@ -159,20 +163,6 @@ impl ProducerBudget {
                  if this replica leads, new producers wait for up to 10 minutes"
             );
         }
-    }
-}
-
-impl Engine {
-    /// The appends that were refused since the start, because their producer was new and had to wait for memory.
-    #[must_use]
-    pub fn producer_refusals(&self) -> u64 {
-        self.shared.producers.refused.load(Ordering::Relaxed)
-    }
-
-    /// The producers that were forgotten since the start although their retry might still have come.
-    #[must_use]
-    pub fn producers_forgotten_early(&self) -> u64 {
-        self.shared.producers.active_removed()
     }
 }
 

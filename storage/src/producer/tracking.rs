@@ -1,11 +1,5 @@
-//! Keeps the producer state in step with the log: appends update it, snapshots save it, recovery and truncation rebuild
-//! it.
-//!
-//! The state is copied under the writer lock: at a roll, before a close, every 64 MiB and after many new producers.
-//! The copy is written by the sync that makes the preceding batches durable, before the checkpoint. So recovery reads only
-//! the headers after the newest snapshot.
-
-use std::time::{Duration, Instant};
+//! Keeps the producer state in step with the log: appends update it, [`snapshots`] save it, and recovery and truncation
+//! rebuild it.
 
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence, Timestamp};
@@ -13,41 +7,32 @@ use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
 
 use crate::data_dir::inodes::is_exempt;
-use crate::data_dir::layout;
-use crate::engine::background::FlushReason;
-use crate::error::{AppendError, IoError, ReadError, StorageError};
+use crate::error::AppendError;
+use crate::log::Log;
 use crate::log::append::Appended;
 use crate::log::checkpoint::RecoveryPoint;
 use crate::log::transactions::SavedTransactions;
-use crate::log::trim::remove_if_there;
-use crate::log::{Log, SyncState, Writer};
 use crate::producer::guards::{Guard, Guards};
-use crate::producer::snapshot::{self as producer_snapshot, ProducerSnapshot};
+use crate::producer::snapshot::ProducerSnapshot;
+use crate::producer::state::OpenTransaction;
 use crate::producer::state::{
     EndedTransaction, MarkerVerdict, OPEN_TRANSACTIONS_MAX, Producer, Producers, SequenceError,
     UnitVerdict,
 };
 use crate::segment::{BatchPlace, Origin};
 
-mod earlier;
+pub mod earlier;
 mod rebuild;
+pub(crate) mod snapshots;
 
 pub use earlier::ProducersAt;
 pub(crate) use earlier::{Derived, Earlier};
-use rebuild::saved_state;
+
 pub(crate) use rebuild::{Headers, Rebuilt, fitting, rebuild};
 
-/// Minimal interval between snapshots that are due because of what was appended since the last one.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
-/// A snapshot is due after this many new producers. A rebuild revives all producers after the last snapshot as active ones, and
-/// 64 MiB of tiny batches can have so many that new ones would have to wait.
-const SNAPSHOT_PRODUCERS: usize = 5000;
 /// Without producers, fewer bytes than this are read again instead of saved: closing ten thousand small logs must not
 /// write ten thousand files.
 const NOT_WORTH_A_FILE_BYTES: u64 = 64 << 10;
-/// Finding old snapshots reads the names of all files of the log. So a log may have one more snapshot for so many segments, and
-/// removes them together.
-pub(crate) const SEGMENTS_PER_EXTRA_SNAPSHOT: usize = 256;
 /// Copies that may wait for a sync; beyond that, the oldest are dropped. So a log holds its producers in memory at most
 /// twice. If the disk is full, recovery has to read more.
 pub(crate) const PENDING_MAX: usize = 1;
@@ -315,44 +300,6 @@ impl Log {
             .map(IdempotentAppend::Appended)
     }
 
-    /// Copies the state, which must be that at `point`, for the next sync.
-    fn copy_producers(&self, writer: &mut Writer, point: &RecoveryPoint) {
-        let first_unsealed = || {
-            let list = self.segments.list();
-            let first = writer.skip_sealed(&list).first();
-            first.map_or(point.offset, |first| first.base)
-        };
-        let transactions = self.transactions.save(first_unsealed);
-        writer.producers.copy(point, transactions);
-    }
-
-    /// Called when a segment is finished and the next one begins at `base`, the log end.
-    pub(crate) fn copy_producers_on_roll(&self, writer: &mut Writer, base: Offset) {
-        if writer.producers.is_worth_saving() {
-            self.copy_producers(writer, &RecoveryPoint::at_start(base));
-        }
-    }
-
-    /// Takes the copies that a sync up to `point`, the log end, must save.
-    pub(crate) fn take_producer_copies(
-        &self,
-        writer: &mut Writer,
-        sync: &SyncState,
-        point: &RecoveryPoint,
-    ) -> Vec<ProducerSnapshot> {
-        if self.producer_snapshot_is_due(sync, &writer.producers) {
-            self.copy_producers(writer, point);
-        }
-        std::mem::take(&mut writer.producers.pending)
-    }
-
-    fn producer_snapshot_is_due(&self, sync: &SyncState, tracking: &ProducerTracking) -> bool {
-        let is_old = |at: Instant| at.elapsed() >= SNAPSHOT_INTERVAL;
-        let bytes = self.shared.options.producer_snapshot_bytes.max(1);
-        (tracking.unsaved_bytes >= bytes || tracking.state.unsaved >= SNAPSHOT_PRODUCERS)
-            && (!self.shared.has_threads() || sync.last_producer_snapshot.is_none_or(is_old))
-    }
-
     /// Whether the log has earlier batches of the same producer and epoch, so that it notices a gap before this one.
     #[must_use]
     pub fn notices_gap_before(&self, batch: &[u8]) -> bool {
@@ -385,151 +332,23 @@ impl Log {
         self.writer.lock().producers.state.len()
     }
 
-    /// Copies the state before the log is closed, for the sync that follows.
-    pub(crate) fn copy_producers_to_close(&self) {
-        let mut writer = self.writer.lock();
-        if writer.producers.is_worth_saving() {
-            let point = self.present_point(&writer);
-            self.copy_producers(&mut writer, &point);
+    /// When the oldest open transaction began, by this broker's clock; about the start of the broker if it is older. `None`
+    /// if there is none.
+    #[must_use]
+    pub fn oldest_transaction(&self) -> Option<Timestamp> {
+        if !self.transactions.is_unstable() {
+            return None;
         }
+        self.writer.lock().producers.state.oldest_began()
     }
 
-    /// Writes the copies whose batches are durable. If the disk is full, they wait for the next sync: only the duration
-    /// of recovery depends on them.
-    pub(crate) fn write_producer_snapshots(
-        &self,
-        sync: &mut SyncState,
-        mut snapshots: Vec<ProducerSnapshot>,
-    ) -> Result<(), StorageError> {
-        self.save_start_producers(sync, None)?;
-        while let Some(snapshot) = snapshots.first() {
-            match self.write_newest_producers(sync, snapshot) {
-                Ok(()) => {}
-                Err(error) if error.is_transient() => {
-                    tracing::warn!(log = %self.dir.display(), %error, "cannot save the producers; the next sync tries again");
-                    self.writer.lock().producers.give_back(snapshots);
-                    return Ok(());
-                }
-                Err(error) => return Err(self.failed(error)),
-            }
-            sync.producer_snapshot = sync.producer_snapshot.max(Some(snapshot.offset));
-            sync.last_producer_snapshot = Some(Instant::now());
-            snapshots.remove(0);
+    /// The open transactions, oldest first; at most `max` of them.
+    #[must_use]
+    pub fn open_transactions(&self, max: usize) -> Vec<OpenTransaction> {
+        if !self.transactions.is_used() {
+            return Vec::new();
         }
-        Ok(())
-    }
-
-    /// Writes a snapshot, and removes older ones that are no longer needed.
-    fn write_newest_producers(
-        &self,
-        sync: &mut SyncState,
-        snapshot: &ProducerSnapshot,
-    ) -> Result<(), IoError> {
-        let disk = self.shared.disk();
-        snapshot.write(disk, &self.dir)?;
-        if let Some(left) = sync.snapshots_before_removal.checked_sub(1) {
-            sync.snapshots_before_removal = left;
-            return Ok(());
-        }
-        sync.snapshots_before_removal = self.segment_count() / SEGMENTS_PER_EXTRA_SNAPSHOT;
-        let mut saved = producer_snapshot::list(disk, &self.dir)?;
-        saved.retain(|at| *at <= snapshot.offset);
-        let is_kept = self.kept_snapshots(&saved);
-        saved.truncate(saved.len().saturating_sub(producer_snapshot::KEPT));
-        for at in saved.into_iter().filter(|at| !is_kept(*at)) {
-            remove_if_there(disk, &layout::producer_snapshot_path(&self.dir, at))?;
-        }
-        Ok(())
-    }
-
-    /// Called before the segments before `to` are removed. From then on, a producer whose batches are all in those
-    /// segments is known only from snapshots, so there must be a snapshot that is not older than the remaining
-    /// segments.
-    pub(crate) fn save_producers_before_trim(
-        &self,
-        sync: &mut SyncState,
-        to: Offset,
-    ) -> Result<(), StorageError> {
-        let stays = self.first_base_past(to);
-        let first = self.segments.first().map(|first| first.base);
-        if first.is_none_or(|first| first >= stays) {
-            return Ok(());
-        }
-        {
-            let mut writer = self.writer.lock();
-            let saved = sync.producer_snapshot.is_some_and(|saved| saved >= stays);
-            if writer.producers.state.is_empty() || saved {
-                return Ok(());
-            }
-            let point = self.present_point(&writer);
-            self.copy_producers(&mut writer, &point);
-        }
-        match self.sync_locked(sync, FlushReason::Checkpoint) {
-            // Trimming frees space, so it must not need any.
-            Err(StorageError::Io(error)) if error.is_disk_full() => Ok(()),
-            answer => answer.map(drop),
-        }
-    }
-
-    /// Base offset of the first segment with records at or after an offset; the log end if there is none.
-    fn first_base_past(&self, to: Offset) -> Offset {
-        let list = self.segments.list();
-        let first = list.iter().find(|segment| segment.end() > to);
-        first.map_or(self.end(), |segment| segment.base)
-    }
-
-    /// Removes snapshots that are older than the remaining segments: the batches that they lack are gone.
-    pub(crate) fn remove_trimmed_producers(&self) {
-        let stays = self.first_base_past(self.log_start());
-        self.earlier
-            .unsaved
-            .lock()
-            .take_if(|one| one.offset < stays);
-        let removed = producer_snapshot::remove(self.shared.disk(), &self.dir, |at| at < stays);
-        if let Err(error) = removed {
-            tracing::warn!(log = %self.dir.display(), %error, "cannot remove old producer snapshots; the next start tries again");
-        }
-    }
-
-    /// Rebuilds the producer state for a log that ends at `end`. `None`: there are no producers before or after the
-    /// truncation.
-    pub(crate) fn producers_before(&self, end: Offset) -> Result<Option<Rebuilt>, ReadError> {
-        if !self.may_have_producers() {
-            return Ok(None);
-        }
-        let disk = self.shared.disk();
-        let saved = producer_snapshot::list(disk, &self.dir)?;
-        rebuild(disk, &self.dir, &self.segments.list(), &saved, end).map(Some)
-    }
-
-    /// The part of that state that need not be read from the log, and the point in the log after which the rest follows.
-    pub(crate) fn newest_producers(
-        &self,
-        end: Offset,
-    ) -> Result<Option<(Rebuilt, RecoveryPoint)>, ReadError> {
-        if !self.may_have_producers() {
-            return Ok(None);
-        }
-        let disk = self.shared.disk();
-        let saved = producer_snapshot::list(disk, &self.dir)?;
-        saved_state(disk, &self.dir, &self.segments.list(), &saved, end).map(Some)
-    }
-
-    fn may_have_producers(&self) -> bool {
-        // A truncation can bring back a transaction that ended so long ago that its producer is forgotten.
-        !self.writer.lock().producers.state.is_empty() || self.transactions.is_used()
-    }
-
-    /// Removes snapshots taken after `end`. The caller syncs the directory.
-    pub(crate) fn remove_truncated_producers(
-        &self,
-        sync: &mut SyncState,
-        end: Offset,
-    ) -> Result<(), IoError> {
-        let disk = self.shared.disk();
-        self.earlier.unsaved.lock().take_if(|one| one.offset > end);
-        producer_snapshot::remove(disk, &self.dir, |at| at > end)?;
-        sync.producer_snapshot = producer_snapshot::list(disk, &self.dir)?.pop();
-        Ok(())
+        let writer = self.writer.lock();
+        writer.producers.state.describe_open().take(max).collect()
     }
 }

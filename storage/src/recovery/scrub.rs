@@ -17,6 +17,8 @@ use crate::io::durable_file::{self, DurableFileError, FileKind};
 use crate::io::scheduler::Work;
 use crate::io::small_file::{Fields, SmallFileError};
 use crate::log::Log;
+use crate::log::known_damage;
+use crate::recovery::repair;
 use crate::segment::Segment;
 use crate::segment::scan::{ScanStart, scan};
 use crate::segment::seal::{RunningChecksum, Seal};
@@ -226,123 +228,118 @@ impl SegmentScrub {
             position = self.position;
         }
         let damage = self.segment.damage(position, offset, kind);
-        self.log
-            .on_damaged_segment(&self.segment, &self.seal, damage)
+        known_damage::on_damaged_segment(&self.log, &self.segment, &self.seal, damage)
             .map_or(ScrubStep::Gone, ScrubStep::Damaged)
     }
 }
 
-impl Log {
-    /// Base offsets and sizes of the sealed segments, oldest first. Empty if the log is offline.
-    #[must_use]
-    pub fn sealed_segments(&self) -> Vec<SealedSegment> {
-        if self.check_online().is_err() {
-            return Vec::new();
-        }
-        let list = self.segments.list();
-        let seals = list.iter().filter_map(|segment| segment.seal());
-        let describe = |seal: Seal| SealedSegment {
-            key: SegmentKey {
-                topic_id: self.meta().topic_id,
-                partition: self.meta().partition,
-                base: seal.base_offset,
-            },
-            bytes: seal.log_bytes,
-        };
-        seals.map(describe).collect()
+/// Base offsets and sizes of the sealed segments, oldest first. Empty if the log is offline.
+#[must_use]
+pub fn sealed_segments(log: &Log) -> Vec<SealedSegment> {
+    if log.check_online().is_err() {
+        return Vec::new();
     }
-
-    /// Begins to scrub the sealed segment that starts at `base`; `None` if there is none.
-    ///
-    /// # Errors
-    /// The segment exists, but its file cannot be opened.
-    pub fn begin_scrub(&self, base: Offset) -> Result<Option<SegmentScrub>, StorageError> {
-        let list = self.segments.list();
-        let found = list.binary_search_by_key(&base, |segment| segment.base);
-        let segment = found.ok().map(|index| &list[index]);
-        let (Some(segment), Some(log), Ok(())) = (segment, self.me.upgrade(), self.check_online())
-        else {
-            return Ok(None);
-        };
-        let Some(seal) = segment.seal() else {
-            return Ok(None);
-        };
-        let path = segment.path(SegmentFileKind::Log);
-        let file = match self.shared.disk().open_read_only(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let sync = self.lock_sync();
-                let is_there = self.segments.contains(segment);
-                drop(sync);
-                if is_there && self.check_online().is_ok() {
-                    let expected = segment.base;
-                    let kind = DamageKind::SegmentMissing { expected };
-                    let damage = segment.damage(0, segment.base, kind);
-                    self.on_damage(damage);
-                }
-                return Ok(None);
-            }
-            Err(error) => return Err(IoError::on("open", &path)(error).into()),
-        };
-        self.queue_repair(segment);
-        // Otherwise the scrub would read the page cache, not the disk.
-        let _ = file.drop_cache();
-        let file = self.shared.scheduler.paced(file, Work::Scrub);
-        Ok(Some(SegmentScrub {
-            log,
-            segment: Arc::clone(segment),
-            seal,
-            file,
-            position: 0,
-            checksum: seal.log_checksum.begin(),
-            buffer: Vec::new(),
-        }))
-    }
+    let list = log.segments.list();
+    let seals = list.iter().filter_map(|segment| segment.seal());
+    let describe = |seal: Seal| SealedSegment {
+        key: SegmentKey {
+            topic_id: log.meta().topic_id,
+            partition: log.meta().partition,
+            base: seal.base_offset,
+        },
+        bytes: seal.log_bytes,
+    };
+    seals.map(describe).collect()
 }
 
-impl Engine {
-    /// All sealed segments of open logs, in scrubbing order.
-    #[must_use]
-    pub fn sealed_segments(&self) -> Vec<SealedSegment> {
-        let logs = self.logs();
-        let mut segments: Vec<_> = logs.iter().flat_map(|log| log.sealed_segments()).collect();
-        segments.sort_unstable_by_key(|segment| segment.key);
-        segments
-    }
-
-    /// The log that contains a segment.
-    #[must_use]
-    pub fn log_of(&self, key: &SegmentKey) -> Option<Arc<Log>> {
-        let logs = self.logs.lock();
-        logs.get(&(key.topic_id, key.partition)).map(Arc::clone)
-    }
-
-    /// The last saved round; a new one if there is none or it is unreadable. A damaged one is replaced.
-    #[must_use]
-    pub fn scrub_round(&self, now: Timestamp) -> ScrubRound {
-        let path = self.dir().join(layout::SCRUB);
-        let read = durable_file::read(self.disk(), &path, KIND, VERSION);
-        let payload = read.unwrap_or_else(|error| {
-            tracing::warn!(%error, "scrubbing begins from the start");
-            if matches!(error, DurableFileError::Damaged { .. })
-                && let Err(error) = self.keep_scrub_round(&ScrubRound::begin(now))
-            {
-                tracing::warn!(%error, "the damaged progress of scrubbing stays on the disk");
+/// Begins to scrub the sealed segment that starts at `base`; `None` if there is none.
+///
+/// # Errors
+/// The segment exists, but its file cannot be opened.
+pub fn begin(log: &Log, base: Offset) -> Result<Option<SegmentScrub>, StorageError> {
+    let list = log.segments.list();
+    let found = list.binary_search_by_key(&base, |segment| segment.base);
+    let segment = found.ok().map(|index| &list[index]);
+    let (Some(segment), Some(owner), Ok(())) = (segment, log.me.upgrade(), log.check_online())
+    else {
+        return Ok(None);
+    };
+    let Some(seal) = segment.seal() else {
+        return Ok(None);
+    };
+    let path = segment.path(SegmentFileKind::Log);
+    let file = match log.shared.disk().open_read_only(&path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let sync = log.lock_sync();
+            let is_there = log.segments.contains(segment);
+            drop(sync);
+            if is_there && log.check_online().is_ok() {
+                let expected = segment.base;
+                let kind = DamageKind::SegmentMissing { expected };
+                let damage = segment.damage(0, segment.base, kind);
+                known_damage::on_damage(log, damage);
             }
-            None
-        });
-        let round = payload.and_then(|payload| ScrubRound::decode(&payload).ok());
-        round.unwrap_or(ScrubRound::begin(now))
-    }
+            return Ok(None);
+        }
+        Err(error) => return Err(IoError::on("open", &path)(error).into()),
+    };
+    repair::queue(log, segment);
+    // Otherwise the scrub would read the page cache, not the disk.
+    let _ = file.drop_cache();
+    let file = log.shared.scheduler.paced(file, Work::Scrub);
+    Ok(Some(SegmentScrub {
+        log: owner,
+        segment: Arc::clone(segment),
+        seal,
+        file,
+        position: 0,
+        checksum: seal.log_checksum.begin(),
+        buffer: Vec::new(),
+    }))
+}
 
-    /// Saves the progress of a round for the next start.
-    ///
-    /// # Errors
-    /// The disk is full or failing.
-    pub fn keep_scrub_round(&self, round: &ScrubRound) -> Result<(), DurableFileError> {
-        let path = self.dir().join(layout::SCRUB);
-        durable_file::replace(self.disk(), &path, KIND, VERSION, &round.encode())
-    }
+/// All sealed segments of open logs, in scrubbing order.
+#[must_use]
+pub fn all_sealed_segments(engine: &Engine) -> Vec<SealedSegment> {
+    let logs = engine.logs();
+    let mut segments: Vec<_> = logs.iter().flat_map(|log| sealed_segments(log)).collect();
+    segments.sort_unstable_by_key(|segment| segment.key);
+    segments
+}
+
+/// The log that contains a segment.
+#[must_use]
+pub fn log_of(engine: &Engine, key: &SegmentKey) -> Option<Arc<Log>> {
+    let logs = engine.logs.lock();
+    logs.get(&(key.topic_id, key.partition)).map(Arc::clone)
+}
+
+/// The last saved round; a new one if there is none or it is unreadable. A damaged one is replaced.
+#[must_use]
+pub fn saved_round(engine: &Engine, now: Timestamp) -> ScrubRound {
+    let path = engine.dir().join(layout::SCRUB);
+    let read = durable_file::read(engine.disk(), &path, KIND, VERSION);
+    let payload = read.unwrap_or_else(|error| {
+        tracing::warn!(%error, "scrubbing begins from the start");
+        if matches!(error, DurableFileError::Damaged { .. })
+            && let Err(error) = save_round(engine, &ScrubRound::begin(now))
+        {
+            tracing::warn!(%error, "the damaged progress of scrubbing stays on the disk");
+        }
+        None
+    });
+    let round = payload.and_then(|payload| ScrubRound::decode(&payload).ok());
+    round.unwrap_or(ScrubRound::begin(now))
+}
+
+/// Saves the progress of a round for the next start.
+///
+/// # Errors
+/// The disk is full or failing.
+pub fn save_round(engine: &Engine, round: &ScrubRound) -> Result<(), DurableFileError> {
+    let path = engine.dir().join(layout::SCRUB);
+    durable_file::replace(engine.disk(), &path, KIND, VERSION, &round.encode())
 }
 
 #[cfg(test)]

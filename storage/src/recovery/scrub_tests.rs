@@ -7,7 +7,12 @@ use proptest::prelude::*;
 
 use super::ScrubNext::{Scrub, WaitUntil};
 use super::*;
+use crate::data_dir::set_aside;
 use crate::io::sim_disk::SimDisk;
+use crate::log::cold_read;
+use crate::log::known_damage;
+use crate::log::suspicion;
+use crate::recovery::scrub;
 use crate::testing::{self, create, first_segment, meta, ms, one_record, open_only_log};
 use crate::{LogHealth, OfflineReason, ReadError};
 
@@ -90,7 +95,7 @@ fn old_log() -> (SimDisk, Arc<Engine>, Arc<Log>) {
     let disk = SimDisk::new();
     let engine = testing::start(&disk);
     let log = create(&engine, meta());
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(&log, true);
     for n in 0..4u8 {
         for m in 0..5 {
             let batch = one_record(m, None, Some(&[n; 400]));
@@ -106,7 +111,7 @@ fn old_log() -> (SimDisk, Arc<Engine>, Arc<Log>) {
 
 /// Scrubs a segment to its end, and returns the number of bytes read.
 fn scrub(log: &Log, base: Offset) -> (u64, ScrubStep) {
-    let mut scrub = log.begin_scrub(base).unwrap().unwrap();
+    let mut scrub = scrub::begin(log, base).unwrap().unwrap();
     let mut read = 0;
     loop {
         match scrub.step(300).unwrap() {
@@ -130,7 +135,7 @@ fn damage_of(step: &ScrubStep) -> &crate::Damage {
 #[test]
 fn scrubbing_reads_healthy_segments_fully_and_reports_no_corruption() {
     let (_, engine, log) = old_log();
-    let segments = engine.sealed_segments();
+    let segments = scrub::all_sealed_segments(&engine);
     assert_eq!(segments.len(), 3, "the growing one is not among them");
     for segment in &segments {
         let (read, end) = scrub(&log, segment.key.base);
@@ -138,13 +143,13 @@ fn scrubbing_reads_healthy_segments_fully_and_reports_no_corruption() {
         assert_eq!(read, segment.bytes);
     }
     assert!(matches!(log.health(), LogHealth::Online));
-    assert!(log.begin_scrub(log.end()).unwrap().is_none());
+    assert!(scrub::begin(&log, log.end()).unwrap().is_none());
 }
 
 #[test]
 fn scrubbing_reports_a_flipped_bit_with_its_batch_position_and_offset() {
     let (disk, engine, log) = old_log();
-    let second = engine.sealed_segments()[1];
+    let second = scrub::all_sealed_segments(&engine)[1];
     let path = layout::segment_path(log.dir(), second.key.base, SegmentFileKind::Log);
     let batch = usize::try_from(second.bytes / 5).unwrap();
     disk.corrupt(&path, batch * 2 + 100, 0x04).unwrap();
@@ -154,7 +159,10 @@ fn scrubbing_reports_a_flipped_bit_with_its_batch_position_and_offset() {
     assert_eq!(damage.position, batch as u64 * 2);
     assert_eq!(damage.offset.get(), second.key.base.get() + 2);
     assert!(matches!(log.health(), LogHealth::Offline(_)));
-    assert!(engine.sealed_segments().is_empty(), "nothing more to find");
+    assert!(
+        scrub::all_sealed_segments(&engine).is_empty(),
+        "nothing more to find"
+    );
     assert!(!engine.has_failed(), "the disk answered");
     let size = disk.content(&path).unwrap().len() as u64;
     assert_eq!(size, second.bytes, "nothing is cut");
@@ -182,7 +190,7 @@ fn a_log_found_corrupt_by_scrubbing_is_suspect_after_a_restart() {
         for _ in 0..2 {
             let (_engine, opened) = start();
             let log = opened.unwrap().0;
-            assert!(log.is_suspect() && log.is_incomplete());
+            assert!(suspicion::is_suspect(&log) && suspicion::is_incomplete(&log));
         }
         // The metadata log is opened alone.
         disk.restart();
@@ -192,10 +200,10 @@ fn a_log_found_corrupt_by_scrubbing_is_suspect_after_a_restart() {
         assert!(error.contains(&found), "{error}");
         // The log that takes its place is not affected.
         let (engine, _) = start();
-        engine.set_aside_log(&meta()).unwrap();
+        set_aside::set_aside_log(&engine, &meta()).unwrap();
         create(&engine, meta());
         drop(engine);
-        assert!(!start().1.unwrap().0.is_suspect());
+        assert!(!suspicion::is_suspect(&start().1.unwrap().0));
     }
 }
 
@@ -211,7 +219,7 @@ fn scrubbed_only_copy() -> (SimDisk, Arc<Engine>, Arc<Log>) {
     let (log, _) = open_only_log(&engine).unwrap();
     let end = scrub(&log, Offset::ZERO).1;
     assert!(matches!(end, ScrubStep::Damaged(_)), "{end:?}");
-    assert_eq!(log.damaged_segments(), 1);
+    assert_eq!(known_damage::damaged_segments(&log), 1);
     (disk, engine, log)
 }
 
@@ -220,7 +228,7 @@ fn an_only_copy_that_scrubbing_finds_corrupt_refuses_only_the_damaged_batch() {
     let (disk, engine, log) = scrubbed_only_copy();
     let read = |from| {
         let slice = log.read(Offset::new(from), log.end(), 1 << 20)?;
-        log.bring_in(&slice).map(|()| slice.next.get())
+        cold_read::bring_in(&log, &slice).map(|()| slice.next.get())
     };
     assert_eq!(read(0).unwrap(), 1);
     assert!(matches!(read(1), Err(ReadError::Damaged(_))));
@@ -237,17 +245,17 @@ fn an_only_copy_that_scrubbing_finds_corrupt_refuses_only_the_damaged_batch() {
 fn a_damaged_only_copy_goes_offline_when_there_is_another_copy_unless_the_damage_was_trimmed() {
     let (_disk, _engine, log) = scrubbed_only_copy();
     log.trim_prefix(Offset::new(5)).unwrap();
-    assert_eq!(log.damaged_segments(), 0);
-    log.set_has_other_copy(true);
+    assert_eq!(known_damage::damaged_segments(&log), 0);
+    known_damage::set_has_other_copy(&log, true);
     assert!(matches!(log.health(), LogHealth::Online));
 
     let (disk, engine, log) = scrubbed_only_copy();
-    log.set_has_other_copy(true);
+    known_damage::set_has_other_copy(&log, true);
     assert!(matches!(log.health(), LogHealth::Offline(_)));
     drop((log, engine));
     disk.restart();
     let engine = testing::start(&disk);
-    assert!(open_only_log(&engine).unwrap().0.is_suspect());
+    assert!(suspicion::is_suspect(&open_only_log(&engine).unwrap().0));
 }
 
 /// The leader epoch of a batch is not covered by the batch's own checksum, but by the seal.
@@ -267,7 +275,7 @@ fn a_segment_deleted_during_scrubbing_is_not_reported_as_corrupt() {
     let (disk, _engine, log) = old_log();
     let path = layout::segment_path(log.dir(), Offset::new(5), SegmentFileKind::Log);
     // Even if the bytes that were read are wrong.
-    let mut scrub = log.begin_scrub(Offset::new(5)).unwrap().unwrap();
+    let mut scrub = scrub::begin(&log, Offset::new(5)).unwrap().unwrap();
     scrub.step(300).unwrap();
     disk.corrupt(&path, 700, 0x10).unwrap();
     log.restart_at(Offset::new(1000)).unwrap();
@@ -285,23 +293,26 @@ fn a_segment_deleted_during_scrubbing_is_not_reported_as_corrupt() {
 fn scrubbing_takes_the_log_offline_if_a_segment_file_is_missing() {
     let (disk, _engine, log) = old_log();
     disk.lose_file(&first_segment(log.dir()));
-    assert!(log.begin_scrub(Offset::ZERO).unwrap().is_none());
+    assert!(scrub::begin(&log, Offset::ZERO).unwrap().is_none());
     assert!(matches!(log.health(), LogHealth::Offline(_)));
 }
 
 #[test]
 fn scrub_progress_survives_a_restart() {
     let (disk, engine, log) = old_log();
-    let mut round = engine.scrub_round(ms(70));
+    let mut round = scrub::saved_round(&engine, ms(70));
     assert_eq!(round, ScrubRound::begin(ms(70)));
-    engine.keep_scrub_round(&round).unwrap();
-    assert_eq!(engine.scrub_round(ms(99)), round);
-    round.on_done(engine.sealed_segments()[1].key);
-    engine.keep_scrub_round(&round).unwrap();
+    scrub::save_round(&engine, &round).unwrap();
+    assert_eq!(scrub::saved_round(&engine, ms(99)), round);
+    round.on_done(scrub::all_sealed_segments(&engine)[1].key);
+    scrub::save_round(&engine, &round).unwrap();
     drop((log, engine));
     disk.restart();
     let engine = testing::start(&disk);
-    assert_eq!(engine.scrub_round(ms(99)), round);
+    assert_eq!(scrub::saved_round(&engine, ms(99)), round);
     disk.corrupt(Path::new("/data/scrub"), 14, 1).unwrap();
-    assert_eq!(engine.scrub_round(ms(99)), ScrubRound::begin(ms(99)));
+    assert_eq!(
+        scrub::saved_round(&engine, ms(99)),
+        ScrubRound::begin(ms(99))
+    );
 }

@@ -71,6 +71,7 @@ mod tests {
 
     use super::*;
     use crate::data_dir::layout::SegmentFileKind;
+    use crate::log::cold_read;
     use crate::testing::{create, meta, ms, one_record, start_in};
     use crate::{Engine, EngineOptions, LogOptions, PartitionMeta, ReadError};
 
@@ -152,7 +153,7 @@ mod tests {
             // Some file systems, such as tmpfs, keep their pages.
             return;
         }
-        let read = |from| log.bring_in(&log.read(Offset::new(from), log.end(), 1)?);
+        let read = |from| cold_read::bring_in(&log, &log.read(Offset::new(from), log.end(), 1)?);
         read(0).unwrap();
         read(1).unwrap();
         assert!(matches!(read(2), Err(ReadError::Damaged(_))));

@@ -15,7 +15,7 @@
 //!
 //! A segment that has lost the file would look like one that needs none. So its seal, or the checkpoint until then, has a copy of
 //! the floor. Releases before 0.5.0 wrote no copy, so the batch headers of a segment with neither are read once, before it is
-//! deleted for its age or copied: see [`Log::check_floor`].
+//! deleted for its age or copied: see [`check_floor`].
 
 use std::ops::Range;
 use std::path::Path;
@@ -261,7 +261,7 @@ impl Segment {
         self.first_append.fetch_min(now, order);
     }
 
-    /// Whether [`Self::time_ms`] may be too early until [`Log::check_floor`] has run. A floor from an append since the start is
+    /// Whether [`Self::time_ms`] may be too early until [`check_floor`] has run. A floor from an append since the start is
     /// later than any that was lost.
     fn may_lack_floor(&self) -> bool {
         #[cfg(test)]
@@ -368,152 +368,150 @@ impl Segment {
     }
 }
 
-impl Log {
-    /// The segments, of which none has an unknown time any more.
-    pub(crate) fn dated_segments(&self, now: Timestamp) -> Arc<Vec<Arc<Segment>>> {
-        let list = self.segments.list();
-        // After the clock was set back, first appends may be in the future again.
-        let holds = |latest: Option<Timestamp>| latest <= Some(now);
-        let (_, rest) = self.known_times.dated.fold(&list, holds, |latest, one| {
-            one.date(now);
-            Some(latest.max(one.first_append()))
-        });
-        for segment in rest {
-            segment.date(now);
-        }
-        list
+/// The segments, of which none has an unknown time any more.
+pub(crate) fn dated_segments(log: &Log, now: Timestamp) -> Arc<Vec<Arc<Segment>>> {
+    let list = log.segments.list();
+    // After the clock was set back, first appends may be in the future again.
+    let holds = |latest: Option<Timestamp>| latest <= Some(now);
+    let (_, rest) = log.known_times.dated.fold(&list, holds, |latest, one| {
+        one.date(now);
+        Some(latest.max(one.first_append()))
+    });
+    for segment in rest {
+        segment.date(now);
     }
+    list
+}
 
-    /// Lets floors in the future count from now, once one of them holds retention back. Timely records look late to a clock that
-    /// is ahead, and would otherwise stay for as long as it was wrong.
-    ///
-    /// Every floor is in the future of a clock that is behind. So a time that may not delete yet does not move floors either.
-    pub(crate) fn correct_floors(&self, list: &[Arc<Segment>], now: ExpiryTime) {
-        let age_ms_max = now.age_ms(Timestamp::from_millis(i64::MIN));
-        let kept_ms = self.options().retention_ms;
-        let may_delete = kept_ms.is_some_and(|kept| age_ms_max > Some(kept));
-        let is_wrong = |segment: &&Arc<Segment>| segment.has_future_floor(now.stamp());
-        if !may_delete || list.first().filter(is_wrong).is_none() {
-            return;
-        }
-        for segment in list.iter().filter(is_wrong) {
-            let floor = &segment.times.floor;
-            floor.store(now.stamp().millis(), Ordering::Relaxed);
-        }
-        self.known_times.saved.forget();
-        self.compaction.forget_ages();
+/// Lets floors in the future count from now, once one of them holds retention back. Timely records look late to a clock that
+/// is ahead, and would otherwise stay for as long as it was wrong.
+///
+/// Every floor is in the future of a clock that is behind. So a time that may not delete yet does not move floors either.
+pub(crate) fn correct_floors(log: &Log, list: &[Arc<Segment>], now: ExpiryTime) {
+    let age_ms_max = now.age_ms(Timestamp::from_millis(i64::MIN));
+    let kept_ms = log.options().retention_ms;
+    let may_delete = kept_ms.is_some_and(|kept| age_ms_max > Some(kept));
+    let is_wrong = |segment: &&Arc<Segment>| segment.has_future_floor(now.stamp());
+    if !may_delete || list.first().filter(is_wrong).is_none() {
+        return;
     }
+    for segment in list.iter().filter(is_wrong) {
+        let floor = &segment.times.floor;
+        floor.store(now.stamp().millis(), Ordering::Relaxed);
+    }
+    log.known_times.saved.forget();
+    log.compaction.forget_ages();
+}
 
-    /// Gives a [dated](Self::dated_segments) segment its floor back if it has lost its file. The new floor is the latest time
-    /// at which a record can have been appended. Reads the headers at most once, and only of a segment from before the start.
-    pub(crate) fn check_floor(&self, segment: &Arc<Segment>) -> Result<(), StorageError> {
-        let (times, order) = (&segment.times, Ordering::Relaxed);
-        if !segment.may_lack_floor() {
-            return Ok(());
+/// Gives a [dated](dated_segments) segment its floor back if it has lost its file. The new floor is the latest time
+/// at which a record can have been appended. Reads the headers at most once, and only of a segment from before the start.
+pub(crate) fn check_floor(log: &Log, segment: &Arc<Segment>) -> Result<(), StorageError> {
+    let (times, order) = (&segment.times, Ordering::Relaxed);
+    if !segment.may_lack_floor() {
+        return Ok(());
+    }
+    let needs_floor = match has_untimed_batch(log, segment) {
+        Ok(found) => found,
+        Err(_) if segment.is_gone() => false,
+        Err(ReadError::Io(error)) if !is_damage(&error) => return Err(error.into()),
+        // Damage hides the batches behind it, and must not stop retention for good.
+        Err(_) => true,
+    };
+    if needs_floor {
+        let path = segment.path(SegmentFileKind::Log);
+        tracing::warn!(path = %path.display(), "the age of a segment is not known; its retention counts anew");
+        times.floor.fetch_max(segment.last_append_ms(), order);
+        log.known_times.saved.forget();
+        log.compaction.forget_ages();
+    }
+    times.is_unchecked.store(false, Ordering::Release);
+    Ok(())
+}
+
+/// The offset up to which `retention::segments_from` gives reliable ages from now on. A later segment may have lost the file
+/// with its time, and look too old until [`check_ages_in`] has covered it. Opens no file.
+#[must_use]
+pub fn ages_checked_until(log: &Log, from: Offset) -> Offset {
+    let list = log.segments.list();
+    let checked = &log.known_times.checked;
+    let rest = checked.skip(&list, |segment| !segment.may_lack_floor());
+    let mut later = rest.iter().filter(|segment| segment.end() > from);
+    let unchecked = later.find(|segment| segment.may_lack_floor());
+    unchecked.map_or(Offset::MAX, |segment| segment.base)
+}
+
+/// Makes the ages of the segments with these offsets reliable. May wait for the disk.
+///
+/// # Errors
+/// A segment cannot be read at the moment.
+pub fn check_ages_in(
+    log: &Log,
+    offsets: Range<Offset>,
+    now: Timestamp,
+) -> Result<(), StorageError> {
+    dated_segments(log, now)
+        .iter()
+        .filter(|segment| segment.end() > offsets.start && segment.base < offsets.end)
+        .try_for_each(|segment| check_floor(log, segment))
+}
+
+fn has_untimed_batch(log: &Log, segment: &Arc<Segment>) -> Result<bool, ReadError> {
+    let map = log.map_of(segment)?;
+    let mut batches = Walk::new(segment, &map, 0, segment.log_bytes());
+    while let Some(place) = batches.next()? {
+        if is_untimed(&place.header) {
+            return Ok(true);
         }
-        let needs_floor = match self.has_untimed_batch(segment) {
-            Ok(found) => found,
-            Err(_) if segment.is_gone() => false,
-            Err(ReadError::Io(error)) if !is_damage(&error) => return Err(error.into()),
-            // Damage hides the batches behind it, and must not stop retention for good.
-            Err(_) => true,
-        };
-        if needs_floor {
-            let path = segment.path(SegmentFileKind::Log);
-            tracing::warn!(path = %path.display(), "the age of a segment is not known; its retention counts anew");
-            times.floor.fetch_max(segment.last_append_ms(), order);
-            self.known_times.saved.forget();
-            self.compaction.forget_ages();
+    }
+    Ok(false)
+}
+
+/// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
+pub(crate) fn save_new_times(log: &Log, sync: &mut SyncState) -> Result<(), StorageError> {
+    let list = log.segments.list();
+    let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
+    unsealed.try_for_each(|segment| save_time(log, sync, segment, false))
+}
+
+/// Brings the files of all segments up to date.
+pub(crate) fn save_times(log: &Log) -> Result<(), StorageError> {
+    let list = log.segments.list();
+    for segment in log.known_times.saved.skip(&list, Segment::is_time_saved) {
+        if segment.unsaved_time(log.durable_end(), true).is_some() {
+            save_time(log, &mut log.lock_sync(), segment, true)?;
         }
-        times.is_unchecked.store(false, Ordering::Release);
-        Ok(())
     }
+    Ok(())
+}
 
-    /// The offset up to which [`Self::segments_from`] gives reliable ages from now on. A later segment may have lost the file
-    /// with its time, and look too old until [`Self::check_ages_in`] has covered it. Opens no file.
-    #[must_use]
-    pub fn ages_checked_until(&self, from: Offset) -> Offset {
-        let list = self.segments.list();
-        let checked = &self.known_times.checked;
-        let rest = checked.skip(&list, |segment| !segment.may_lack_floor());
-        let mut later = rest.iter().filter(|segment| segment.end() > from);
-        let unchecked = later.find(|segment| segment.may_lack_floor());
-        unchecked.map_or(Offset::MAX, |segment| segment.base)
-    }
-
-    /// Makes the ages of the segments with these offsets reliable. May wait for the disk.
-    ///
-    /// # Errors
-    /// A segment cannot be read at the moment.
-    pub fn check_ages_in(
-        &self,
-        offsets: Range<Offset>,
-        now: Timestamp,
-    ) -> Result<(), StorageError> {
-        self.dated_segments(now)
-            .iter()
-            .filter(|segment| segment.end() > offsets.start && segment.base < offsets.end)
-            .try_for_each(|segment| self.check_floor(segment))
-    }
-
-    fn has_untimed_batch(&self, segment: &Arc<Segment>) -> Result<bool, ReadError> {
-        let map = self.map_of(segment)?;
-        let mut batches = Walk::new(segment, &map, 0, segment.log_bytes());
-        while let Some(place) = batches.next()? {
-            if is_untimed(&place.header) {
-                return Ok(true);
-            }
+/// Nothing fails for lack of space: the next check tries again.
+fn save_time(
+    log: &Log,
+    _sync: &mut SyncState,
+    segment: &Segment,
+    is_check: bool,
+) -> Result<(), StorageError> {
+    let unsaved = segment.unsaved_time(log.durable_end(), is_check);
+    let Some(time) = unsaved.filter(|_| !segment.is_gone()) else {
+        return Ok(());
+    };
+    log.check_online().map_err(StorageError::Offline)?;
+    let path = segment.path(SegmentFileKind::Time);
+    let disk = log.shared.disk();
+    // A file that is no longer needed would have to follow the segment's end.
+    let kept = (time.floor_ms != NO_TIMESTAMP).then_some(time);
+    let done = match kept {
+        Some(time) => small_file::replace(disk, &path, &time.encode()),
+        None => remove_if_there(disk, &path),
+    };
+    match done {
+        Ok(()) => *segment.times.saved.lock() = kept,
+        Err(error) if error.is_transient() => {
+            tracing::debug!(%error, "cannot save the time of a segment");
         }
-        Ok(false)
+        Err(error) => return Err(log.failed(error)),
     }
-
-    /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
-    pub(crate) fn save_new_times(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        let list = self.segments.list();
-        let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
-        unsealed.try_for_each(|segment| self.save_time(sync, segment, false))
-    }
-
-    /// Brings the files of all segments up to date.
-    pub(crate) fn save_times(&self) -> Result<(), StorageError> {
-        let list = self.segments.list();
-        for segment in self.known_times.saved.skip(&list, Segment::is_time_saved) {
-            if segment.unsaved_time(self.durable_end(), true).is_some() {
-                self.save_time(&mut self.lock_sync(), segment, true)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Nothing fails for lack of space: the next check tries again.
-    fn save_time(
-        &self,
-        _sync: &mut SyncState,
-        segment: &Segment,
-        is_check: bool,
-    ) -> Result<(), StorageError> {
-        let unsaved = segment.unsaved_time(self.durable_end(), is_check);
-        let Some(time) = unsaved.filter(|_| !segment.is_gone()) else {
-            return Ok(());
-        };
-        self.check_online().map_err(StorageError::Offline)?;
-        let path = segment.path(SegmentFileKind::Time);
-        let disk = self.shared.disk();
-        // A file that is no longer needed would have to follow the segment's end.
-        let kept = (time.floor_ms != NO_TIMESTAMP).then_some(time);
-        let done = match kept {
-            Some(time) => small_file::replace(disk, &path, &time.encode()),
-            None => remove_if_there(disk, &path),
-        };
-        match done {
-            Ok(()) => *segment.times.saved.lock() = kept,
-            Err(error) if error.is_transient() => {
-                tracing::debug!(%error, "cannot save the time of a segment");
-            }
-            Err(error) => return Err(self.failed(error)),
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 
 use super::Segment;
 use crate::error::{IoError, ReadError};
-use crate::log::Log;
 
 thread_local! {
     /// Only the paths that need the disk look at this, so reads of recent data do not carry it along.
@@ -23,31 +22,30 @@ impl Segment {
     }
 }
 
-impl Log {
-    /// Runs `read`, which must do nothing but [`Log::read`] or [`Log::read_committed`]. Returns `None` if that would open a file
-    /// or load headers from the disk. The caller then repeats it on a thread that may block.
-    ///
-    /// # Errors
-    /// Those of the read.
-    #[doc(hidden)]
-    pub fn without_waiting<T>(
-        read: impl FnOnce() -> Result<T, ReadError>,
-    ) -> Result<Option<T>, ReadError> {
-        let before = MAY_WAIT.replace(false);
-        let result = read();
-        MAY_WAIT.set(before);
-        match result {
-            Err(ReadError::Io(error)) if error.source.kind() == ErrorKind::WouldBlock => Ok(None),
-            other => other.map(Some),
-        }
+/// Runs `read`, which must do nothing but [`Log::read`] or [`Log::read_committed`]. Returns `None` if that would open a file
+/// or load headers from the disk. The caller then repeats it on a thread that may block.
+///
+/// # Errors
+/// Those of the read.
+#[doc(hidden)]
+pub fn without_waiting<T>(
+    read: impl FnOnce() -> Result<T, ReadError>,
+) -> Result<Option<T>, ReadError> {
+    let before = MAY_WAIT.replace(false);
+    let result = read();
+    MAY_WAIT.set(before);
+    match result {
+        Err(ReadError::Io(error)) if error.source.kind() == ErrorKind::WouldBlock => Ok(None),
+        other => other.map(Some),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::without_waiting;
     use highwater_protocol::ids::{LeaderEpoch, Offset};
 
-    use crate::log::Log;
+    use crate::log::known_damage;
     use crate::testing::{create, meta, ms, one_record, start_in};
 
     #[test]
@@ -55,11 +53,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let engine = start_in(dir.path());
         let log = create(&engine, meta());
-        log.set_has_other_copy(true);
+        known_damage::set_has_other_copy(&log, true);
         let batch = one_record(1, None, Some(&[7; 100]));
         log.append(&batch, LeaderEpoch::new(1), ms(1)).unwrap();
         let read = || log.read(Offset::ZERO, Offset::MAX, 1 << 20);
-        let is_located = || Log::without_waiting(read).unwrap().is_some();
+        let is_located = || without_waiting(read).unwrap().is_some();
         assert!(is_located(), "the segment is active");
 
         log.roll().unwrap();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use highwater_protocol::expiry_time::ExpiryTime;
+use highwater_storage::log::cold_read;
+use highwater_storage::log::retention;
 use highwater_storage::{
     Background, Engine, EngineOptions, Log, LogOptions, OpenError, ReadError, ReadSlice,
 };
@@ -35,7 +37,7 @@ fn read_all(log: &Log, bytes_max: usize) -> Vec<(u64, u64)> {
         if slice.records.is_empty() {
             return found;
         }
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         found.extend(ranges(&slice.records));
         assert_eq!(found.last().unwrap().1, slice.next.get());
         from = slice.next;
@@ -243,18 +245,13 @@ fn retention_deletes_old_segments_and_nothing_past_the_high_watermark() {
         ..small_segments()
     });
     fill(&log, 300);
-    let kept = log
-        .apply_retention(ExpiryTime::exact(ms(10_000)), at(0))
-        .unwrap();
+    let kept = retention::apply(&log, ExpiryTime::exact(ms(10_000)), at(0)).unwrap();
     assert_eq!((kept.segments, kept.log_start), (0, at(0)));
-    let outcome = log
-        .apply_retention(ExpiryTime::exact(ms(10_000)), at(450))
-        .unwrap();
+    let outcome = retention::apply(&log, ExpiryTime::exact(ms(10_000)), at(450)).unwrap();
     assert!(outcome.segments > 1, "{outcome:?}");
     assert!(outcome.log_start <= at(450), "{outcome:?}");
     assert_eq!(log.log_start(), outcome.log_start);
-    log.apply_retention(ExpiryTime::exact(ms(10_000)), log.end())
-        .unwrap();
+    retention::apply(&log, ExpiryTime::exact(ms(10_000)), log.end()).unwrap();
     let why = "the aged active segment was finished and deleted";
     assert_eq!(log.log_start(), log.end(), "{why}");
     log.append(&batch(1, 1, 1, 1), epoch(1), ms(10_001))

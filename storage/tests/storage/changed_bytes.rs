@@ -4,6 +4,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
+use highwater_storage::log::cold_read;
+use highwater_storage::log::known_damage;
 use highwater_storage::{Log, LogHealth, LogOptions, ReadError};
 
 use crate::support::{at, batch, epoch, meta, ms, open};
@@ -33,7 +35,7 @@ fn consume(log: &Log, bytes_max: usize) -> Result<(), ReadError> {
     let mut from = at(0);
     while from < log.end() {
         let slice = log.read(from, log.end(), bytes_max)?;
-        log.bring_in(&slice)?;
+        cold_read::bring_in(log, &slice)?;
         from = slice.next;
     }
     Ok(())
@@ -46,7 +48,7 @@ fn reading_a_cached_batch_with_a_corrupt_base_offset_takes_the_log_offline() {
         let engine = open(dir.path());
         let log = engine.create_log(meta(0), LogOptions::default()).unwrap();
         let bytes = fill(&log);
-        log.set_has_other_copy(true);
+        known_damage::set_has_other_copy(&log, true);
         flip(&first_file(&log), changed * bytes + 7);
         assert!(consume(&log, 1 << 20).is_err(), "batch {changed}");
         assert!(matches!(log.health(), LogHealth::Offline(_)));

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_protocol::record_batch::{Batches, verify_batch};
+use highwater_storage::log::cold_read;
 use highwater_storage::{Durability, Engine, EngineOptions, Log, LogOptions};
 
 use crate::support::{at, batch, epoch, meta, ms, reopen};
@@ -14,7 +15,7 @@ fn follow(log: &Log, seen: &AtomicU64, bytes_max: usize) {
     let mut next = 0;
     while next < RECORDS {
         let slice = log.read(at(next), log.end(), bytes_max).unwrap();
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         for item in Batches::new(&slice.records) {
             let (header, bytes) = item.unwrap();
             verify_batch(bytes).unwrap();

@@ -16,6 +16,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::reconcile::OpenedPartition;
 use highwater_replica::suspect_logs;
+use highwater_storage::log::suspicion;
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, partitions};
@@ -93,7 +94,7 @@ impl Cluster {
             self.oracle.on_opened(node, key, one.log.as_deref().ok());
         }
         self.oracle.on_all_opened(node);
-        if !engine.incomplete_logs().is_empty() && !self.oracle.has_damaged_disk(node) {
+        if !suspicion::incomplete_logs(&engine).is_empty() && !self.oracle.has_damaged_disk(node) {
             let what = format!("broker {node} takes a log for incomplete");
             self.oracle.broken("S1", what);
         }

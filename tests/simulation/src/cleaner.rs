@@ -7,6 +7,8 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Timestamp;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
+use highwater_storage::compaction;
+use highwater_storage::compaction::cleaned;
 use highwater_storage::{Compaction, CompactionStep};
 
 use crate::cluster::Cluster;
@@ -46,7 +48,7 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         let cleaned = go_on(process, bytes, now.stamp()).or_else(|| begin(process, now, memory));
         for partition in process.replicas.partitions.online() {
-            let (key, end) = (partition.key(), partition.log().settled_end());
+            let (key, end) = (partition.key(), cleaned::settled_end(partition.log()));
             self.oracle.on_settled_end(node, key, end, now.stamp());
         }
         let Some(cleaned) = cleaned else {
@@ -119,7 +121,7 @@ fn begin(process: &mut Process, now: ExpiryTime, memory: usize) -> Option<Cleane
     all.rotate_left(next);
     for partition in all {
         // If the disk fails, the log is offline, and the pass does not begin.
-        let _ = partition.log().roll_for_compaction(now.stamp());
+        let _ = compaction::roll_if_due(partition.log(), now.stamp());
         if let Ok(Some(pass)) = partition.begin_compaction(now, memory) {
             process.cleaner.last = Some(partition.key());
             process.cleaner.pass = Some((Arc::clone(&partition), pass));

@@ -4,6 +4,7 @@ use highwater_protocol::ids::{NodeId, Offset, PartitionId};
 use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::{ConfigChange, CoordinatorKind};
 use highwater_replica::key::Key;
+use highwater_storage::compaction::cleaned;
 
 use crate::cluster::{Cluster, partition_in, partitions, topic_name};
 use crate::message::{CLIENTS, Name};
@@ -345,7 +346,7 @@ impl Cluster {
         let end = self.oracle.end_of(number_of(node), key);
         leader
             .zip(end)
-            .is_some_and(|(leader, end)| leader.log().settled_end().get() > end)
+            .is_some_and(|(leader, end)| cleaned::settled_end(leader.log()).get() > end)
     }
 
     /// Deletes a topic. If it was deleted before, creates another one with its name.

@@ -13,6 +13,7 @@ use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Sent, Situati
 use highwater_replica::following::{FetcherKind, Source};
 use highwater_replica::key::Key;
 use highwater_replica::partition::{Followed, Partition};
+use highwater_storage::compaction::cleaned;
 
 use crate::cluster::Cluster;
 use crate::message::{Message, Name, Sender};
@@ -387,7 +388,7 @@ impl Cluster {
             let before = replica.log().log_start();
             // A compacted log that cannot be continued is filled anew. So is one without a marker that the leader has removed,
             // when it reaches the high watermark.
-            let settled = replica.log().settled_end();
+            let settled = cleaned::settled_end(replica.log());
             let is_behind = replica.log().end() < one.result.high_watermark;
             let may_begin_anew =
                 (one.result.settled_end).is_some_and(|end| end > settled || is_behind);

@@ -15,6 +15,8 @@ use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatRespon
 use highwater_replica::key::Key;
 use highwater_replica::partition::Appended;
 use highwater_storage::Log;
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::retention;
 use highwater_storage::log::retention::SegmentInfo;
 
 use crate::cluster::Cluster;
@@ -182,14 +184,14 @@ impl Cluster {
         let retention_ms = retention_ms.map_or(i64::MAX, |ms| ms as i64);
         for partition in self.nodes[node].running().replicas.partitions.online() {
             let (key, log) = (partition.key(), partition.log());
-            let mut segments = log.segments_from(log.log_start());
+            let mut segments = retention::segments_from(log, log.log_start());
             for segment in &mut segments {
                 let arrival = self.arrival_in(key, log, segment);
                 segment.max_timestamp_ms = segment.max_timestamp_ms.max(arrival);
             }
             // A retention check also begins the time of settled tombstones.
             self.oracle
-                .on_settled_end(node, key, log.settled_end(), time.stamp());
+                .on_settled_end(node, key, cleaned::settled_end(log), time.stamp());
             if partition.apply_retention(time).is_err() {
                 // The disk has failed half-way, so the next start may find that the expired segments are gone.
                 let is_expired = |newest_ms: Option<i64>| {

@@ -2,6 +2,8 @@
 
 use highwater_cluster::metadata::image::BrokerImage;
 use highwater_replica::key::Key;
+use highwater_storage::log::known_damage;
+use highwater_storage::log::suspicion;
 
 use crate::cluster::{Cluster, partition_in, partitions};
 use crate::invariants::Oracle;
@@ -53,13 +55,11 @@ impl Cluster {
             let is_active = |id| process.image.broker(id).is_some_and(BrokerImage::is_active);
             !others.is_empty() && !others.iter().any(|id| is_active(**id))
         });
-        let awaits_copy = awaits_copy || replica.log().is_suspect();
-        let has_other_copy = replica.log().has_other_copy();
-        replica
-            .log()
-            .set_has_other_copy(has_other_copy || awaits_copy);
+        let awaits_copy = awaits_copy || suspicion::is_suspect(replica.log());
+        let has_other_copy = known_damage::has_other_copy(replica.log());
+        known_damage::set_has_other_copy(replica.log(), has_other_copy || awaits_copy);
         let damage = self.oracle.find_damage(node, key, replica.log());
-        replica.log().set_has_other_copy(has_other_copy);
+        known_damage::set_has_other_copy(replica.log(), has_other_copy);
         if let Some(damage) = damage
             && replica.offline_reason().is_none()
         {

@@ -16,6 +16,7 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_rig::Cleanup;
+use highwater_storage::compaction;
 use highwater_storage::{
     Background, CompactionInput, CompactionOptions, CompactionStep, Engine, EngineOptions, Log,
     LogOptions, PartitionMeta,
@@ -147,7 +148,7 @@ fn run(scratch: &Scratch, size: u64, record_bytes: u64) -> Result<Run> {
     let began = Instant::now();
     let mut removed = 0;
     // With more keys than the memory holds, it takes several passes.
-    while let Some(mut pass) = log.begin_compaction(&input)? {
+    while let Some(mut pass) = compaction::begin(&log, &input)? {
         removed += loop {
             match pass.step(STEP_BYTES as u64, NOW)? {
                 CompactionStep::Working(_) => {}

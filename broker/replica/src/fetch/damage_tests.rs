@@ -8,6 +8,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{Acks, FetchPartitionResult};
 use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
+use highwater_storage::log::known_damage;
 
 use super::Fetches;
 use super::tail_tests::request;
@@ -50,7 +51,7 @@ fn no_reader_gets_a_record_that_has_changed_in_the_page_cache_while_there_is_ano
     // Byte 15 is in the leader epoch.
     for (is_kafka, position) in [(true, in_value), (true, 15), (false, in_value)] {
         let leader = with_changed_page(position);
-        leader.log().set_has_other_copy(true);
+        known_damage::set_has_other_copy(leader.log(), true);
         let fetches = Fetches {
             needs: if is_kafka {
                 ConsumerNeeds::ALL

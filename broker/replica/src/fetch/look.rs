@@ -16,7 +16,11 @@ use highwater_protocol::messages::{
     FetchRequest, FetchTopicResult, Isolation,
 };
 use highwater_protocol::record_batch::BatchError;
-use highwater_storage::{DamageKind, FileRange, Log, ReadError, ReadSlice, Recheck, Work};
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::cold_read;
+use highwater_storage::log::read_damage;
+use highwater_storage::without_waiting;
+use highwater_storage::{DamageKind, FileRange, ReadError, ReadSlice, Recheck, Work};
 use smallvec::SmallVec;
 
 use super::Fetches;
@@ -357,7 +361,7 @@ impl Found {
         let located = if bounds.may_wait {
             Some(read()?)
         } else {
-            Log::without_waiting(read)?
+            without_waiting(read)?
         };
         let Some((mut slice, aborted)) = located else {
             self.is_unlocated = true;
@@ -393,7 +397,7 @@ impl Found {
         if slice.records.len() >= FROM_FILE_BYTES_MIN {
             self.files.extend(slice.source.clone());
         }
-        log.recheck(&mut slice, bounds.recheck);
+        read_damage::recheck(log, &mut slice, bounds.recheck);
         if slice.resident {
             result.records = slice.records;
         } else {
@@ -424,7 +428,7 @@ impl Found {
             } else {
                 cold.work
             };
-            match cold.partition.log().bring_in_for(work, &cold.slice) {
+            match cold_read::bring_in_for(cold.partition.log(), work, &cold.slice) {
                 Ok(()) => result.records = cold.slice.records,
                 // With another copy, the log would be offline.
                 Err(ReadError::Damaged(damage))
@@ -604,7 +608,7 @@ impl Found {
                     }
                     // A pass of the compaction may have ended since, and have removed tombstones below a later settled end.
                     if result.settled_end.is_some() {
-                        result.settled_end = Some(partition.log().settled_end());
+                        result.settled_end = Some(cleaned::settled_end(partition.log()));
                     }
                 }
             }

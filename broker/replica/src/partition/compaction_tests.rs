@@ -13,6 +13,7 @@ use highwater_protocol::messages::Acks;
 use highwater_protocol::record::RecordIter;
 use highwater_protocol::record_batch::{BatchHeader, Batches, set_transactional};
 use highwater_protocol::transaction_record::TransactionResult;
+use highwater_storage::compaction::cleaned;
 use highwater_storage::{Durability, EngineOptions};
 
 use super::Followed;
@@ -268,7 +269,7 @@ fn a_new_replica_keeps_its_records_when_the_leader_changes() {
     assert_eq!(new.catch_up(&stale), 0, "nothing is cut");
     assert_eq!(map(&new), map(&stale));
     // It lacks no tombstone beyond the records of the first leader.
-    assert_eq!(new.log().settled_end(), Offset::new(1));
+    assert_eq!(cleaned::settled_end(new.log()), Offset::new(1));
 }
 
 /// An unclean election makes a replica the leader that was still being filled. Offsets that the old leader had compacted on
@@ -279,7 +280,7 @@ fn after_an_unclean_election_compaction_keeps_tombstones_that_a_follower_has_not
     let [new, follower] = [2, 3].map(compacted);
     a.lead_over(&[&new], 2, &[1], 1);
     assert!(matches!(pull_batches(&new, &a, 1), Followed::Took));
-    assert!(new.log().settled_end() > Offset::new(3));
+    assert!(cleaned::settled_end(new.log()) > Offset::new(3));
 
     new.lead_among(3, &[2], &[2, 3]);
     follower.follow(&new, 3, true);
@@ -298,11 +299,11 @@ fn after_an_unclean_election_compaction_keeps_tombstones_that_a_follower_has_not
 fn a_new_replica_is_filled_from_a_compacted_log() {
     let [a, b, c] = two_and_a_new_one();
     after_passes(&a, &b, None);
-    let settled = a.log().settled_end();
+    let settled = cleaned::settled_end(a.log());
     assert!(settled > Offset::ZERO);
     a.lead_over(&[&b, &c], 2, &[1, 2], 1);
     assert_eq!(c.catch_up(&a), 0);
-    assert_eq!(c.log().settled_end(), settled);
+    assert_eq!(cleaned::settled_end(c.log()), settled);
     assert_eq!((map(&c), records(&c)), (map(&a), records(&a)));
 }
 
@@ -317,7 +318,7 @@ fn a_new_replica_catches_up_with_a_compacted_log_whose_start_offset_is_inside_a_
     }
     a.write(&first.build(), Acks::Leader, NOW);
     after_passes(&a, &b, None);
-    assert!(a.log().settled_end() > Offset::new(5));
+    assert!(cleaned::settled_end(a.log()) > Offset::new(5));
     a.log().trim_prefix(Offset::new(1)).unwrap();
     a.lead_over(&[&c], 2, &[1, 2], 1);
     let mut cuts = 0;
@@ -346,7 +347,7 @@ fn compaction_keeps_a_commit_marker_that_a_new_replica_still_needs() {
     let [a, b, c] = two_and_a_new_one();
     put_in_transaction(&a, "t", TransactionResult::Commit);
     after_passes(&a, &b, None);
-    assert!(a.log().settled_end() > Offset::new(2));
+    assert!(cleaned::settled_end(a.log()) > Offset::new(2));
     assert!(is_kept(&a, 1), "the marker is not gone");
 
     a.lead_over(&[&b, &c], 2, &[1, 2], 1);
@@ -383,7 +384,7 @@ fn a_new_replica_is_rebuilt_if_the_leader_compacted_away_a_commit_marker_it_need
     assert_eq!(new.log().open_transactions(2).len(), 1);
     a.lead(3, &[1], 1);
     // What `other` would have told it, with the rest of its log. Otherwise it is filled anew for another reason.
-    new.log().settle_at(a.log().settled_end()).unwrap();
+    cleaned::settle_at(new.log(), cleaned::settled_end(a.log())).unwrap();
     new.follow(&a, 3, false);
     assert_eq!(new.catch_up(&a), 1, "it is filled anew, once");
     assert_eq!(new.log().end(), a.log().end());

@@ -10,6 +10,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::FetchPartitionResult;
 use highwater_protocol::record_batch::{BatchError, BatchHeader, verify_batch};
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::suspicion;
 use highwater_storage::{AppendError, Durability, ReadError, SmallFileError, StorageError};
 use thiserror::Error;
 
@@ -68,7 +70,7 @@ impl Partition {
         match &state.role {
             Role::Follower(follower) => {
                 let mut ask = follower.ask(self.position());
-                if self.log.is_suspect() {
+                if suspicion::is_suspect(&self.log) {
                     // It only asks whether the leader is there. A leader refuses this epoch, and records no progress.
                     let ahead = ask.epoch.get().saturating_add(1);
                     ask.position.last_epoch = Some(LeaderEpoch::new(ahead));
@@ -113,7 +115,7 @@ impl Partition {
             || {
                 let (leaders, own) = (
                     result.settled_end.unwrap_or_default(),
-                    self.log.settled_end(),
+                    cleaned::settled_end(&self.log),
                 );
                 leaders != own && self.log.end() < leaders.max(own)
             }
@@ -131,7 +133,7 @@ impl Partition {
         if self.is_retired() || self.offline_reason().is_some() {
             return Followed::Dropped;
         }
-        if self.log.is_suspect() {
+        if suspicion::is_suspect(&self.log) {
             return self.give_up_suspect(asked, result.error);
         }
         let answer = match (result.error, &result.diverging) {
@@ -223,10 +225,10 @@ impl Partition {
         let before = self.log.end();
         let end = match self.log.truncate_suffix(to) {
             Ok(end) => end,
-            Err(StorageError::OutOfRange { .. }) if to < self.log.relied_end() => {
+            Err(StorageError::OutOfRange { .. }) if to < cleaned::relied_end(&self.log) => {
                 return Ok(self.stop_following(&Quarantine::CommittedRecordsDiffer {
                     at: to,
-                    high_watermark: self.log.relied_end(),
+                    high_watermark: cleaned::relied_end(&self.log),
                 }));
             }
             // The batch that holds `to` begins before the log start, so nothing would remain. The leader may still
@@ -263,11 +265,11 @@ impl Partition {
     /// A complete replica always may: everything below the leader's settled end is committed, so its log ends there or later.
     fn check_settled(&self, leaders: Offset) -> Result<bool, StorageError> {
         let own = self.log.position();
-        let settled = self.log.settled_end();
+        let settled = cleaned::settled_end(&self.log);
         if own.end >= leaders.max(settled) {
             // It has all those tombstones itself, or has removed them together with the values.
-            if self.log.clean_end() >= leaders {
-                self.log.settle(leaders);
+            if cleaned::clean_end(&self.log) >= leaders {
+                cleaned::settle(&self.log, leaders);
             }
             return Ok(true);
         }
@@ -277,7 +279,7 @@ impl Partition {
             return Ok(mutate!(false, StaleLogContinued => true));
         }
         // From here on it may get values whose tombstones are before the old settled end.
-        self.log.settle_at(leaders.max(own.end))?;
+        cleaned::settle_at(&self.log, leaders.max(own.end))?;
         Ok(true)
     }
 
@@ -327,7 +329,7 @@ impl Partition {
                     self.restart(first)?;
                 }
                 // The restarted log has forgotten it, and would be restarted again because of the next answer.
-                self.log.settle_at(result.settled_end.unwrap_or_default())?;
+                cleaned::settle_at(&self.log, result.settled_end.unwrap_or_default())?;
             }
             self.log.append_copy(run, result.time_floor, now)?;
             rest = &rest[run.len()..];

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::PartitionLeader;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset};
+use highwater_storage::compaction::cleaned;
 
 use super::{Partition, Role, State};
 use crate::mutant::{Mutant, mutate};
@@ -116,7 +117,7 @@ impl Partition {
         // Each replica compacts by itself, so a consumer could get a value from one, and miss its tombstone at another.
         if nearby.is_empty()
             || self.config().cleanup_policy.compacts()
-            || offset < self.log.settled_end().max(self.log_start())
+            || offset < cleaned::settled_end(&self.log).max(self.log_start())
         {
             return None;
         }

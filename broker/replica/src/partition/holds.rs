@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Offset;
+use highwater_storage::log::retention;
 use highwater_storage::log::retention::Policy;
 use highwater_storage::{RetentionOutcome, StorageError};
 
@@ -32,8 +33,7 @@ impl Partition {
             retention_bytes: None,
         };
         let is_due = || {
-            self.log
-                .may_expire_from(Offset::ZERO, &policy, now, self.high_watermark())
+            retention::may_expire_from(&self.log, Offset::ZERO, &policy, now, self.high_watermark())
         };
         self.config().waits_for_queues
             && policy.retention_ms.is_some()
@@ -45,13 +45,13 @@ impl Partition {
         now: ExpiryTime,
     ) -> Result<RetentionOutcome, StorageError> {
         let (bound, end) = (self.age_bound(), self.high_watermark());
-        let before = self.log.apply_retention(now, bound)?;
+        let before = retention::apply(&self.log, now, bound)?;
         if bound >= end || self.config().retention_bytes.is_none() {
             return Ok(before);
         }
         // Nothing is too old by this time, so only the size counts.
         let ageless = ExpiryTime::suspended(now.stamp());
-        let mut outcome = self.log.apply_retention(ageless, end)?;
+        let mut outcome = retention::apply(&self.log, ageless, end)?;
         outcome.segments += before.segments;
         outcome.bytes += before.bytes;
         Ok(outcome)

@@ -20,6 +20,7 @@ use highwater_cluster::replication::leader::{
 };
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, IsrProposal};
+use highwater_storage::compaction::cleaned;
 use highwater_storage::{AppendError, IdempotentAppend, StorageError};
 use thiserror::Error;
 
@@ -487,7 +488,7 @@ impl Partition {
             self.settle(leader);
         }
         // The tombstones that were removed are missing whatever the policy is now.
-        let settled_end = Some(self.log.settled_end());
+        let settled_end = Some(cleaned::settled_end(&self.log));
         let settled_end = settled_end.filter(|settled| compacts || *settled > Offset::ZERO);
         let high_watermark = leader.high_watermark_for(&answer);
         let found = ForFollower {
@@ -507,8 +508,8 @@ impl Partition {
 
     /// Moves the settled end forward if all replicas have compacted further.
     pub(super) fn settle(&self, leader: &PartitionLeader) {
-        if let Some(settled) = leader.settled_end(self.log.clean_end()) {
-            self.log.settle(settled);
+        if let Some(settled) = leader.settled_end(cleaned::clean_end(&self.log)) {
+            cleaned::settle(&self.log, settled);
         }
     }
 

@@ -24,6 +24,7 @@ use highwater_config::Tiered;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{FetchPartitionResult, TierPointer};
+use highwater_storage::producer::tracking::earlier;
 use highwater_storage::{ProducersAt, ReadError, SmallFileError};
 
 use super::follow::FollowError;
@@ -76,7 +77,7 @@ impl Partition {
         let at = log
             .resume_offset()
             .filter(|at| pointer.has_records() && *at <= self.high_watermark());
-        match at.map(|at| self.log.producers_at(at)) {
+        match at.map(|at| earlier::producers_at(&self.log, at)) {
             Some(Ok((producers, scanned))) if epoch.is_some() && epoch == self.leads_in() => {
                 let mut offer = vec![VERSION, u8::from(log.is_paused)];
                 offer.extend(producers.encode());
@@ -156,7 +157,7 @@ impl Partition {
     /// Restarts the log at `at`, which is in the same batch as its start. A tiered log keeps the producers before that batch.
     pub(super) fn restart_at_own_start(&self, at: Offset) -> Result<(), FollowError> {
         if self.uses_tier() {
-            let (producers, _) = self.log.producers_at(self.log.log_start())?;
+            let (producers, _) = earlier::producers_at(&self.log, self.log.log_start())?;
             if let Some(producers) = producers.moved_to(at) {
                 return self.resume(&producers);
             }

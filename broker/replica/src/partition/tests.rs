@@ -9,6 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartitionResult};
+use highwater_storage::log::retention;
 use highwater_storage::{Durability, EngineOptions, LogOptions};
 use tokio::sync::Notify;
 
@@ -410,7 +411,7 @@ fn a_follower_counts_the_age_of_late_records_from_their_arrival_at_the_leader() 
         .unwrap();
     b.catch_up(&a);
     for replica in [a, b] {
-        let segments = replica.log().segments_from(Offset::ZERO);
+        let segments = retention::segments_from(replica.log(), Offset::ZERO);
         assert_eq!(segments[0].max_timestamp_ms, Some(arrival));
     }
 }

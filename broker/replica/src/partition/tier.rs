@@ -21,7 +21,9 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::TierPointer;
 use highwater_storage::StorageError;
+use highwater_storage::log::retention;
 use highwater_storage::log::retention::Policy;
+use highwater_storage::producer::tracking::earlier;
 use parking_lot::RwLock;
 
 use super::{Lead, Partition, Role};
@@ -66,7 +68,7 @@ impl Partition {
         }
         let before = self.log_start();
         self.tier.pointer.store(pointer);
-        self.log.set_tier_end(self.tier_end());
+        earlier::set_tier_end(&self.log, self.tier_end());
         self.note_change();
         let start = self.log_start();
         if start < before
@@ -136,7 +138,7 @@ impl Partition {
     /// The local bytes that the tier lacks, which a new replica has to copy.
     pub fn unuploaded_bytes(&self) -> u64 {
         match self.uses_tier() {
-            true => self.log.bytes_from(self.tier_end()),
+            true => retention::bytes_from(&self.log, self.tier_end()),
             false => self.log.size_bytes(),
         }
     }
@@ -146,7 +148,7 @@ impl Partition {
         match self.tier().filter(|pointer| pointer.has_records()) {
             Some(pointer) => pointer
                 .bytes
-                .saturating_add(self.log.bytes_from(pointer.end)),
+                .saturating_add(retention::bytes_from(&self.log, pointer.end)),
             None => self.unuploaded_bytes(),
         }
     }
@@ -175,7 +177,7 @@ impl Partition {
             self.local_retention(false).retention_ms,
             self.log.options().retention_ms,
         ];
-        self.log.age(now, limits.into_iter().flatten().min())
+        retention::age(&self.log, now, limits.into_iter().flatten().min())
     }
 
     /// How far this replica may evict if the records before `stored` are safe.
@@ -198,16 +200,14 @@ impl Partition {
             && self
                 .log
                 .size_bytes()
-                .saturating_sub(self.log.bytes_from(bound))
+                .saturating_sub(retention::bytes_from(&self.log, bound))
                 >= ROLL_BYTES_MIN
     }
 
     /// Where the local log would start after [`Self::evict`] if the whole tier were verified; `None` if there is nothing to do.
     pub fn evictable(&self, now: ExpiryTime, is_disk_low: bool) -> Option<Offset> {
         let bound = self.eviction_bound(self.tier_end())?;
-        let to = self
-            .log
-            .evictable(&self.local_retention(is_disk_low), now, bound);
+        let to = retention::evictable(&self.log, &self.local_retention(is_disk_low), now, bound);
         to.or_else(|| (is_disk_low && self.is_worth_a_roll(bound)).then(|| self.log.log_start()))
     }
 
@@ -222,9 +222,8 @@ impl Partition {
         let Some(bound) = self.eviction_bound(self.tier_verified_end()) else {
             return Ok(freed);
         };
-        if let Some(to) = self
-            .log
-            .evictable(&self.local_retention(is_disk_low), now, bound)
+        if let Some(to) =
+            retention::evictable(&self.log, &self.local_retention(is_disk_low), now, bound)
         {
             freed += self.trim(to)?;
         } else if is_disk_low && self.is_worth_a_roll(self.tier_end()) {

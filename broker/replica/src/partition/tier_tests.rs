@@ -15,6 +15,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
+use highwater_storage::compaction::cleaned;
 
 use super::{Followed, Partition};
 use crate::fetch::{ConsumerNeeds, Fetch, Fetches, TierRead, TierReads};
@@ -404,7 +405,7 @@ fn a_follower_of_a_formerly_compacted_tiered_partition_catches_up_with_a_single_
     let [a, b] = pair();
     assert!(!is_duplicate(&a));
     fill(&a, 3);
-    a.log().settle_at(Offset::new(8)).unwrap();
+    cleaned::settle_at(a.log(), Offset::new(8)).unwrap();
     point(&[&a, &b], 0, 4, 1);
     assert_eq!((b.catch_up(&a), local(&b)), (1, [4, 8]));
     assert_eq!(b.log().producer_count(), 1);

@@ -21,6 +21,7 @@ use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_cluster::metadata::image_changes::LocalRole;
 use highwater_protocol::ids::PartitionId;
 use highwater_storage::StorageError;
+use highwater_storage::data_dir::set_aside;
 use tracing::{error, info};
 
 use super::{Now, Reconcile, is_required, partition_at, partition_meta};
@@ -100,7 +101,7 @@ impl Reconcile {
         if let Some(old) = self.deps.partitions.online_one(key) {
             old.retire();
         }
-        match self.deps.engine.set_aside_log(&meta) {
+        match set_aside::set_aside_log(&self.deps.engine, &meta) {
             Ok(kept) => info!(
                 topic = %topic.name, partition = %index, kept = %kept.display(),
                 "a replica that cannot be used was set aside; it is filled anew from the leader or the tier"

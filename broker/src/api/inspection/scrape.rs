@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::known_damage;
 use highwater_cluster::controller::{protection, replicas_on};
 use highwater_cluster::metadata::partition_health::PartitionHealth;
 use highwater_coordinator::groups::Groups;
@@ -72,7 +74,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         partitions_offline: shared.replicas.partitions.failed_count() as u64,
         damaged_segments: online
             .iter()
-            .map(|one| one.log().damaged_segments() as u64)
+            .map(|one| known_damage::damaged_segments(&one.log()) as u64)
             .sum(),
         in_flight_bytes: shared.resources.budgets.clients.used_bytes(),
         in_flight_bytes_max: shared.resources.limits.in_flight_bytes_max,
@@ -160,8 +162,8 @@ fn compaction(clock: &Clock, online: &[Arc<Partition>]) -> Vec<CompactionScrape>
             });
         let log = partition.log();
         topic.dirty_bytes += dirt.dirty_bytes;
-        topic.unsettled_records += log.clean_end().records_since(log.settled_end());
-        let since_pass = log.last_compacted().map(|at| {
+        topic.unsettled_records += cleaned::clean_end(&log).records_since(cleaned::settled_end(&log));
+        let since_pass = cleaned::last_compacted(&log).map(|at| {
             let millis = now.stamp().millis().saturating_sub(at.millis());
             u64::try_from(millis).unwrap_or(0) / 1000
         });

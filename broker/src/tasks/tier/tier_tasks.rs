@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use highwater_config::BrokerConfig;
 use highwater_replica::key::Key;
+use highwater_storage::log::retention;
 use highwater_tier::{Conditions, TierTask};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -139,7 +140,7 @@ async fn visit_while_due(
             .end
             .max(partition.log().log_start());
         let is_long = partition.leads_in().is_some()
-            && partition.log().bytes_from(stored) >= tier.limits.piece_bytes / 8;
+            && retention::bytes_from(partition.log(), stored) >= tier.limits.piece_bytes / 8;
         let visit = async {
             // Boxed, so that a task in the queue is small.
             tier_task

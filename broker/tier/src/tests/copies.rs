@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use highwater_config::CleanupPolicy;
 use highwater_storage::CompactionStep;
+use highwater_storage::compaction::cleaned;
 
 use super::*;
 
@@ -29,9 +30,9 @@ fn compact(it: &Fixture) {
         {
             while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
         }
-        log.settle(log.clean_end());
+        cleaned::settle(log, cleaned::clean_end(log));
     }
-    assert_eq!(log.settled_end(), log.end());
+    assert_eq!(cleaned::settled_end(log), log.end());
 }
 
 #[test]

@@ -20,6 +20,7 @@ use highwater_replica::test_replica::{
     begin_transaction, end_transaction, guard_for, transactional,
 };
 use highwater_storage::is_untimed;
+use highwater_storage::log::retention;
 
 use super::*;
 use crate::{Cache, CacheLimits, Limits};
@@ -199,7 +200,12 @@ impl Model {
             bytes: batch.len() as u64,
             time_ms: time.millis(),
         });
-        if log.segments_from(Offset::ZERO).last().unwrap().bytes >= SEGMENT_BYTES {
+        if retention::segments_from(log, Offset::ZERO)
+            .last()
+            .unwrap()
+            .bytes
+            >= SEGMENT_BYTES
+        {
             self.roll();
         }
     }

@@ -9,6 +9,7 @@ use highwater_replica::test_replica::{
     begin_transaction, end_transaction, guard_for, transactional,
 };
 use highwater_storage::data_dir::layout::{SegmentFileKind, segment_path};
+use highwater_storage::log::retention;
 
 use super::*;
 use crate::{Limits, load_index};
@@ -257,7 +258,7 @@ fn tiered_retention_does_not_delete_a_segment_early_if_the_file_with_its_append_
         let seal = std::fs::read(&path).unwrap();
         std::fs::write(&path, &seal[..seal.len() - 32]).unwrap();
     });
-    let segment = it.replica.log().segments_from(Offset::ZERO)[0];
+    let segment = retention::segments_from(it.replica.log(), Offset::ZERO)[0];
     assert_eq!(segment.max_timestamp_ms, Some(long_ago.millis()));
     // An upload would give the records an age of their own.
     it.host.world().is_down = true;

@@ -22,6 +22,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{TierChange, TierObject};
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_storage::log::cold_read;
 use highwater_storage::{ReadError, Work};
 
 use super::{Term, TierTask, View, millis};
@@ -229,7 +230,7 @@ impl TierTask {
         }
         let last = host.blocking(move || {
             let slice = log.read(Offset::new(end.get() - 1), end, 1)?;
-            log.bring_in_for(Work::Upload, &slice)?;
+            cold_read::bring_in_for(&log, Work::Upload, &slice)?;
             Ok::<_, ReadError>(BatchHeader::parse(&slice.records).ok())
         });
         let last = last

@@ -23,6 +23,8 @@
 
 use highwater_config::Tiered;
 use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::retention;
 
 use super::attempt::Attempt;
 use super::slices::PieceLimits;
@@ -94,7 +96,7 @@ impl TierTask {
     fn settled_end(&self) -> Offset {
         let log = self.partition.log();
         match mutate!(self.is_copy(), CopyAppendedPastSettled => false) {
-            true => log.settled_end().min(log.end()),
+            true => cleaned::settled_end(log).min(log.end()),
             false => Offset::ZERO,
         }
     }
@@ -180,18 +182,18 @@ impl TierTask {
         };
         let local = log.size_bytes();
         let made = copy.entries[0].uploaded;
-        let is_old = age_ms(made, now) >= self.day_ms() && log.last_compacted() >= Some(made);
+        let is_old =
+            age_ms(made, now) >= self.day_ms() && cleaned::last_compacted(log) >= Some(made);
         let is_outdated = stored > 2 * local
-            || (is_old && stored > local.saturating_sub(log.bytes_from(copy.end)));
+            || (is_old && stored > local.saturating_sub(retention::bytes_from(log, copy.end)));
         !is_outdated || self.upload_bound() < copy.end
     }
 
     fn bytes_of(&self, plan: &Plan) -> u64 {
         let log = self.partition.log();
         match plan.from < plan.bound {
-            true => log
-                .bytes_from(plan.from)
-                .saturating_sub(log.bytes_from(plan.bound)),
+            true => retention::bytes_from(log, plan.from)
+                .saturating_sub(retention::bytes_from(log, plan.bound)),
             false => 0,
         }
     }
@@ -242,7 +244,7 @@ impl TierTask {
             view.local_start.max(self.settled_end()),
             self.piece_limits(),
         );
-        let segments = self.partition.log().segments_from(lowest);
+        let segments = retention::segments_from(self.partition.log(), lowest);
         let closing_ms = millis(self.partition.config().closing_age());
         let mut first = None;
         while let Some(&last) = manifest.unpaged().last()

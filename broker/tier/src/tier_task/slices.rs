@@ -7,7 +7,10 @@ use bytes::Bytes;
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::record_batch::{Batches, append_batch_crc, verify_batch};
+use highwater_storage::log::cold_read;
+use highwater_storage::log::retention;
 use highwater_storage::log::retention::SegmentInfo;
+use highwater_storage::segment::times;
 use highwater_storage::{Log, ReadSlice, Work, is_untimed};
 
 use crate::error::TierError;
@@ -73,7 +76,7 @@ pub(super) fn take(
     limits: PieceLimits,
     pieces_max: usize,
 ) -> Result<Vec<Slices>, TierError> {
-    let segments = log.segments_from(range.start);
+    let segments = retention::segments_from(log, range.start);
     let mut pieces: Vec<Slices> = Vec::new();
     let mut next = range.start;
     while next < range.end && pieces.len() < pieces_max {
@@ -128,7 +131,7 @@ impl Slices {
     ) -> Result<Indexed, TierError> {
         let mut indexed = Indexed::default();
         for slice in &self.slices {
-            log.bring_in_for(Work::Upload, slice)?;
+            cold_read::bring_in_for(log, Work::Upload, slice)?;
             let mut records = slice.records.clone();
             // Compaction may have merged fillers across the place where the last read or round ended.
             let next = indexed.blocks.last().map_or(self.first, |last| last.end);
@@ -159,8 +162,8 @@ impl Slices {
 
 /// The time from which the log counts the retention of an offset, if it can tell.
 fn segment_time(log: &Log, offset: Offset, now: Timestamp) -> Option<Timestamp> {
-    log.check_ages_in(offset..offset.next(), now).ok()?;
-    let segments = log.segments_from(offset);
+    times::check_ages_in(log, offset..offset.next(), now).ok()?;
+    let segments = retention::segments_from(log, offset);
     let segment = segments.first().filter(|segment| segment.base == offset)?;
     segment.max_timestamp_ms.map(Timestamp::from_millis)
 }

@@ -2,6 +2,7 @@
 
 use highwater_config::Tiered;
 use highwater_protocol::messages::{TierProblem, TierReplica};
+use highwater_storage::log::retention;
 
 use super::round::age_ms;
 use super::{State, Step, TierTask, View, millis};
@@ -30,7 +31,11 @@ impl TierTask {
             high_watermark: partition.high_watermark(),
             local_bytes: log.size_bytes(),
             stored_bytes: pointer.bytes,
-            pending_bytes: if is_on { log.bytes_from(stored) } else { 0 },
+            pending_bytes: if is_on {
+                retention::bytes_from(log, stored)
+            } else {
+                0
+            },
             pending_since: state
                 .backlog
                 .oldest(stored)

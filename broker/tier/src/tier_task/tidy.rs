@@ -14,7 +14,10 @@ use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{TierChange, TierPointer};
 use highwater_storage::Log;
+use highwater_storage::compaction::reclaim;
+
 use highwater_storage::log::retention::{self, Policy, SegmentInfo};
+use highwater_storage::segment::times;
 
 use super::{Conditions, Step, TierTask, View, millis};
 use crate::error::TierError;
@@ -36,7 +39,7 @@ impl Measured {
     fn of(log: &Log, pending_from: Offset, kept_bytes: u64) -> Self {
         Self {
             pending_bytes: Some(log.bytes_to_segment_end(pending_from).unwrap_or(0)),
-            start: log.start_for_size(kept_bytes).ok().flatten(),
+            start: retention::start_for_size(log, kept_bytes).ok().flatten(),
         }
     }
 }
@@ -85,13 +88,16 @@ impl TierTask {
             let view = self.view();
             let epoch = view.leads_in?;
             let (log, from) = (Arc::clone(self.partition.log()), view.pointer.start);
-            let checked_until = log.ages_checked_until(from);
+            let checked_until = times::ages_checked_until(&log, from);
             let trimmed = self.measure_retained(host, manifests, &view).await?;
             if trimmed.start <= checked_until {
                 return Some((epoch, trimmed));
             }
             let (offsets, now) = (from..trimmed.start, host.stamp());
-            if let Err(error) = host.blocking(move || log.check_ages_in(offsets, now)).await {
+            if let Err(error) = host
+                .blocking(move || times::check_ages_in(&log, offsets, now))
+                .await
+            {
                 let (topic, partition) = (self.partition.topic(), self.partition.partition());
                 tracing::warn!(%topic, %partition, %error, "cannot check the age of local records; retention is tried again");
                 return None;
@@ -112,7 +118,7 @@ impl TierTask {
         };
         let log = Arc::clone(self.partition.log());
         let is_far_too_large = self.partition.uses_tier()
-            && log.is_worth_a_copy(log.size_bytes().saturating_sub(kept));
+            && reclaim::is_worth_a_copy(&log, log.size_bytes().saturating_sub(kept));
         if estimated.is_none() && !is_far_too_large {
             return None;
         }
@@ -174,10 +180,7 @@ impl TierTask {
         let by_pieces = plan(&parts, &policy);
         // Records that are still local go when their segment would, even from the middle of a piece.
         let from = by_pieces.unwrap_or(pointer.start);
-        let segments = self
-            .partition
-            .log()
-            .segments_from(from.max(view.local_start));
+        let segments = retention::segments_from(self.partition.log(), from.max(view.local_start));
         let is_all_local = segments.first().is_some_and(|first| first.base == from);
         let local_policy = Policy {
             // The age of a segment says nothing about the evicted records before it.
@@ -215,12 +218,18 @@ impl TierTask {
             let stored = pointer.bytes.saturating_sub(oldest.bytes);
             let pending = policy
                 .retention_bytes
-                .map_or(0, |_| log.bytes_from(pending_start(view)));
+                .map_or(0, |_| retention::bytes_from(log, pending_start(view)));
             policy.may_select(&part_of(oldest), stored.saturating_add(pending), now, bound)
         };
         let oldest = manifest.and_then(|manifest| manifest.entries_from(pointer.start).first());
         (pointer.has_records() && oldest.is_none_or(may_go))
-            || log.may_expire_from(pointer.start.max(view.local_start), policy, now, bound)
+            || retention::may_expire_from(
+                log,
+                pointer.start.max(view.local_start),
+                policy,
+                now,
+                bound,
+            )
     }
 
     /// The pieces, and the segments after them.
@@ -232,7 +241,7 @@ impl TierTask {
     ) -> Vec<SegmentInfo> {
         let (log, pointer) = (self.partition.log(), &view.pointer);
         if !pointer.has_records() || (manifest.is_none() && view.local_start <= pointer.start) {
-            return log.segments_from(pointer.start.max(view.local_start));
+            return retention::segments_from(log, pointer.start.max(view.local_start));
         }
         let mut parts = match manifest {
             Some(manifest) => {
@@ -247,7 +256,7 @@ impl TierTask {
                 max_timestamp_ms: None,
             }],
         };
-        let mut pending = log.segments_from(pending_start(view));
+        let mut pending = retention::segments_from(log, pending_start(view));
         if let Some(first) = pending.first_mut()
             && let Some(bytes) = measured.pending_bytes
             && first.base == pointer.end

@@ -163,6 +163,7 @@ mod tests {
     use highwater_protocol::ids::{LeaderEpoch, Offset};
 
     use super::*;
+    use crate::log::cold_read;
     use crate::testing::{create, meta, ms, one_record, until};
     use crate::{Background, Engine, EngineOptions, Log};
 
@@ -189,7 +190,7 @@ mod tests {
 
     fn read(log: &Log, offset: u64) {
         let slice = log.read(Offset::new(offset), log.end(), 1).unwrap();
-        log.bring_in(&slice).unwrap();
+        cold_read::bring_in(log, &slice).unwrap();
         assert_eq!(slice.next, Offset::new(offset + 1));
     }
 

@@ -13,10 +13,12 @@ use super::rebuild::{replay, saved_state, state_of};
 use crate::error::{ReadError, StorageError};
 use crate::io::small_file::SmallFileError;
 use crate::log::read::segment_of;
+use crate::log::read_damage;
 use crate::log::transactions::SavedTransactions;
 use crate::log::{Log, SyncState};
 use crate::producer::snapshot::{self as producer_snapshot, ProducerSnapshot};
 use crate::producer::state::Producers;
+use crate::producer::tracking::snapshots;
 use crate::segment::Segment;
 
 /// A state is saved if this fraction of the bytes between two snapshots was read for it: other replicas will ask, too.
@@ -100,176 +102,172 @@ pub(crate) struct Derived {
     truncations: u64,
 }
 
-impl Log {
-    /// Tells a tiered log where the tier ends, which is where replicas resume.
-    pub fn set_tier_end(&self, end: Offset) {
-        self.earlier.tier_end.store(end.get(), Ordering::Relaxed);
-    }
+/// Tells a tiered log where the tier ends, which is where replicas resume.
+pub fn set_tier_end(log: &Log, end: Offset) {
+    log.earlier.tier_end.store(end.get(), Ordering::Relaxed);
+}
 
-    /// The producers before the batch that contains `offset`, which must not be past the high watermark. Also returns the
-    /// bytes of the batches whose headers were read. Blocks while the disk works.
-    ///
-    /// # Errors
-    /// The offset is outside of the log; the log is offline; the disk fails or bytes are damaged.
-    pub fn producers_at(&self, offset: Offset) -> Result<(ProducersAt, u64), ReadError> {
-        let derived = self.derive_producers(offset);
-        let Some(derived) = derived.map_err(|error| self.on_failed_read(error))? else {
-            return Ok((ProducersAt::none(offset), 0));
-        };
-        let Derived {
-            snapshot,
-            scanned_bytes,
-            truncations,
-        } = derived;
-        if scanned_bytes > self.shared.options.producer_snapshot_bytes / WORTH_SAVING_DIVISOR {
-            let _sync = self.lock_sync();
-            self.check_online()?;
-            if truncations == self.offsets.truncations()
-                && (self.log_start()..=self.offsets.synced()).contains(&snapshot.offset)
-                && let Err(error) = snapshot.write(self.shared.disk(), &self.dir)
-            {
-                let error = self.failed(error);
-                tracing::debug!(log = %self.dir.display(), %error, "cannot save earlier producers");
-            }
-        }
-        let has_transactions = snapshot.transactions.is_some();
-        Ok((
-            ProducersAt::new(offset, snapshot.producers, has_transactions),
-            scanned_bytes,
-        ))
-    }
-
-    /// `None`: the log knows no producers.
-    fn derive_producers(&self, offset: Offset) -> Result<Option<Derived>, ReadError> {
-        loop {
-            self.check_online()?;
-            let truncations = self.offsets.truncations();
-            let end = self.end();
-            let segments = self.segments.list();
-            let start = self.log_start();
-            if offset < start || offset > end {
-                return Err(ReadError::OutOfRange {
-                    requested: offset,
-                    start,
-                    end,
-                });
-            }
-            if !self.may_have_producers() {
-                return Ok(None);
-            }
-            let derived = self.derive_listed(&segments, offset, truncations);
-            // A trim may have removed the snapshot that the state had to begin with.
-            if start == self.log_start()
-                && truncations == self.offsets.truncations()
-                && !segments.iter().any(|segment| segment.is_gone())
-            {
-                return derived.map(Some);
-            }
-        }
-    }
-
-    fn derive_listed(
-        &self,
-        segments: &[Arc<Segment>],
-        mut offset: Offset,
-        truncations: u64,
-    ) -> Result<Derived, ReadError> {
-        let (mut base, mut position) = (offset, 0);
-        if let Some(segment) = segment_of(segments, offset).filter(|one| one.base < offset) {
-            (base, position) = (segment.base, segment.log_bytes());
-            if let Some(batch) =
-                self.find_batch(segment, &self.map_of(segment)?, offset, position)?
-            {
-                (offset, position) = (batch.header.base_offset, batch.position);
-            }
-        }
-        let disk = self.shared.disk();
-        // Before the listing, which has it once it is gone from here.
-        let unsaved = self.earlier.unsaved.lock().clone();
-        let saved = producer_snapshot::list(disk, &self.dir)?;
-        let mut from = saved_state(disk, &self.dir, segments, &saved, offset)?;
-        if let Some(unsaved) =
-            unsaved.filter(|one| one.offset <= offset && from.0.snapshot < Some(one.offset))
+/// The producers before the batch that contains `offset`, which must not be past the high watermark. Also returns the
+/// bytes of the batches whose headers were read. Blocks while the disk works.
+///
+/// # Errors
+/// The offset is outside of the log; the log is offline; the disk fails or bytes are damaged.
+pub fn producers_at(log: &Log, offset: Offset) -> Result<(ProducersAt, u64), ReadError> {
+    let derived = derive_producers(log, offset);
+    let Some(derived) = derived.map_err(|error| read_damage::on_failed_read(log, error))? else {
+        return Ok((ProducersAt::none(offset), 0));
+    };
+    let Derived {
+        snapshot,
+        scanned_bytes,
+        truncations,
+    } = derived;
+    if scanned_bytes > log.shared.options.producer_snapshot_bytes / WORTH_SAVING_DIVISOR {
+        let _sync = log.lock_sync();
+        log.check_online()?;
+        if truncations == log.offsets.truncations()
+            && (log.log_start()..=log.offsets.synced()).contains(&snapshot.offset)
+            && let Err(error) = snapshot.write(log.shared.disk(), &log.dir)
         {
-            from = state_of(unsaved);
+            let error = log.failed(error);
+            tracing::debug!(log = %log.dir.display(), %error, "cannot save earlier producers");
         }
-        let mut rebuilt = match from {
-            (rebuilt, point) if point.offset == offset => rebuilt,
-            from => replay(disk, segments, from, offset)?,
-        };
-        if let Some(transactions) = &mut rebuilt.transactions {
-            // The markers before the offset are committed, and sealed segments have their own lists.
-            transactions.decided.clear();
-            let unsealed = segments.iter().find(|segment| !segment.is_sealed());
-            let unsealed = unsealed.map_or(offset, |first| first.base.min(offset));
-            transactions.aborted.retain(|one| one.marker >= unsealed);
-            transactions.complete_from = transactions.complete_from.max(unsealed);
-        }
-        let snapshot = ProducerSnapshot {
-            offset,
-            segment: base,
-            position,
-            producers: rebuilt.producers,
-            transactions: rebuilt.transactions,
-        };
-        Ok(Derived {
-            snapshot,
-            scanned_bytes: rebuilt.scanned_bytes,
-            truncations,
-        })
     }
+    let has_transactions = snapshot.transactions.is_some();
+    Ok((
+        ProducersAt::new(offset, snapshot.producers, has_transactions),
+        scanned_bytes,
+    ))
+}
 
-    /// The snapshot that a tiered log lacks for starting at `to`. That may take long, so syncs must not wait for it.
-    pub(crate) fn producers_for_start(&self, to: Offset) -> Result<Option<Derived>, StorageError> {
-        let is_tiered = self.writer.lock().options.is_tiered;
-        if !is_tiered || to <= self.log_start() {
+/// `None`: the log knows no producers.
+fn derive_producers(log: &Log, offset: Offset) -> Result<Option<Derived>, ReadError> {
+    loop {
+        log.check_online()?;
+        let truncations = log.offsets.truncations();
+        let end = log.end();
+        let segments = log.segments.list();
+        let start = log.log_start();
+        if offset < start || offset > end {
+            return Err(ReadError::OutOfRange {
+                requested: offset,
+                start,
+                end,
+            });
+        }
+        if !snapshots::may_have_producers(log) {
             return Ok(None);
         }
-        match self.derive_producers(to) {
-            Ok(derived) => Ok(derived.filter(|derived| derived.scanned_bytes > 0)),
-            // The trim itself deals with these.
-            Err(ReadError::OutOfRange { .. } | ReadError::Offline(_)) => Ok(None),
-            Err(ReadError::Io(error)) if error.is_transient() => Err(error.into()),
-            // Damage among the records that are about to go must not cost the others.
-            Err(error) => {
-                tracing::warn!(log = %self.dir.display(), %error, "cannot read the producers at the new log start");
-                Ok(None)
-            }
-        }
-    }
-
-    /// Writes the snapshot at the log start: a new one, whose batches are synced, or one that found no room before.
-    pub(crate) fn save_start_producers(
-        &self,
-        _sync: &SyncState,
-        new: Option<Derived>,
-    ) -> Result<(), StorageError> {
-        let mut unsaved = self.earlier.unsaved.lock();
-        if let Some(new) = new.filter(|new| new.truncations == self.offsets.truncations()) {
-            *unsaved = Some(new.snapshot);
-        }
-        match unsaved
-            .as_ref()
-            .map(|one| one.write(self.shared.disk(), &self.dir))
+        let derived = derive_listed(log, &segments, offset, truncations);
+        // A trim may have removed the snapshot that the state had to begin with.
+        if start == log.log_start()
+            && truncations == log.offsets.truncations()
+            && !segments.iter().any(|segment| segment.is_gone())
         {
-            // Trimming frees space, so it must not need any.
-            Some(Err(error)) if error.is_transient() => {}
-            Some(Err(error)) => return Err(self.failed(error)),
-            Some(Ok(())) | None => *unsaved = None,
+            return derived.map(Some);
         }
-        Ok(())
     }
+}
 
-    /// Which of these sorted snapshots stay although there are newer ones. Eviction ends at the base of a segment.
-    pub(super) fn kept_snapshots(&self, saved: &[Offset]) -> impl Fn(Offset) -> bool + use<> {
-        let is_tiered = self.writer.lock().options.is_tiered;
-        let floor = |offset: Offset| saved.iter().copied().rfind(|at| *at <= offset);
-        let of_start = floor(self.log_start());
-        let of_tier = floor(Offset::new(self.earlier.tier_end.load(Ordering::Relaxed)));
-        let segments = self.segments.list();
-        move |at| {
-            let is_base = || segment_of(&segments, at).is_some_and(|segment| segment.base == at);
-            is_tiered && (Some(at) == of_start || Some(at) >= of_tier || is_base())
+fn derive_listed(
+    log: &Log,
+    segments: &[Arc<Segment>],
+    mut offset: Offset,
+    truncations: u64,
+) -> Result<Derived, ReadError> {
+    let (mut base, mut position) = (offset, 0);
+    if let Some(segment) = segment_of(segments, offset).filter(|one| one.base < offset) {
+        (base, position) = (segment.base, segment.log_bytes());
+        if let Some(batch) = log.find_batch(segment, &log.map_of(segment)?, offset, position)? {
+            (offset, position) = (batch.header.base_offset, batch.position);
         }
+    }
+    let disk = log.shared.disk();
+    // Before the listing, which has it once it is gone from here.
+    let unsaved = log.earlier.unsaved.lock().clone();
+    let saved = producer_snapshot::list(disk, &log.dir)?;
+    let mut from = saved_state(disk, &log.dir, segments, &saved, offset)?;
+    if let Some(unsaved) =
+        unsaved.filter(|one| one.offset <= offset && from.0.snapshot < Some(one.offset))
+    {
+        from = state_of(unsaved);
+    }
+    let mut rebuilt = match from {
+        (rebuilt, point) if point.offset == offset => rebuilt,
+        from => replay(disk, segments, from, offset)?,
+    };
+    if let Some(transactions) = &mut rebuilt.transactions {
+        // The markers before the offset are committed, and sealed segments have their own lists.
+        transactions.decided.clear();
+        let unsealed = segments.iter().find(|segment| !segment.is_sealed());
+        let unsealed = unsealed.map_or(offset, |first| first.base.min(offset));
+        transactions.aborted.retain(|one| one.marker >= unsealed);
+        transactions.complete_from = transactions.complete_from.max(unsealed);
+    }
+    let snapshot = ProducerSnapshot {
+        offset,
+        segment: base,
+        position,
+        producers: rebuilt.producers,
+        transactions: rebuilt.transactions,
+    };
+    Ok(Derived {
+        snapshot,
+        scanned_bytes: rebuilt.scanned_bytes,
+        truncations,
+    })
+}
+
+/// The snapshot that a tiered log lacks for starting at `to`. That may take long, so syncs must not wait for it.
+pub(crate) fn producers_for_start(log: &Log, to: Offset) -> Result<Option<Derived>, StorageError> {
+    let is_tiered = log.writer.lock().options.is_tiered;
+    if !is_tiered || to <= log.log_start() {
+        return Ok(None);
+    }
+    match derive_producers(log, to) {
+        Ok(derived) => Ok(derived.filter(|derived| derived.scanned_bytes > 0)),
+        // The trim itself deals with these.
+        Err(ReadError::OutOfRange { .. } | ReadError::Offline(_)) => Ok(None),
+        Err(ReadError::Io(error)) if error.is_transient() => Err(error.into()),
+        // Damage among the records that are about to go must not cost the others.
+        Err(error) => {
+            tracing::warn!(log = %log.dir.display(), %error, "cannot read the producers at the new log start");
+            Ok(None)
+        }
+    }
+}
+
+/// Writes the snapshot at the log start: a new one, whose batches are synced, or one that found no room before.
+pub(crate) fn save_start_producers(
+    log: &Log,
+    _sync: &SyncState,
+    new: Option<Derived>,
+) -> Result<(), StorageError> {
+    let mut unsaved = log.earlier.unsaved.lock();
+    if let Some(new) = new.filter(|new| new.truncations == log.offsets.truncations()) {
+        *unsaved = Some(new.snapshot);
+    }
+    match unsaved
+        .as_ref()
+        .map(|one| one.write(log.shared.disk(), &log.dir))
+    {
+        // Trimming frees space, so it must not need any.
+        Some(Err(error)) if error.is_transient() => {}
+        Some(Err(error)) => return Err(log.failed(error)),
+        Some(Ok(())) | None => *unsaved = None,
+    }
+    Ok(())
+}
+
+/// Which of these sorted snapshots stay although there are newer ones. Eviction ends at the base of a segment.
+pub(super) fn kept_snapshots(log: &Log, saved: &[Offset]) -> impl Fn(Offset) -> bool + use<> {
+    let is_tiered = log.writer.lock().options.is_tiered;
+    let floor = |offset: Offset| saved.iter().copied().rfind(|at| *at <= offset);
+    let of_start = floor(log.log_start());
+    let of_tier = floor(Offset::new(log.earlier.tier_end.load(Ordering::Relaxed)));
+    let segments = log.segments.list();
+    move |at| {
+        let is_base = || segment_of(&segments, at).is_some_and(|segment| segment.base == at);
+        is_tiered && (Some(at) == of_start || Some(at) >= of_tier || is_base())
     }
 }

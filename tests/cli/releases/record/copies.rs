@@ -4,6 +4,7 @@ use std::path::Path;
 
 use highwater_client::moment::now;
 use highwater_protocol::ids::Offset;
+use highwater_storage::log::retention;
 use highwater_storage::{Engine, EngineOptions, LogOptions};
 use serde_json::json;
 
@@ -77,7 +78,9 @@ fn assert_age_counts_from_arrival(release: &Path) {
         let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
         let mut logs = opened.into_iter().map(|one| one.result.unwrap().0);
         let log = logs.find(|log| log.meta().topic.as_str() == "old").unwrap();
-        let time = log.segments_from(Offset::ZERO)[0].max_timestamp_ms.unwrap();
+        let time = retention::segments_from(&log, Offset::ZERO)[0]
+            .max_timestamp_ms
+            .unwrap();
         let bound = |name: &str| fixture.expected["arrival"][name].as_i64().unwrap();
         assert!((bound("from")..=bound("until")).contains(&time), "{time}");
     }

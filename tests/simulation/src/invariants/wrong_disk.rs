@@ -5,6 +5,7 @@
 
 use highwater_replica::key::Key;
 use highwater_storage::Log;
+use highwater_storage::log::cold_read;
 
 use super::Oracle;
 
@@ -32,7 +33,7 @@ impl Oracle {
         let mut at = log.log_start();
         while self.is_doubtful(node, key) && at < log.end() {
             let read = log.read(at, log.end(), 1 << 20);
-            match read.and_then(|slice| log.bring_in(&slice).map(|()| slice.next)) {
+            match read.and_then(|slice| cold_read::bring_in(log, &slice).map(|()| slice.next)) {
                 Ok(next) if next > at => at = next,
                 read => return Some(format!("{read:?} at {at}")),
             }

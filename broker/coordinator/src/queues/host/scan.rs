@@ -30,6 +30,8 @@ use highwater_protocol::record_batch::{BatchHeader, Batches, verify_batch};
 use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{Fetches, JUMPS, NEVER_WAITS};
 use highwater_replica::partitions::not_leader;
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::read_damage;
 
 use super::served::{Phase, Served};
 use crate::queues::{Grant, Holder, Loss, Seen, Time};
@@ -160,7 +162,7 @@ impl Scan<'_, '_> {
         let partition = &self.served.partition;
         header.is_filler()
             && !partition.config().cleanup_policy.compacts()
-            && header.base_offset >= partition.log().clean_end()
+            && header.base_offset >= cleaned::clean_end(partition.log())
     }
 
     /// The next offset to read, from this one on.
@@ -484,7 +486,7 @@ fn hash(key: &[u8]) -> NonZeroU32 {
 /// changed bytes. A queue often uses only a small part of what it reads, so the log does not verify all of that.
 pub(super) fn verify(served: &Served, offset: Offset, batch: &[u8]) -> Result<(), ApiError> {
     verify_batch(batch).map(drop).map_err(|error| {
-        served.partition.log().distrust(offset);
+        read_damage::distrust(served.partition.log(), offset);
         let message = format!("the batch with offset {offset} is damaged: {error}");
         ApiError::new(ErrorCode::PartitionOffline, message)
     })

@@ -7,6 +7,8 @@ use highwater_protocol::record_batch::Batches;
 use highwater_protocol::shard_record::UnreadableRecord;
 use highwater_protocol::uptime_record::UptimeRecord;
 use highwater_replica::panics::{Panicked, contain};
+use highwater_storage::log::cold_read;
+use highwater_storage::log::read_damage;
 use highwater_storage::{ReadError, Recheck};
 
 use super::{Partition, Serving, Shard, State, end};
@@ -49,8 +51,8 @@ impl<M: Machine> Load<M> {
         let log = partition.log();
         let slice = log.read(self.next, log.end(), bytes_max);
         let mut slice = slice.map_err(LoadError::Read)?;
-        log.recheck(&mut slice, Recheck::Always);
-        log.bring_in(&slice).map_err(LoadError::Read)?;
+        read_damage::recheck(log, &mut slice, Recheck::Always);
+        cold_read::bring_in(log, &slice).map_err(LoadError::Read)?;
         for batch in Batches::new(&slice.records) {
             let unreadable = |reason: String| LoadError::Unreadable {
                 offset: self.next,

@@ -1,6 +1,7 @@
 use highwater_protocol::messages::Acks;
 use highwater_replica::test_replica::{Replica, batch, wait_for};
-use highwater_storage::{Durability, EngineOptions, Log};
+use highwater_storage::without_waiting;
+use highwater_storage::{Durability, EngineOptions};
 
 use super::*;
 use crate::queues::host::LedQueues;
@@ -58,7 +59,7 @@ fn a_queue_opens_a_closed_segment_only_on_a_thread_that_may_block() {
 
     let tried = read(&fetches, &served, first, false);
     assert!(matches!(tried, Err(Stop::Blocks)));
-    let located = Log::without_waiting(|| leader.log().read(Offset::ZERO, Offset::MAX, 1 << 20));
+    let located = without_waiting(|| leader.log().read(Offset::ZERO, Offset::MAX, 1 << 20));
     assert!(located.unwrap().is_none(), "the segment is still closed");
     let found = read(&fetches, &served, first, true).unwrap();
     assert_eq!(found.records.len(), batch(1, "x").len());
