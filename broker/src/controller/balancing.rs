@@ -79,7 +79,7 @@ impl Controller {
     pub(super) async fn give_shares(self: Arc<Self>, added: AddedBrokers) {
         let planned = self.plan(move |policy, now| {
             let began = Instant::now();
-            (policy.plan_shares(now, added), began.elapsed())
+            (added.plan(policy, now), began.elapsed())
         });
         let Ok((shares, took)) = planned.await else {
             return;
@@ -89,7 +89,7 @@ impl Controller {
             tokio::time::sleep(took * REST_PER_PLAN).await;
             return;
         };
-        if let Some(event) = when_free(&self.policy, |policy| policy.begin_shares(shares)).await {
+        if let Some(event) = when_free(&self.policy, |policy| shares.begin(policy)).await {
             log(&event);
             self.periodic_work_soon();
         }

@@ -3,7 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use highwater_cluster::controller::active::{ActiveController, Situation};
+use highwater_cluster::controller::active::{ActiveController, FastPath, Situation};
 use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 use super::{ChangeError, Controller, LOCK_RETRY, millis};
@@ -19,13 +19,13 @@ impl Controller {
         now: &Situation<'_>,
         work: impl FnOnce(&mut ActiveController, &Situation<'_>) -> R,
     ) -> R {
-        let fast_path = policy.fast_path(now, self.settings.cluster.failover().map(millis));
+        let fast_path = FastPath::begin(policy, now, self.settings.cluster.failover().map(millis));
         *self.fast_path.lock() = Some(fast_path);
         // Even after a panic, the next decision must know of every lease.
         let done = catch_unwind(AssertUnwindSafe(|| work(policy, now)));
         let fast_path = self.fast_path.lock().take();
         if let Some(fast_path) = fast_path {
-            policy.drain_fast_path(fast_path);
+            fast_path.end(policy);
         }
         done.unwrap_or_else(|panic| resume_unwind(panic))
     }

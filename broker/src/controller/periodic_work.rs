@@ -75,7 +75,7 @@ impl Controller {
                     whole_round_at = Instant::now() + every;
                 }
                 if sharing.as_ref().is_none_or(JoinHandle::is_finished)
-                    && let Some(added) = self.ask_policy(ActiveController::added_brokers).await
+                    && let Some(added) = self.ask_policy(AddedBrokers::find).await
                 {
                     sharing = Some(spawn::here(Arc::clone(&self).give_shares(added)));
                 }

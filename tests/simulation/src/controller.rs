@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use highwater_cluster::controller::active::AddedBrokers;
 use highwater_cluster::controller::active::{
     self as active_controller, ActiveController, Situation, Tick, Ticked,
 };
@@ -662,10 +663,10 @@ fn tick_once(
 ) -> Result<Decision<Ticked>, ControllerError> {
     let decision = policy.on_tick(now, tick)?;
     if decision.reply.next.is_none()
-        && let Some(added) = policy.added_brokers(now)
-        && let Some(shares) = policy.plan_shares(now, added)
+        && let Some(added) = AddedBrokers::find(policy, now)
+        && let Some(shares) = added.plan(policy, now)
     {
-        policy.begin_shares(shares);
+        shares.begin(policy);
     }
     Ok(decision)
 }

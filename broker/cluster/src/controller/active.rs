@@ -108,8 +108,7 @@ pub struct ActiveController {
     /// The term that `memory` belongs to; 0: none yet.
     term: u64,
     memory: Memory,
-    /// Per node: the last registered incarnation whose death was reported here, and the time of the first report in ms.
-    dead: BTreeMap<NodeId, (BrokerEpoch, u64)>,
+    dead: deaths::Deaths,
     votes: voters::Votes,
     /// The links and disks of the cluster, as this broker has last seen them.
     health: HealthView,
@@ -120,8 +119,8 @@ pub struct ActiveController {
 struct Memory {
     /// The sessions of the brokers.
     registry: BrokerRegistry,
-    /// Per node: processes that wait for the session of its registered incarnation to end.
-    claims: BTreeMap<NodeId, Vec<copies::Claim>>,
+
+    claims: copies::Claims,
     /// The brokers that are no witnesses any more, but may have vouched lately.
     departures: silence::Departures,
     /// The nodes whose next process waits to register until the last one is fenced.
@@ -146,8 +145,7 @@ struct Memory {
     active_since: BTreeMap<NodeId, u64>,
     /// Since when each broker has been fenced and silent.
     absent_since: BTreeMap<NodeId, u64>,
-    /// For nodes that joined and never registered: when this controller first saw each of them.
-    newcomer_since: BTreeMap<NodeId, u64>,
+    newcomers: newcomers::Newcomers,
     /// Time of the last search for brokers without replicas.
     empty_looked_at_ms: u64,
     /// Why healing was paused at the last tick.
@@ -163,7 +161,7 @@ impl Memory {
     fn new(registry: BrokerRegistry, now_ms: u64, session_ms: u64) -> Self {
         Self {
             registry,
-            claims: BTreeMap::new(),
+            claims: copies::Claims::default(),
             departures: silence::Departures::default(),
             replaced: BTreeSet::new(),
             round_began_ms: now_ms,
@@ -176,7 +174,7 @@ impl Memory {
             safe_mode: SafeMode::at_activation(now_ms, session_ms),
             active_since: BTreeMap::new(),
             absent_since: BTreeMap::new(),
-            newcomer_since: BTreeMap::new(),
+            newcomers: newcomers::Newcomers::default(),
             empty_looked_at_ms: 0,
             healing_paused: None,
             has_absent: false,
@@ -197,7 +195,7 @@ impl ActiveController {
             settings,
             term: 0,
             memory: Memory::new(BrokerRegistry::default(), 0, settings.session_ms),
-            dead: BTreeMap::new(),
+            dead: deaths::Deaths::default(),
             votes: voters::Votes::default(),
             health: HealthView::default(),
         }
@@ -238,9 +236,9 @@ impl ActiveController {
     fn activate(&mut self, term: u64, now: &Situation<'_>) {
         let mut registry = BrokerRegistry::default();
         registry.activate(now.image, self.me, self.incarnation, now.now_ms);
-        for (node, (epoch, _)) in &self.dead {
-            if registered_broker(now.image, *node, *epoch).is_ok() {
-                registry.ended(*node);
+        for (node, epoch) in self.dead.incarnations() {
+            if registered_broker(now.image, node, epoch).is_ok() {
+                registry.ended(node);
             }
         }
         self.term = term;

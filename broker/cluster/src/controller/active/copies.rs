@@ -8,10 +8,12 @@
 //!
 //! A copy that is first started after the original's last heartbeat cannot be told from a backup.
 
-use highwater_protocol::ids::{IncarnationId, StartNumber};
+use std::collections::BTreeMap;
+
+use highwater_protocol::ids::{IncarnationId, NodeId, StartNumber};
 use highwater_protocol::messages::RegisterBrokerRequest;
 
-use super::{ActiveController, Situation};
+use crate::controller::broker_registry::BrokerRegistry;
 use crate::controller::{ControllerError, Decision, Registered};
 
 /// The most waiting processes to remember for one node.
@@ -19,7 +21,7 @@ const CLAIMS_MAX: usize = 8;
 
 /// A process that waits for the session of the registered incarnation to end.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Claim {
+struct Claim {
     incarnation: IncarnationId,
     /// Its start number when it began to wait.
     start: StartNumber,
@@ -27,53 +29,46 @@ pub(super) struct Claim {
     index: u64,
 }
 
-impl ActiveController {
-    /// Notes that a registration was refused with [`ControllerError::DuplicateBroker`]. In a turn. The first refusal of a
-    /// process results in a record that changes nothing.
-    ///
-    /// # Errors
-    /// [`ControllerError::NotActive`].
-    pub fn decide_claim(
+/// The waiting processes of each node.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Claims(BTreeMap<NodeId, Vec<Claim>>);
+
+impl Claims {
+    /// Notes a process that waits, when the metadata log ends at `index`. Returns whether it is a new one.
+    pub(super) fn note(
         &mut self,
-        now: &Situation<'_>,
+        registry: &BrokerRegistry,
         request: &RegisterBrokerRequest,
-    ) -> Result<Decision<()>, ControllerError> {
-        self.take_turn(now)?;
-        let node = request.node_id;
-        let is_waiting = self.memory.registry.has_live_session_of_another(
-            now.image,
-            node,
-            request.incarnation,
-            now.now_ms,
-            self.settings.session_ms,
-        );
-        let is_new = is_waiting && self.claim_of(request).is_none();
-        let Some(broker) = now.image.broker(node).filter(|_| is_new) else {
-            return Ok(Decision::nothing(()));
-        };
-        let claim = Claim {
-            incarnation: request.incarnation,
-            start: request.start,
-            index: now.index.max(self.applied_by_registered(request)),
-        };
-        let claims = self.memory.claims.entry(node).or_default();
+        index: u64,
+    ) -> bool {
+        if self.of(request).is_some() {
+            return false;
+        }
+        let claims = self.0.entry(request.node_id).or_default();
         if claims.len() >= CLAIMS_MAX {
             claims.remove(0);
         }
-        claims.push(claim);
-        Ok(Decision::one(broker.changed(node, |_| {}), ()))
+        claims.push(Claim {
+            incarnation: request.incarnation,
+            start: request.start,
+            index: index.max(applied_by_registered(registry, request)),
+        });
+        true
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
     }
 
     /// The answer to a process that is known to run on a copy; `None` for any other. It is first told that its start is
     /// outdated, so that it withdraws what its directory vouches for, and then refused for good.
     pub(super) fn answer_to_copy(
         &self,
+        registry: &BrokerRegistry,
         request: &RegisterBrokerRequest,
     ) -> Option<Result<Decision<Registered>, ControllerError>> {
-        let applied = self.applied_by_registered(request);
-        let claim = self
-            .claim_of(request)
-            .filter(|claim| applied > claim.index)?;
+        let applied = applied_by_registered(registry, request);
+        let claim = self.of(request).filter(|claim| applied > claim.index)?;
         Some(if request.start == claim.start {
             Ok(Decision::nothing(Registered::Outdated { by: claim.start }))
         } else {
@@ -83,14 +78,14 @@ impl ActiveController {
         })
     }
 
-    fn claim_of(&self, request: &RegisterBrokerRequest) -> Option<&Claim> {
-        let mut claims = self.memory.claims.get(&request.node_id)?.iter();
+    fn of(&self, request: &RegisterBrokerRequest) -> Option<&Claim> {
+        let mut claims = self.0.get(&request.node_id)?.iter();
         claims.find(|claim| claim.incarnation == request.incarnation)
     }
+}
 
-    /// How far the registered incarnation of the request's node has applied the metadata log.
-    fn applied_by_registered(&self, request: &RegisterBrokerRequest) -> u64 {
-        let vitals = self.memory.registry.vitals(request.node_id);
-        vitals.map_or(0, |vitals| vitals.metadata_index)
-    }
+/// How far the registered incarnation of the request's node has applied the metadata log.
+fn applied_by_registered(registry: &BrokerRegistry, request: &RegisterBrokerRequest) -> u64 {
+    let vitals = registry.vitals(request.node_id);
+    vitals.map_or(0, |vitals| vitals.metadata_index)
 }

@@ -15,62 +15,37 @@
 //! A death is remembered only in memory. That is enough, because a later controller unfences a broker only if it has applied its
 //! own fencing, which the dead process never saw.
 
+use std::collections::BTreeMap;
+
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
-use highwater_protocol::messages::{ReportDeathRequest, ReportDeathResponse};
 
-use super::{ActiveController, Situation};
-use crate::controller::{ControllerError, Decision};
-use crate::metadata::image::BrokerImage;
-use crate::mutant::{Mutant, mutate};
+/// For each node: the last registered incarnation whose death was reported here, and the time of the first report in ms.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Deaths(BTreeMap<NodeId, (BrokerEpoch, u64)>);
 
-impl ActiveController {
-    /// Fences the registered incarnation of a node, if it is the one that the report names. In a turn. A report may
-    /// arrive at any time, also after its sender has registered.
-    ///
-    /// # Errors
-    /// [`ControllerError::NotActive`].
-    pub fn decide_death(
-        &mut self,
-        now: &Situation<'_>,
-        report: &ReportDeathRequest,
-    ) -> Result<Decision<ReportDeathResponse>, ControllerError> {
-        self.take_turn(now)?;
-        let node = report.node_id;
-        let named = report.broker_epoch;
-        let is_named =
-            |epoch: &BrokerEpoch| mutate!(*epoch == named, DeathOfAnyIncarnation => true);
-        let broker = now.image.broker(node);
-        let broker = broker.filter(|broker| broker.directory == report.directory);
-        let Some(epoch) = broker.and_then(BrokerImage::epoch).filter(is_named) else {
-            return Ok(Decision::nothing(ReportDeathResponse {
-                is_registered: false,
-            }));
-        };
-        let reported_ms = self.death_reported_ms(node, epoch).unwrap_or(now.now_ms);
-        self.dead.insert(node, (epoch, reported_ms));
-        self.memory.registry.ended(node);
-        let mut failed = self.failed_brokers(now);
-        failed.insert(node);
-        let records = match self.defers_fencing(now, &failed) {
-            true => Vec::new(),
-            false => self.fence_together(now, &failed),
-        };
-        let is_registered = true;
-        Ok(Decision::new(
-            records,
-            ReportDeathResponse { is_registered },
-        ))
+impl Deaths {
+    pub(super) fn note(&mut self, node: NodeId, epoch: BrokerEpoch, now_ms: u64) {
+        let reported_ms = self.reported_ms(node, epoch).unwrap_or(now_ms);
+        self.0.insert(node, (epoch, reported_ms));
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
+    }
+
+    pub(super) fn incarnations(&self) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
+        self.0.iter().map(|(node, (epoch, _))| (*node, *epoch))
     }
 
     /// Whether an incarnation is known to be dead. Its last heartbeats may still arrive, and must neither renew its
     /// session nor unfence it: if it was fenced before it died, it has applied that fencing.
-    pub(super) fn is_dead(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        self.death_reported_ms(node, epoch).is_some()
+    pub(super) fn contains(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
+        self.reported_ms(node, epoch).is_some()
     }
 
     /// When the death of an incarnation was first reported here. Every start that fails before it registers repeats the report.
-    pub(super) fn death_reported_ms(&self, node: NodeId, epoch: BrokerEpoch) -> Option<u64> {
-        let (dead, reported_ms) = self.dead.get(&node)?;
+    pub(super) fn reported_ms(&self, node: NodeId, epoch: BrokerEpoch) -> Option<u64> {
+        let (dead, reported_ms) = self.0.get(&node)?;
         (*dead == epoch).then_some(*reported_ms)
     }
 }

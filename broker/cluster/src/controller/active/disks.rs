@@ -11,7 +11,7 @@ use highwater_protocol::messages::{DiskReport, MoveReason};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::moves::hand_leaderships;
-use super::presence::Contact;
+use super::presence::{self, Contact};
 use super::{ActiveController, Event, Situation};
 use crate::controller::cancel_move;
 use crate::metadata::image::ClusterImage;
@@ -345,7 +345,7 @@ impl ActiveController {
         let mut successors = candidates(now.image);
         successors.retain(|node| {
             self.has_space_to_lead(now, *node) == Some(true)
-                && self.presence(now, *node).contact == Contact::Recent
+                && presence::of(self, now, *node).contact == Contact::Recent
         });
         let mut targets: Vec<LeaderTarget> = Vec::new();
         for (topic, index, partition) in partitions_of(now.image) {

@@ -23,7 +23,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{PartitionsOfTopic, ReplicaLogsResponse};
 
-use super::presence::{Contact, Standing};
+use super::presence::{self, Contact, Standing};
 use super::{ActiveController, Situation};
 use crate::controller::{ControllerError, Decision};
 use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
@@ -232,7 +232,7 @@ impl ActiveController {
         let last_gone_ms = last_gone_ms.max().unwrap_or(since_ms);
         let is_proven = |node: &NodeId| !partition.unproven.contains(node);
         let is_back = |node: &NodeId| {
-            let presence = self.presence(now, *node);
+            let presence = presence::of(self, now, *node);
             // An early fencing comes before the broker is overdue.
             let is_heard = matches!(presence.contact, Contact::Recent | Contact::Excused)
                 && !memory.registry.is_given_up(*node);
@@ -240,7 +240,9 @@ impl ActiveController {
         };
         // The next process of a broker reports the death of the last one long before it has opened its logs.
         let end_of_start = |node: &NodeId| {
-            let reported_ms = self.death_reported_ms(*node, now.image.broker(*node)?.epoch()?)?;
+            let reported_ms = self
+                .dead
+                .reported_ms(*node, now.image.broker(*node)?.epoch()?)?;
             Some(reported_ms + self.timers().start_ms())
         };
         let after_ms = self.settings.healing.after_ms;

@@ -23,39 +23,37 @@ pub struct FastPath {
     heard: BTreeMap<NodeId, (BrokerHeartbeatRequest, u64)>,
 }
 
-impl ActiveController {
-    /// The fast path for one decision, which must be based on `now` too, and be followed by [`Self::drain_fast_path`].
-    /// `failover_ms` is the timeout of [`Self::suspects`], if brokers are fenced early.
+impl FastPath {
+    /// The fast path for one decision, which must be based on `now` too, and be followed by [`Self::end`].
+    /// `failover_ms` is the timeout of [`ActiveController::suspects`], if brokers are fenced early.
     #[must_use]
-    pub fn fast_path(&self, now: &Situation<'_>, failover_ms: Option<u64>) -> FastPath {
-        let (registry, session_ms) = (&self.memory.registry, self.settings.session_ms);
+    pub fn begin(policy: &ActiveController, now: &Situation<'_>, failover_ms: Option<u64>) -> Self {
+        let (registry, session_ms) = (&policy.memory.registry, policy.settings.session_ms);
         let silence_ms = session_ms.min(failover_ms.unwrap_or(u64::MAX));
-        let mut endangered = self.failed_brokers(now);
+        let mut endangered = policy.failed_brokers(now);
         endangered.extend(registry.expired(now.image, now.now_ms, silence_ms));
         let is_safe = |node: &NodeId| {
             let may_be_fenced = endangered.contains(node) || registry.is_being_fenced(*node);
-            now.term == Some(self.term) && !may_be_fenced
+            now.term == Some(policy.term) && !may_be_fenced
         };
         let active = now.image.brokers().filter(|(_, one)| one.is_active());
-        FastPath {
-            term: self.term,
+        Self {
+            term: policy.term,
             session_ms,
             brokers: active.map(|(node, _)| node).filter(is_safe).collect(),
             heard: BTreeMap::new(),
         }
     }
 
-    /// Renews the sessions of the brokers that a fast path has answered. Their leases would outlast their sessions otherwise.
-    pub fn drain_fast_path(&mut self, fast_path: FastPath) {
-        for (node, (request, at_ms)) in fast_path.heard {
-            if !self.is_dead(node, request.broker_epoch) {
-                self.memory.registry.touch(&request, at_ms);
+    /// Renews the sessions of the brokers that it has answered. Their leases would outlast their sessions otherwise.
+    pub fn end(self, policy: &mut ActiveController) {
+        for (node, (request, at_ms)) in self.heard {
+            if !policy.dead.contains(node, request.broker_epoch) {
+                policy.memory.registry.touch(&request, at_ms);
             }
         }
     }
-}
 
-impl FastPath {
     /// Like [`ActiveController::on_heartbeat`], with the same demands on the caller. `None`: the heartbeat must wait for the policy.
     pub fn on_heartbeat(
         &mut self,

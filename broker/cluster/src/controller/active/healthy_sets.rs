@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId};
 use highwater_protocol::metadata_record::MetadataRecord;
 
-use super::presence::Contact;
+use super::presence::{self, Contact};
 use super::{ActiveController, Event, Situation};
 use crate::liveness::health::{Condition, Fitness, HealthView, Outlook, worst_of_best};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
@@ -313,13 +313,13 @@ impl Review<'_> {
     }
 
     fn may_have_restarted(&self, node: NodeId) -> bool {
-        let contact = self.controller.presence(&self.now, node).contact;
+        let contact = presence::of(self.controller, &self.now, node).contact;
         contact == Contact::Unheard
     }
 
     /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
     fn may_be_split_off(&self, node: NodeId) -> bool {
-        let contact = self.controller.presence(&self.now, node).contact;
+        let contact = presence::of(self.controller, &self.now, node).contact;
         node != self.controller.me && contact != Contact::Recent
     }
 

@@ -1,21 +1,24 @@
-//! Sessions: heartbeats, registrations, removals.
+//! Sessions: heartbeats, registrations, reports of deaths, and removals.
 //!
 //! The answer to a heartbeat renews a lease. So it is given only after a round of the quorum that began after the heartbeat
 //! arrived, and never to a broker whose fencing is decided but not yet durable. A fenced broker keeps its broker epoch, its data
 //! and its place in the ELR, and is unfenced when a heartbeat shows that it has applied its own fencing.
 
 use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{BrokerEpoch, DirectoryId};
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, JoinClusterRequest, JoinClusterResponse,
     RegisterBrokerRequest, RemoveNodeRequest, RemoveNodeResponse,
 };
+use highwater_protocol::messages::{ReportDeathRequest, ReportDeathResponse};
 
-use super::presence::{Contact, Session, Standing};
+use super::presence::{self, Contact, Session, Standing};
 use super::{ActiveController, Situation};
 use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
     proves_end_of_last_life, register_broker, registered_broker, remove_node, replace_directory,
 };
+use crate::metadata::image::BrokerImage;
 use crate::metadata::image::TopicImage;
 use crate::mutant::{Mutant, mutate};
 
@@ -41,7 +44,7 @@ impl ActiveController {
     #[must_use]
     pub fn time_limit_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
         let vitals = self.memory.registry.vitals(request.node_id);
-        let presence = self.presence(now, request.node_id);
+        let presence = presence::of(self, now, request.node_id);
         let is_routine = vitals.is_some_and(|one| one.metadata_index == request.metadata_index)
             && presence.contact == Contact::Recent
             && presence.standing == Standing::Active
@@ -71,7 +74,7 @@ impl ActiveController {
     ) -> Result<Option<BrokerHeartbeatResponse>, ControllerError> {
         self.enter(now)?;
         let decision = self.judge(now, request)?;
-        if !self.is_dead(request.node_id, request.broker_epoch) {
+        if !self.dead.contains(request.node_id, request.broker_epoch) {
             self.memory.registry.touch(request, now.now_ms);
         }
         let registry = &self.memory.registry;
@@ -108,7 +111,7 @@ impl ActiveController {
         let node = request.node_id;
         let is_fenced = registered_broker(now.image, node, request.broker_epoch)?.fenced;
         let mut request = request.clone();
-        request.wants_fence |= self.is_dead(node, request.broker_epoch);
+        request.wants_fence |= self.dead.contains(node, request.broker_epoch);
         let registry = &mut self.memory.registry;
         if is_fenced {
             registry.returns(node, now.now_ms);
@@ -168,11 +171,15 @@ impl ActiveController {
         is_synced: &dyn Fn(&TopicImage) -> bool,
     ) -> Result<Decision<Registered>, ControllerError> {
         self.take_turn(now)?;
-        if let Some(answer) = self.answer_to_copy(request) {
+        if let Some(answer) = self
+            .memory
+            .claims
+            .answer_to_copy(&self.memory.registry, request)
+        {
             return answer;
         }
         check_modes(now.image, request, |node| {
-            self.presence(now, node).session == Session::Live
+            presence::of(self, now, node).session == Session::Live
         })?;
         let has_live_session = !proves_end_of_last_life(now.image, request)
             && self.memory.registry.has_live_session_of_another(
@@ -225,7 +232,7 @@ impl ActiveController {
     pub fn registered(&mut self, node: NodeId, now_ms: u64) {
         self.memory.registry.registered(node, now_ms);
         self.memory.replaced.remove(&node);
-        self.memory.claims.remove(&node);
+        self.memory.claims.forget(node);
     }
 
     /// Decides about the removal of a node. In a turn, followed by [`Self::check_quorum_without`].
@@ -238,14 +245,96 @@ impl ActiveController {
         request: &RemoveNodeRequest,
     ) -> Result<Decision<RemoveNodeResponse>, ControllerError> {
         self.take_turn(now)?;
-        let session = self.presence(now, request.node_id).session;
+        let session = presence::of(self, now, request.node_id).session;
         remove_node(now.image, request, session == Session::Live)
     }
 
     /// A node was removed from the cluster.
     pub fn removed(&mut self, node: NodeId) {
         self.memory.registry.removed(node);
-        self.memory.claims.remove(&node);
-        self.dead.remove(&node);
+        self.memory.claims.forget(node);
+        self.dead.forget(node);
+    }
+
+    /// Notes that a registration was refused with [`ControllerError::DuplicateBroker`]. In a turn. The first refusal of a
+    /// process results in a record that changes nothing (`copies`).
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`].
+    pub fn decide_claim(
+        &mut self,
+        now: &Situation<'_>,
+        request: &RegisterBrokerRequest,
+    ) -> Result<Decision<()>, ControllerError> {
+        self.take_turn(now)?;
+        let node = request.node_id;
+        let is_waiting = self.memory.registry.has_live_session_of_another(
+            now.image,
+            node,
+            request.incarnation,
+            now.now_ms,
+            self.settings.session_ms,
+        );
+        let Some(broker) = now.image.broker(node).filter(|_| is_waiting) else {
+            return Ok(Decision::nothing(()));
+        };
+        let memory = &mut self.memory;
+        if !memory.claims.note(&memory.registry, request, now.index) {
+            return Ok(Decision::nothing(()));
+        }
+        Ok(Decision::one(broker.changed(node, |_| {}), ()))
+    }
+
+    /// Fences the registered incarnation of a node, if it is the one that the report names (`deaths`). In a turn. A report may
+    /// arrive at any time, also after its sender has registered.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`].
+    pub fn decide_death(
+        &mut self,
+        now: &Situation<'_>,
+        report: &ReportDeathRequest,
+    ) -> Result<Decision<ReportDeathResponse>, ControllerError> {
+        self.take_turn(now)?;
+        let node = report.node_id;
+        let named = report.broker_epoch;
+        let is_named =
+            |epoch: &BrokerEpoch| mutate!(*epoch == named, DeathOfAnyIncarnation => true);
+        let broker = now.image.broker(node);
+        let broker = broker.filter(|broker| broker.directory == report.directory);
+        let Some(epoch) = broker.and_then(BrokerImage::epoch).filter(is_named) else {
+            return Ok(Decision::nothing(ReportDeathResponse {
+                is_registered: false,
+            }));
+        };
+        self.dead.note(node, epoch, now.now_ms);
+        self.memory.registry.ended(node);
+        let mut failed = self.failed_brokers(now);
+        failed.insert(node);
+        let records = match self.defers_fencing(now, &failed) {
+            true => Vec::new(),
+            false => self.fence_together(now, &failed),
+        };
+        let is_registered = true;
+        Ok(Decision::new(
+            records,
+            ReportDeathResponse { is_registered },
+        ))
+    }
+
+    /// Removes one of the `newcomers` if there are too many for the node that wants to join. In a turn. The reply is the removed
+    /// node.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`].
+    pub fn decide_room_for(
+        &mut self,
+        now: &Situation<'_>,
+        directory: DirectoryId,
+        has_stored: impl Fn(NodeId) -> bool,
+    ) -> Result<Decision<Option<NodeId>>, ControllerError> {
+        self.take_turn(now)?;
+        let (newcomers, session_ms) = (&self.memory.newcomers, self.settings.session_ms);
+        Ok(newcomers.displace(now, session_ms, directory, has_stored))
     }
 }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::metadata_record::MetadataRecord;
 
-use super::presence::{Contact, Session};
+use super::presence::{self, Contact, Session};
 use super::{ActiveController, Situation};
 use crate::controller::fence_brokers;
 use crate::metadata::image::ClusterImage;
@@ -37,9 +37,9 @@ impl ActiveController {
         let ended = now.image.brokers().filter(|(node, broker)| {
             let is_dead = broker
                 .epoch()
-                .is_some_and(|epoch| self.is_dead(*node, epoch));
+                .is_some_and(|epoch| self.dead.contains(*node, epoch));
             let is_replaced = self.memory.replaced.contains(node)
-                && self.presence(now, *node).session == Session::Ended;
+                && presence::of(self, now, *node).session == Session::Ended;
             !broker.fenced && (is_dead || is_replaced)
         });
         let expired = registry.expired(now.image, self.memory.round_began_ms, session_ms);
@@ -104,7 +104,7 @@ impl ActiveController {
             let is_this_process =
                 registration.is_some_and(|one| one.incarnation == self.incarnation);
             !(broker.fenced || is_this_process || failed.contains(node))
-                && self.presence(now, *node).contact != Contact::Recent
+                && presence::of(self, now, *node).contact != Contact::Recent
         });
         overdue.map(|(node, _)| node).collect()
     }

@@ -29,7 +29,7 @@ impl ActiveController {
             &self.settings.healing,
             now.now_ms,
             self.safe_mode_reason().as_deref(),
-            self.are_topics_regular(now),
+            self.memory.regular.holds(now, &self.settings),
         )
     }
 

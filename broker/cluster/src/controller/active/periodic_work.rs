@@ -6,8 +6,8 @@
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
 use highwater_protocol::metadata_record::MetadataRecord;
 
-use super::presence::{Session, Standing};
-use super::{ActiveController, Situation};
+use super::presence::{self, Session, Standing};
+use super::{ActiveController, Situation, rest};
 use crate::controller::safe_mode::SafeMode;
 use crate::controller::{
     ControllerError, Decision, follow_moves, grow_topics, resize_internal_topics, settle_topics,
@@ -239,7 +239,7 @@ impl ActiveController {
         events: &mut Vec<Event>,
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
         if matches!(step, Step::Topics | Step::Grow | Step::Heal) {
-            self.review_topics(now);
+            self.memory.regular.review(now, &self.settings);
         }
         Ok(match step {
             Step::Resume => {
@@ -248,21 +248,26 @@ impl ActiveController {
             }
             Step::Sessions => self.end_sessions(now, tick, events),
             Step::HealthySets => self.follow_healthy_sets(now, events),
-            Step::Topics if self.is_at_rest(now) || self.are_topics_regular(now) => Vec::new(),
+            Step::Topics
+                if rest::is_at_rest(self, now)
+                    || self.memory.regular.holds(now, &self.settings) =>
+            {
+                Vec::new()
+            }
             Step::Topics => self.settle_topics(now, events),
-            Step::Newcomers => self.remove_old_newcomers(now, events)?,
+            Step::Newcomers => self.memory.newcomers.remove_old(now, events),
             Step::Observe => {
                 self.observe(now, events);
                 Vec::new()
             }
             Step::Grow => self.grow_topics(now, events),
-            Step::Heal if self.is_at_rest(now) => {
+            Step::Heal if rest::is_at_rest(self, now) => {
                 self.memory.disks.review_arrivals(now);
                 Vec::new()
             }
             Step::Heal => {
                 let records = self.heal(now, events);
-                self.look_for_rest(now);
+                rest::review(self, now);
                 records
             }
             Step::FullLeaders => self.replace_full_leaders(now, events),
@@ -335,13 +340,14 @@ impl ActiveController {
             return Vec::new();
         }
         let mut records = Vec::new();
-        let mut of_users = if self.is_at_rest(now) || self.are_topics_regular(now) {
-            Decision::nothing(Vec::new())
-        } else {
-            follow_moves(now.image, self.settings.isr_min_default)
-        };
+        let mut of_users =
+            if rest::is_at_rest(self, now) || self.memory.regular.holds(now, &self.settings) {
+                Decision::nothing(Vec::new())
+            } else {
+                follow_moves(now.image, self.settings.isr_min_default)
+            };
         // Not in one decision, because both may change the same topic.
-        if of_users.records.is_empty() && !self.is_at_rest(now) {
+        if of_users.records.is_empty() && !rest::is_at_rest(self, now) {
             of_users = grow_topics(now.image);
         }
         for grown in [resize_internal_topics(now.image), of_users] {
@@ -355,7 +361,7 @@ impl ActiveController {
     fn observe(&mut self, now: &Situation<'_>, events: &mut Vec<Event>) {
         let now_ms = now.now_ms;
         for (node, _) in now.image.brokers() {
-            let presence = self.presence(now, node);
+            let presence = presence::of(self, now, node);
             let memory = &mut self.memory;
             if presence.standing == Standing::Active {
                 memory.active_since.entry(node).or_insert(now_ms);

@@ -73,51 +73,49 @@ pub(super) enum Stability {
     Lost,
 }
 
-impl ActiveController {
-    /// The presence of any node, also of an unknown one.
-    pub(super) fn presence(&self, now: &Situation<'_>, node: NodeId) -> BrokerPresence {
-        BrokerPresence {
-            standing: standing_of(now, node),
-            session: self.session_of(now, node),
-            contact: self.contact_with(now, node),
-            stability: self.stability_of(now, node),
-        }
+/// The presence of any node, also of an unknown one.
+pub(super) fn of(policy: &ActiveController, now: &Situation<'_>, node: NodeId) -> BrokerPresence {
+    BrokerPresence {
+        standing: standing_of(now, node),
+        session: session_of(policy, now, node),
+        contact: contact_with(policy, now, node),
+        stability: stability_of(policy, now, node),
     }
+}
 
-    fn session_of(&self, now: &Situation<'_>, node: NodeId) -> Session {
-        let registry = &self.memory.registry;
-        if registry.is_alive(node, now.now_ms, self.settings.session_ms) {
-            Session::Live
-        } else {
-            Session::Ended
-        }
+fn session_of(policy: &ActiveController, now: &Situation<'_>, node: NodeId) -> Session {
+    let registry = &policy.memory.registry;
+    if registry.is_alive(node, now.now_ms, policy.settings.session_ms) {
+        Session::Live
+    } else {
+        Session::Ended
     }
+}
 
-    fn contact_with(&self, now: &Situation<'_>, node: NodeId) -> Contact {
-        let registry = &self.memory.registry;
-        let silent_ms = registry.silent_ms(node, now.now_ms);
-        let Some((vitals, silent_ms)) = registry.vitals(node).zip(silent_ms) else {
-            return Contact::Unheard;
-        };
-        let overdue_ms = self.timers().overdue_ms();
-        if silent_ms <= overdue_ms {
-            Contact::Recent
-        } else if now.now_ms.saturating_sub(vitals.last_seen_ms) <= overdue_ms {
-            Contact::Excused
-        } else {
-            Contact::Overdue
-        }
+fn contact_with(policy: &ActiveController, now: &Situation<'_>, node: NodeId) -> Contact {
+    let registry = &policy.memory.registry;
+    let silent_ms = registry.silent_ms(node, now.now_ms);
+    let Some((vitals, silent_ms)) = registry.vitals(node).zip(silent_ms) else {
+        return Contact::Unheard;
+    };
+    let overdue_ms = policy.timers().overdue_ms();
+    if silent_ms <= overdue_ms {
+        Contact::Recent
+    } else if now.now_ms.saturating_sub(vitals.last_seen_ms) <= overdue_ms {
+        Contact::Excused
+    } else {
+        Contact::Overdue
     }
+}
 
-    fn stability_of(&self, now: &Situation<'_>, node: NodeId) -> Stability {
-        let elapsed = |since_ms: &u64| now.now_ms.saturating_sub(*since_ms);
-        let active_ms = self.memory.active_since.get(&node).map(elapsed);
-        let absent_ms = self.memory.absent_since.get(&node).map(elapsed);
-        match (active_ms, absent_ms, self.settings.healing.after_ms) {
-            (Some(ms), _, _) if ms >= self.settings.session_ms => Stability::Settled,
-            (_, Some(ms), Some(after_ms)) if ms >= after_ms => Stability::Lost,
-            _ => Stability::Unsettled,
-        }
+fn stability_of(policy: &ActiveController, now: &Situation<'_>, node: NodeId) -> Stability {
+    let elapsed = |since_ms: &u64| now.now_ms.saturating_sub(*since_ms);
+    let active_ms = policy.memory.active_since.get(&node).map(elapsed);
+    let absent_ms = policy.memory.absent_since.get(&node).map(elapsed);
+    match (active_ms, absent_ms, policy.settings.healing.after_ms) {
+        (Some(ms), _, _) if ms >= policy.settings.session_ms => Stability::Settled,
+        (_, Some(ms), Some(after_ms)) if ms >= after_ms => Stability::Lost,
+        _ => Stability::Unsettled,
     }
 }
 

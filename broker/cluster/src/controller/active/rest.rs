@@ -14,33 +14,31 @@ pub(super) struct Rest {
     is_complete: bool,
 }
 
-impl ActiveController {
-    /// Whether settling topics, following moves, growing and healing would find nothing to do.
-    pub(super) fn is_at_rest(&self, now: &Situation<'_>) -> bool {
-        self.memory.rest.is_complete && self.is_as_in_last_round(now)
-    }
+/// Whether settling topics, following moves, growing and healing would find nothing to do.
+pub(super) fn is_at_rest(policy: &ActiveController, now: &Situation<'_>) -> bool {
+    policy.memory.rest.is_complete && is_as_in_last_round(policy, now)
+}
 
-    fn is_as_in_last_round(&self, now: &Situation<'_>) -> bool {
-        let rest = &self.memory.rest;
-        rest.image.shares_topics_and_brokers(now.image)
-            && rest.isr_min_default == self.settings.isr_min_default
-            && self.memory.begun.is_empty()
-            && self.safe_mode_reason().is_none()
-    }
+fn is_as_in_last_round(policy: &ActiveController, now: &Situation<'_>) -> bool {
+    let rest = &policy.memory.rest;
+    rest.image.shares_topics_and_brokers(now.image)
+        && rest.isr_min_default == policy.settings.isr_min_default
+        && policy.memory.begun.is_empty()
+        && policy.safe_mode_reason().is_none()
+}
 
-    /// Must be called after each step of healing. It visits the topics only if they have not changed for a round.
-    pub(super) fn look_for_rest(&mut self, now: &Situation<'_>) {
-        let (image, isr_min_default) = (now.image, self.settings.isr_min_default);
-        let is_complete = self.is_as_in_last_round(now)
-            && image.brokers().all(|(_, broker)| broker.is_active())
-            && image.topics().all(|topic| topic.is_settled)
-            && follow_moves(image, isr_min_default).records.is_empty()
-            && grow_topics(image).records.is_empty()
-            && self.healing_plan(now) == HealingPlan::default();
-        self.memory.rest = Rest {
-            image: image.clone(),
-            isr_min_default,
-            is_complete,
-        };
-    }
+/// Must be called after each step of healing. It visits the topics only if they have not changed for a round.
+pub(super) fn review(policy: &mut ActiveController, now: &Situation<'_>) {
+    let (image, isr_min_default) = (now.image, policy.settings.isr_min_default);
+    let is_complete = is_as_in_last_round(policy, now)
+        && image.brokers().all(|(_, broker)| broker.is_active())
+        && image.topics().all(|topic| topic.is_settled)
+        && follow_moves(image, isr_min_default).records.is_empty()
+        && grow_topics(image).records.is_empty()
+        && policy.healing_plan(now) == HealingPlan::default();
+    policy.memory.rest = Rest {
+        image: image.clone(),
+        isr_min_default,
+        is_complete,
+    };
 }

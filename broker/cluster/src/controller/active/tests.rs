@@ -8,6 +8,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::*;
 use crate::controller::Decision;
+use crate::controller::active::rest;
 use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes, removal};
 
 mod balancing;
@@ -150,9 +151,9 @@ impl Bed {
             next = ticked.next;
         }
         let begun = self.ask(|policy, now| {
-            let added = policy.added_brokers(now)?;
-            let shares = policy.plan_shares(now, added)?;
-            policy.begin_shares(shares)
+            let added = AddedBrokers::find(policy, now)?;
+            let shares = added.plan(policy, now)?;
+            shares.begin(policy)
         });
         all.push(begun.into_iter().collect());
         self.idle_since_ms = Some(self.now_ms);
@@ -495,7 +496,7 @@ fn a_suspension_of_the_controller_does_not_count_as_a_heartbeat() {
 
 #[test]
 fn the_periodic_work_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_broker_changes() {
-    let is_at_rest = |bed: &mut Bed| bed.ask(|policy, now| policy.is_at_rest(now));
+    let is_at_rest = |bed: &mut Bed| bed.ask(|policy, now| rest::is_at_rest(policy, now));
     let mut bed = Bed::running();
     let id = bed.cluster.topic("t", &[1, 2], 1);
     bed.pass(5 * SESSION);
@@ -518,15 +519,15 @@ fn the_periodic_work_skips_the_topics_of_an_idle_cluster_until_a_topic_or_a_brok
 fn topics_stay_regular_while_a_broker_is_away_but_not_while_one_of_them_needs_periodic_work() {
     let review = |bed: &mut Bed| {
         bed.ask(|policy, now| {
-            policy.review_topics(now);
-            policy.are_topics_regular(now)
+            policy.memory.regular.review(now, &policy.settings);
+            policy.memory.regular.holds(now, &policy.settings)
         })
     };
     let mut bed = Bed::running();
     let id = bed.cluster.topic("t", &[1, 2], 1);
     assert!(review(&mut bed));
     bed.cluster.topic("u", &[1, 2], 1);
-    assert!(!bed.ask(|policy, now| policy.are_topics_regular(now)));
+    assert!(!bed.ask(|policy, now| policy.memory.regular.holds(now, &policy.settings)));
     assert!(review(&mut bed));
 
     let unsettled = MetadataRecord::TopicSettled { id, settled: false };

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 
-use super::presence::{Session, Stability, Standing};
+use super::presence::{self, Session, Stability, Standing};
 use super::{ActiveController, Situation};
 use crate::controller::ControllerError;
 use crate::controller::quorum_members::{Members, MembersPlan, Outlook, plan_members};
@@ -127,9 +127,9 @@ impl ActiveController {
         keeps_up: impl Fn(NodeId) -> bool,
     ) -> Result<(), ControllerError> {
         let may_run = now.image.broker(node_id).is_some_and(|one| !one.fenced)
-            || self.presence(now, node_id).session == Session::Live;
+            || presence::of(self, now, node_id).session == Session::Live;
         let stays = |node: NodeId| {
-            let is_active = self.presence(now, node).standing == Standing::Active;
+            let is_active = presence::of(self, now, node).standing == Standing::Active;
             node != node_id && is_active && keeps_up(node)
         };
         let staying = voters.iter().filter(|node| stays(**node)).count();
@@ -144,7 +144,7 @@ impl ActiveController {
     fn outlook(&self, now: &Situation<'_>) -> Outlook {
         let nodes = || now.image.brokers().map(|(node, _)| node);
         let is_calm = self.safe_mode_reason().is_none();
-        let stability = |node: &NodeId| self.presence(now, *node).stability;
+        let stability = |node: &NodeId| presence::of(self, now, *node).stability;
         Outlook {
             controller: self.me,
             voters_wanted: self.settings.voters,

@@ -10,6 +10,7 @@
 
 use std::time::{Duration, Instant};
 
+use highwater_cluster::controller::active::AddedBrokers;
 use highwater_cluster::controller::active::{ActiveController, PolicySettings, Situation, Tick};
 use highwater_cluster::placement::healing::HealingSettings;
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId};
@@ -101,10 +102,10 @@ impl Bed {
                 index: self.index,
                 now_ms: self.now_ms,
             };
-            if let Some(added) = self.policy.added_brokers(&now)
-                && let Some(shares) = self.policy.plan_shares(&now, added)
+            if let Some(added) = AddedBrokers::find(&mut self.policy, &now)
+                && let Some(shares) = added.plan(&self.policy, &now)
             {
-                self.policy.begin_shares(shares);
+                shares.begin(&mut self.policy);
             }
             self.idle_since_ms = Some(self.now_ms);
         }

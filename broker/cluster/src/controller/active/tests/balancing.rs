@@ -15,8 +15,8 @@ fn planned() -> (Bed, Shares) {
     bed.cluster.topic("b", &[1], 1);
     bed.pass(3 * SESSION);
     bed.policy.settings.balance_on_add = true;
-    let added = bed.ask(ActiveController::added_brokers).unwrap();
-    let shares = bed.ask(|policy, now| policy.plan_shares(now, added));
+    let added = bed.ask(AddedBrokers::find).unwrap();
+    let shares = bed.ask(|policy, now| added.plan(policy, now));
     (bed, shares.unwrap())
 }
 
@@ -28,7 +28,7 @@ fn the_periodic_work_carries_out_a_plan_for_new_brokers_but_makes_none() {
     assert!(decision.records.is_empty() && decision.reply.events.is_empty());
     let (added, moves) = (nodes(&[2]), 1);
     let begun = Event::BalancingBegun { added, moves };
-    assert_eq!(bed.policy.begin_shares(shares), Some(begun));
+    assert_eq!(shares.begin(&mut bed.policy), Some(begun));
     assert!(matches!(&bed.pass(TICK)[..], [Event::MoveBegun(_)]));
 }
 
@@ -37,14 +37,14 @@ fn a_plan_for_new_brokers_yields_to_that_of_an_operator_and_ends_with_its_term()
     let (mut bed, shares) = planned();
     let (_, plan) = bed.ask(ActiveController::plan_balancing);
     bed.policy.run_balancing(plan);
-    assert_eq!(bed.policy.begin_shares(shares), None);
+    assert_eq!(shares.begin(&mut bed.policy), None);
 
     let (mut bed, shares) = planned();
     bed.policy.settings.balance_on_add = false;
     (bed.term, bed.idle_since_ms) = (Some(2), None);
     bed.pass(3 * SESSION);
     bed.policy.settings.balance_on_add = true;
-    assert_eq!(bed.policy.begin_shares(shares), None);
+    assert_eq!(shares.begin(&mut bed.policy), None);
 }
 
 #[test]

@@ -6,7 +6,7 @@ const TIMEOUT: u64 = 2 * TICK;
 
 /// The brokers whose heartbeats a new fast path answers.
 fn answered(bed: &mut Bed, failover_ms: Option<u64>) -> Vec<u32> {
-    let mut fast_path = bed.ask(|policy, now| policy.fast_path(now, failover_ms));
+    let mut fast_path = bed.ask(|policy, now| FastPath::begin(policy, now, failover_ms));
     let mut ids = vec![1, 2, 3];
     ids.retain(|id| {
         let request = bed.heartbeat(*id);
@@ -19,11 +19,11 @@ fn answered(bed: &mut Bed, failover_ms: Option<u64>) -> Vec<u32> {
 #[test]
 fn a_heartbeat_during_a_decision_gets_the_usual_answer_and_renews_the_session() {
     let mut bed = Bed::running();
-    let mut fast_path = bed.ask(|policy, now| policy.fast_path(now, None));
+    let mut fast_path = bed.ask(|policy, now| FastPath::begin(policy, now, None));
     bed.now_ms += TICK;
     let request = bed.heartbeat(2);
     let answer = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
-    bed.policy.drain_fast_path(fast_path);
+    fast_path.end(&mut bed.policy);
     let silent_ms = bed.policy.registry().silent_ms(node(2), bed.now_ms);
     assert_eq!(silent_ms, Some(0));
     assert!(answer.is_some());
@@ -48,7 +48,7 @@ fn a_broker_that_a_decision_may_fence_gets_no_answer_during_it() {
 #[test]
 fn a_heartbeat_with_a_wish_or_another_broker_epoch_waits_for_the_end_of_a_decision() {
     let mut bed = Bed::running();
-    let mut fast_path = bed.ask(|policy, now| policy.fast_path(now, None));
+    let mut fast_path = bed.ask(|policy, now| FastPath::begin(policy, now, None));
     let changes: [fn(&mut BrokerHeartbeatRequest); 3] = [
         |request| request.wants_fence = true,
         |request| request.wants_shutdown = true,

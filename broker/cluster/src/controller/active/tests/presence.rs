@@ -1,13 +1,14 @@
 //! The states of a broker's presence, and the moments at which they change.
 
 use super::*;
+use crate::controller::active::presence;
 use crate::controller::active::presence::{BrokerPresence, Contact, Session, Stability, Standing};
 
 const OVERDUE: u64 = SESSION / 4;
 
 impl Bed {
     fn presence_of(&mut self, id: u32) -> BrokerPresence {
-        self.ask(|policy, now| policy.presence(now, node(id)))
+        self.ask(|policy, now| presence::of(policy, now, node(id)))
     }
 
     /// The presence of broker 2 after a time with neither heartbeats nor periodic work.
