@@ -11,14 +11,14 @@
 
 mod acls;
 mod balancing;
-mod brokers;
+pub(crate) mod brokers;
 pub(crate) mod client;
 mod clocks;
-mod comparisons;
+pub(crate) mod comparisons;
 mod creation_rate;
 mod description;
 mod fast_path;
-mod first_brokers;
+pub(crate) mod first_brokers;
 pub(crate) mod identities;
 mod internal_topics;
 mod mandate;
@@ -28,7 +28,7 @@ mod partitions;
 mod periodic_work;
 mod quotas;
 mod replication_factor;
-mod silence;
+pub(crate) mod silence;
 mod throttles;
 mod tier;
 mod topics;

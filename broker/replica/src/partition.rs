@@ -22,10 +22,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use highwater_storage::log::retention;
-use highwater_storage::compaction;
-use highwater_storage::compaction::cleaned;
-use highwater_storage::log::suspicion;
 use arc_swap::{ArcSwap, Guard};
 use highwater_cluster::replication::follower::PartitionFollower;
 use highwater_cluster::replication::leader::{AckWhen, PartitionLeader, WrittenMeans};
@@ -34,6 +30,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::expiry_time::ExpiryTime;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::EpochEnd;
+use highwater_storage::compaction;
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::retention;
+use highwater_storage::log::suspicion;
 use highwater_storage::{
     Compaction, CompactionInput, Dirt, Durability, Log, LogHealth, LogOptions, OfflineReason,
     RetentionOutcome, StorageError,
@@ -260,6 +260,11 @@ impl Partition {
         Offset::new(self.high_watermark.load(Ordering::Acquire))
     }
 
+    /// The appends since this replica was opened.
+    pub fn traffic(&self) -> Traffic {
+        self.state.lock().traffic
+    }
+
     // ---- roles ----
 
     /// Follows this leader in this epoch. An older epoch is ignored.
@@ -452,12 +457,15 @@ impl Partition {
             Role::Leader(leader) => self.settle(leader),
             Role::Follower(_) => {}
         }
-        compaction::begin(&self.log, &CompactionInput {
-            now,
-            stable_end: self.last_stable(),
-            high_watermark: self.high_watermark(),
-            memory_bytes,
-        })
+        compaction::begin(
+            &self.log,
+            &CompactionInput {
+                now,
+                stable_end: self.last_stable(),
+                high_watermark: self.high_watermark(),
+                memory_bytes,
+            },
+        )
     }
 
     /// A pass is complete: a follower reports its new clean end.

@@ -25,74 +25,77 @@ use super::{
     ChangeError, Controller, api_error, now_ms, or_not_controller, periodic_work, when_free,
 };
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
+use crate::controller::first_brokers;
 
-impl Controller {
-    /// Writes the first records of a cluster that this broker founds.
-    pub(crate) async fn found(
-        self: &Arc<Self>,
-        cluster_id: ClusterId,
-        first: JoinClusterRequest,
-    ) -> Result<(), ChangeError> {
-        self.change_image(move |image| decide::create_cluster(image, cluster_id, &first))
-            .await?;
-        info!(cluster = %cluster_id, "cluster created");
-        Ok(())
-    }
+/// Writes the first records of a cluster that this broker founds.
+pub(crate) async fn found(
+    controller: &Arc<Controller>,
+    cluster_id: ClusterId,
+    first: JoinClusterRequest,
+) -> Result<(), ChangeError> {
+    controller
+        .change_image(move |image| decide::create_cluster(image, cluster_id, &first))
+        .await?;
+    info!(cluster = %cluster_id, "cluster created");
+    Ok(())
+}
 
-    /// Refuses the first registration of a node as long as the leader of the quorum has not seen it store any
-    /// metadata: it may not exist.
-    fn check_newcomer(&self, node: NodeId) -> Result<(), ApiError> {
-        let image = self.image();
-        let is_newcomer = decide::newcomers(&image).any(|newcomer| newcomer == node);
-        if is_newcomer && self.quorum.stored_index(node) == 0 {
-            let message = format!(
-                "node {node} has not stored the metadata of the cluster yet; it will try again"
-            );
-            return Err(api_error(ErrorCode::Busy, message));
-        }
-        Ok(())
+/// Refuses the first registration of a node as long as the leader of the quorum has not seen it store any
+/// metadata: it may not exist.
+fn check_newcomer(controller: &Controller, node: NodeId) -> Result<(), ApiError> {
+    let image = controller.image();
+    let is_newcomer = decide::newcomers(&image).any(|newcomer| newcomer == node);
+    if is_newcomer && controller.quorum.stored_index(node) == 0 {
+        let message = format!(
+            "node {node} has not stored the metadata of the cluster yet; it will try again"
+        );
+        return Err(api_error(ErrorCode::Busy, message));
     }
+    Ok(())
+}
 
-    /// Gives a joining directory the place of a node's directory, if it is at that place.
-    async fn replace_directory(
-        self: &Arc<Self>,
-        request: JoinClusterRequest,
-    ) -> Result<Option<JoinClusterResponse>, ChangeError> {
-        let directory = request.directory;
-        let change = self.change_by_policy("brokers", move |policy, now| {
-            policy.decide_replacement(now, &request)
-        });
-        let (replaced, _) = change.await?;
-        if let Some(replaced) = &replaced {
-            warn!(node = %replaced.node_id, %directory, "the data directory of a node was replaced; its replicas are rebuilt");
-        }
-        Ok(replaced)
+/// Gives a joining directory the place of a node's directory, if it is at that place.
+async fn replace_directory(
+    controller: &Arc<Controller>,
+    request: JoinClusterRequest,
+) -> Result<Option<JoinClusterResponse>, ChangeError> {
+    let directory = request.directory;
+    let change = controller.change_by_policy("brokers", move |policy, now| {
+        policy.decide_replacement(now, &request)
+    });
+    let (replaced, _) = change.await?;
+    if let Some(replaced) = &replaced {
+        warn!(node = %replaced.node_id, %directory, "the data directory of a node was replaced; its replicas are rebuilt");
     }
+    Ok(replaced)
+}
 
-    /// Removes a node that joined and never registered if there is no room for another one.
-    async fn make_room_for(self: &Arc<Self>, directory: DirectoryId) -> Result<(), ChangeError> {
-        let quorum = Arc::clone(&self.quorum);
-        let change = self.change_by_policy("brokers", move |policy, now| {
-            policy.decide_room_for(now, directory, |node| quorum.stored_index(node) > 0)
-        });
-        if let (Some(node), _) = change.await? {
-            info!(%node, "removed a node that joined and never registered");
-        }
-        Ok(())
+/// Removes a node that joined and never registered if there is no room for another one.
+async fn make_room_for(
+    controller: &Arc<Controller>,
+    directory: DirectoryId,
+) -> Result<(), ChangeError> {
+    let quorum = Arc::clone(&controller.quorum);
+    let change = controller.change_by_policy("brokers", move |policy, now| {
+        policy.decide_room_for(now, directory, |node| quorum.stored_index(node) > 0)
+    });
+    if let (Some(node), _) = change.await? {
+        info!(%node, "removed a node that joined and never registered");
     }
+    Ok(())
 }
 
 impl ControllerRequest for JoinClusterRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         if self.may_replace
-            && let Some(former) = controller.replace_directory(self.clone()).await?
+            && let Some(former) = replace_directory(controller, self.clone()).await?
         {
             return Ok(JoinClusterResponse {
                 replaces: true,
                 ..former
             });
         }
-        controller.make_room_for(self.directory).await?;
+        make_room_for(controller, self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
         let has_private_store = controller.topic_settings().has_private_store();
@@ -123,7 +126,7 @@ impl ControllerRequest for JoinClusterRequest {
 impl ControllerRequest for RegisterBrokerRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
-        controller.check_newcomer(self.node_id)?;
+        check_newcomer(controller, self.node_id)?;
         let settings = controller.topic_settings();
         let request = self.clone();
         let change = controller.change_by_policy("brokers", move |policy, now| {
@@ -326,7 +329,7 @@ impl ControllerRequest for RaiseMetadataVersionRequest {
 
 impl ControllerRequest for AllocateProducerIdsRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
-        controller.until_unclaimed().await;
+        first_brokers::until_unclaimed(controller).await;
         let change =
             controller.change_image(move |image| decide::allocate_producer_ids(image, &self));
         Ok(change.await?)

@@ -28,110 +28,105 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// Shortest time between two searches through all partitions.
 const SEARCH_PAUSE: Duration = Duration::from_millis(10);
 
-impl Controller {
-    /// Runs until the quorum ends, and works while this broker is the active controller.
-    pub(crate) async fn compare_logs(self: Arc<Self>, counters: Arc<ReplicationCounters>) {
-        let mut leadership = self.quorum.watch_leadership();
-        let mut applied = self.quorum.watch_applied();
-        let mut is_waiting = false;
-        while leadership.wait_for(Option::is_some).await.is_ok() {
-            let image = Arc::clone(&applied.borrow_and_update().image);
-            let questions = log_questions(&image);
-            if !questions.is_empty() {
-                is_waiting = true;
-                self.elect_by_answers(questions, &counters).await;
-            } else if is_waiting {
-                // The policy forgets a wait only in a decision, also one whose last active candidate is gone.
-                is_waiting = !self
-                    .decide_by_answers(Vec::new(), Vec::new(), &counters)
-                    .await;
-            }
-            tokio::time::sleep(SEARCH_PAUSE).await;
-            tokio::select! {
-                () = tokio::time::sleep(REPEAT_INTERVAL), if is_waiting => {}
-                changed = applied.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
+/// Runs until the quorum ends, and works while this broker is the active controller.
+pub(crate) async fn compare_logs(controller: Arc<Controller>, counters: Arc<ReplicationCounters>) {
+    let mut leadership = controller.quorum.watch_leadership();
+    let mut applied = controller.quorum.watch_applied();
+    let mut is_waiting = false;
+    while leadership.wait_for(Option::is_some).await.is_ok() {
+        let image = Arc::clone(&applied.borrow_and_update().image);
+        let questions = log_questions(&image);
+        if !questions.is_empty() {
+            is_waiting = true;
+            elect_by_answers(&controller, questions, &counters).await;
+        } else if is_waiting {
+            // The policy forgets a wait only in a decision, also one whose last active candidate is gone.
+            is_waiting = !decide_by_answers(&controller, Vec::new(), Vec::new(), &counters).await;
+        }
+        tokio::time::sleep(SEARCH_PAUSE).await;
+        tokio::select! {
+            () = tokio::time::sleep(REPEAT_INTERVAL), if is_waiting => {}
+            changed = applied.changed() => {
+                if changed.is_err() {
+                    return;
                 }
             }
         }
     }
+}
 
-    /// Asks the questions, and decides as the answers arrive. Returns early if other questions are due, so that a mute broker
-    /// does not hold up those either.
-    async fn elect_by_answers(
-        self: &Arc<Self>,
-        questions: Vec<LogQuestion>,
-        counters: &ReplicationCounters,
-    ) {
-        let mut asked = FuturesUnordered::new();
-        for question in questions.clone() {
-            asked.push(async move {
-                let answer = self.ask_for_logs(question.node, question.topics()).await;
-                (question, answer)
-            });
-        }
-        let (mut answers, mut open) = (Vec::new(), questions.clone());
-        loop {
-            let deadline = Instant::now() + DECISION_INTERVAL;
-            while let Ok(Some((question, answer))) = timeout_at(deadline, asked.next()).await {
-                open.retain(|other| *other != question);
-                answers.extend(answer.map(|answer| (question, answer)));
-            }
-            self.decide_by_answers(answers.clone(), open.clone(), counters)
-                .await;
-            if open.is_empty() || log_questions(&self.image()) != questions {
-                return;
-            }
-        }
-    }
-
-    /// Returns whether the decision was made.
-    async fn decide_by_answers(
-        self: &Arc<Self>,
-        answers: Vec<(LogQuestion, ReplicaLogsResponse)>,
-        open: Vec<LogQuestion>,
-        counters: &ReplicationCounters,
-    ) -> bool {
-        let change = self.change_by_policy("comparisons", move |policy, now| {
-            let before = policy.awaited_brokers(now.image);
-            let decision = policy.decide_comparisons(now, &answers, &open)?;
-            let mut awaited = policy.awaited_brokers(now.image);
-            awaited.retain(|node, _| !before.contains_key(node));
-            Ok(decision.map(|elections| (elections, awaited)))
+/// Asks the questions, and decides as the answers arrive. Returns early if other questions are due, so that a mute broker
+/// does not hold up those either.
+async fn elect_by_answers(
+    controller: &Arc<Controller>,
+    questions: Vec<LogQuestion>,
+    counters: &ReplicationCounters,
+) {
+    let mut asked = FuturesUnordered::new();
+    for question in questions.clone() {
+        asked.push(async move {
+            let answer = ask_for_logs(controller, question.node, question.topics()).await;
+            (question, answer)
         });
-        match change.await {
-            Ok(((elections, newly_awaited), _)) => {
-                log(&elections);
-                let is_uncompared = |one: &&Compared| matches!(one.grounds, Grounds::WaitEnded(_));
-                counters.elected_uncompared(elections.iter().filter(is_uncompared).count());
-                for (node, awaited) in newly_awaited {
-                    let partitions = awaited.partitions;
-                    info!(%node, partitions, "partitions wait for the logs of a broker before they get a leader");
-                }
-                true
-            }
-            Err(error) => {
-                debug!(%error, "partitions without a leader get none yet");
-                false
-            }
+    }
+    let (mut answers, mut open) = (Vec::new(), questions.clone());
+    loop {
+        let deadline = Instant::now() + DECISION_INTERVAL;
+        while let Ok(Some((question, answer))) = timeout_at(deadline, asked.next()).await {
+            open.retain(|other| *other != question);
+            answers.extend(answer.map(|answer| (question, answer)));
+        }
+        decide_by_answers(controller, answers.clone(), open.clone(), counters).await;
+        if open.is_empty() || log_questions(&controller.image()) != questions {
+            return;
         }
     }
+}
 
-    /// The logs of a broker; `None` if it does not answer in time.
-    pub(super) async fn ask_for_logs(
-        &self,
-        node: NodeId,
-        topics: Vec<PartitionsOfTopic>,
-    ) -> Option<ReplicaLogsResponse> {
-        let request = ReplicaLogsRequest { topics };
-        let timeout = self.peers.stretched(ANSWER_TIMEOUT);
-        let answer = self.peers.call(node, &request, timeout).await;
-        answer
-            .inspect_err(|error| warn!(%node, %error, "a broker does not report its logs"))
-            .ok()
+/// Returns whether the decision was made.
+async fn decide_by_answers(
+    controller: &Arc<Controller>,
+    answers: Vec<(LogQuestion, ReplicaLogsResponse)>,
+    open: Vec<LogQuestion>,
+    counters: &ReplicationCounters,
+) -> bool {
+    let change = controller.change_by_policy("comparisons", move |policy, now| {
+        let before = policy.awaited_brokers(now.image);
+        let decision = policy.decide_comparisons(now, &answers, &open)?;
+        let mut awaited = policy.awaited_brokers(now.image);
+        awaited.retain(|node, _| !before.contains_key(node));
+        Ok(decision.map(|elections| (elections, awaited)))
+    });
+    match change.await {
+        Ok(((elections, newly_awaited), _)) => {
+            log(&elections);
+            let is_uncompared = |one: &&Compared| matches!(one.grounds, Grounds::WaitEnded(_));
+            counters.elected_uncompared(elections.iter().filter(is_uncompared).count());
+            for (node, awaited) in newly_awaited {
+                let partitions = awaited.partitions;
+                info!(%node, partitions, "partitions wait for the logs of a broker before they get a leader");
+            }
+            true
+        }
+        Err(error) => {
+            debug!(%error, "partitions without a leader get none yet");
+            false
+        }
     }
+}
+
+/// The logs of a broker; `None` if it does not answer in time.
+pub(super) async fn ask_for_logs(
+    controller: &Controller,
+    node: NodeId,
+    topics: Vec<PartitionsOfTopic>,
+) -> Option<ReplicaLogsResponse> {
+    let request = ReplicaLogsRequest { topics };
+    let timeout = controller.peers.stretched(ANSWER_TIMEOUT);
+    let answer = controller.peers.call(node, &request, timeout).await;
+    answer
+        .inspect_err(|error| warn!(%node, %error, "a broker does not report its logs"))
+        .ok()
 }
 
 fn log(elections: &[Compared]) {

@@ -21,6 +21,7 @@ use tracing::info;
 
 use super::{ChangeError, Controller, api_error, or_not_controller};
 use crate::controller::client::{ControllerRequest, Outcome};
+use crate::controller::move_progress;
 use crate::telemetry::metrics::{AwaitedScrape, ControllerScrape};
 
 /// Describes the cluster by its image and by the brokers' heartbeats.
@@ -170,7 +171,7 @@ impl ControllerRequest for BalanceRequest {
             BalanceAction::Run => Ok(controller.run_balancing().await?),
             BalanceAction::Status => {
                 let mut status = controller.moves_under_way().await?;
-                controller.measure_moves(&mut status.moves).await;
+                move_progress::measure_moves(controller, &mut status.moves).await;
                 Ok(status)
             }
             BalanceAction::Cancel => {

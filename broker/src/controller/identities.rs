@@ -29,28 +29,26 @@ fn new_secret() -> Masked {
     Masked::new(random::bytes::<32>())
 }
 
-impl Controller {
-    /// Gives a cluster that has never had a user its administrator. A failure is tried again at the next tick; the start of
-    /// the broker reports a file that cannot be read.
-    pub(super) async fn keep_first_user(self: &Arc<Self>) {
-        let file = self.settings.first_user_password_file.as_ref();
-        let Some(file) = file.filter(|_| lacks_first_user(&self.image())) else {
-            return;
-        };
-        let password = match read_password(file.clone()).await {
-            Ok(password) => password,
-            Err(error) => return debug!(error, "the first user is not created yet"),
-        };
-        let Ok(keys) = spawn::blocking(move || scram::new_keys(&password)).await else {
-            return;
-        };
-        let created =
-            self.change(move |now| Ok(create_first_user(now.image, keys, &new_secret())?));
-        match created.await {
-            Ok((true, _)) => info!(user = FIRST_USER, "created the first administrator"),
-            Ok((false, _)) => {}
-            Err(error) => debug!(%error, "the first user is not created yet"),
-        }
+/// Gives a cluster that has never had a user its administrator. A failure is tried again at the next tick; the start of
+/// the broker reports a file that cannot be read.
+pub(super) async fn keep_first_user(controller: &Arc<Controller>) {
+    let file = controller.settings.first_user_password_file.as_ref();
+    let Some(file) = file.filter(|_| lacks_first_user(&controller.image())) else {
+        return;
+    };
+    let password = match read_password(file.clone()).await {
+        Ok(password) => password,
+        Err(error) => return debug!(error, "the first user is not created yet"),
+    };
+    let Ok(keys) = spawn::blocking(move || scram::new_keys(&password)).await else {
+        return;
+    };
+    let created =
+        controller.change(move |now| Ok(create_first_user(now.image, keys, &new_secret())?));
+    match created.await {
+        Ok((true, _)) => info!(user = FIRST_USER, "created the first administrator"),
+        Ok((false, _)) => {}
+        Err(error) => debug!(%error, "the first user is not created yet"),
     }
 }
 

@@ -14,6 +14,7 @@ use highwater_protocol::messages::{
 
 use super::Controller;
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
+use crate::controller::first_brokers;
 
 /// Size of a batch that has all changes of a coordinator's decision. Smaller frames only change the setting, which has to be
 /// valid, and not what coordinators write: replicas fetch batches of any size.
@@ -26,7 +27,7 @@ impl ControllerRequest for CreateInternalTopicRequest {
     const CATCHES_UP: bool = false;
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
-        controller.until_formed().await;
+        first_brokers::until_formed(controller).await;
         let coordinators = &controller.settings.coordinators;
         let partitions = match self.kind {
             CoordinatorKind::Group => coordinators.group_partitions,
@@ -53,7 +54,7 @@ impl ControllerRequest for AllocateSchemaIdsRequest {
     const CATCHES_UP: bool = false;
 
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
-        controller.until_formed().await;
+        first_brokers::until_formed(controller).await;
         let topic = CreateInternalTopic {
             id: TopicId::random(),
             kind: InternalTopic::Schemas,

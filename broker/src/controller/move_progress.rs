@@ -17,49 +17,50 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The topics of each broker that has responded.
 type Reports = BTreeMap<NodeId, Vec<TopicLoad>>;
 
-impl Controller {
-    /// Sets the progress of moves that are under way.
-    pub(super) async fn measure_moves(&self, moves: &mut [PlannedMove]) {
-        let image = self.image();
-        let partition =
-            |moving: &PlannedMove| image.topic(&moving.topic)?.partition(moving.partition);
-        let leader = |moving: &PlannedMove| partition(moving)?.leader;
-        let mut asked = BTreeMap::<NodeId, BTreeSet<String>>::new();
-        for moving in &*moves {
-            for node in added(moving).chain(leader(moving)) {
-                if image.broker(node).is_some_and(|broker| !broker.fenced) {
-                    asked.entry(node).or_default().insert(moving.topic.clone());
-                }
+/// Sets the progress of moves that are under way.
+pub(super) async fn measure_moves(controller: &Controller, moves: &mut [PlannedMove]) {
+    let image = controller.image();
+    let partition = |moving: &PlannedMove| image.topic(&moving.topic)?.partition(moving.partition);
+    let leader = |moving: &PlannedMove| partition(moving)?.leader;
+    let mut asked = BTreeMap::<NodeId, BTreeSet<String>>::new();
+    for moving in &*moves {
+        for node in added(moving).chain(leader(moving)) {
+            if image.broker(node).is_some_and(|broker| !broker.fenced) {
+                asked.entry(node).or_default().insert(moving.topic.clone());
             }
         }
-        let reports = asked.into_iter().map(|(node, topics)| async move {
-            let topics = self.replicas_of(node, topics.into_iter().collect()).await;
-            Some((node, topics?))
-        });
-        let reports: Reports = join_all(reports).await.into_iter().flatten().collect();
-        for moving in moves {
-            let tier = partition(moving).and_then(|partition| partition.tier.as_deref());
-            let tier = tier.filter(|tier| tier.has_records());
-            moving.progress =
-                leader(moving).and_then(|leader| progress(moving, leader, tier, &reports));
-        }
     }
+    let reports = asked.into_iter().map(|(node, topics)| async move {
+        let topics = replicas_of(controller, node, topics.into_iter().collect()).await;
+        Some((node, topics?))
+    });
+    let reports: Reports = join_all(reports).await.into_iter().flatten().collect();
+    for moving in moves {
+        let tier = partition(moving).and_then(|partition| partition.tier.as_deref());
+        let tier = tier.filter(|tier| tier.has_records());
+        moving.progress =
+            leader(moving).and_then(|leader| progress(moving, leader, tier, &reports));
+    }
+}
 
-    async fn replicas_of(&self, node: NodeId, topics: Vec<String>) -> Option<Vec<TopicLoad>> {
-        let detail = LoadDetail::Replicas;
-        if node == self.me {
-            return Some(self.load.topics(detail, Some(&topics)));
-        }
-        let request = DescribeLoadRequest {
-            history_steps: 0,
-            recent_minutes: 1,
-            metrics: false,
-            detail,
-            topics: Some(topics),
-        };
-        let response = self.peers.call(node, &request, TIMEOUT).await;
-        Some(response.ok()?.topics)
+async fn replicas_of(
+    controller: &Controller,
+    node: NodeId,
+    topics: Vec<String>,
+) -> Option<Vec<TopicLoad>> {
+    let detail = LoadDetail::Replicas;
+    if node == controller.me {
+        return Some(controller.load.topics(detail, Some(&topics)));
     }
+    let request = DescribeLoadRequest {
+        history_steps: 0,
+        recent_minutes: 1,
+        metrics: false,
+        detail,
+        topics: Some(topics),
+    };
+    let response = controller.peers.call(node, &request, TIMEOUT).await;
+    Some(response.ok()?.topics)
 }
 
 fn added(moving: &PlannedMove) -> impl Iterator<Item = NodeId> {

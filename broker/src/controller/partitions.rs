@@ -19,6 +19,7 @@ use tracing::{error, info};
 
 use super::{ChangeError, Controller, api_error, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
+use crate::controller::comparisons;
 
 /// How long an unclean election waits for empty logs in place of lost ones, and how often it looks for them.
 const NEW_LOGS_WITHIN: Duration = Duration::from_secs(3);
@@ -94,7 +95,7 @@ impl ControllerRequest for ElectLeadersRequest {
         controller.term()?;
         let logs = match (self.kind, &self.partitions) {
             (ElectionKind::Unclean, Some(partitions)) => {
-                controller.candidate_logs(partitions).await?
+                candidate_logs(controller, partitions).await?
             }
             _ => BTreeMap::new(),
         };
@@ -177,41 +178,42 @@ async fn log_elections(kind: ElectionKind, partitions: &[String]) -> usize {
     lines
 }
 
-impl Controller {
-    /// The logs that an unclean election chooses from. Tiered partitions without any get empty ones first.
-    async fn candidate_logs(
-        self: &Arc<Self>,
-        asked: &[TopicPartition],
-    ) -> Result<BTreeMap<NodeId, ReplicaLogsResponse>, ChangeError> {
-        let mut logs = self.replica_logs(asked).await;
-        let (partitions, answers) = (asked.to_vec(), logs.clone());
-        let released = self
-            .change_image(move |image| Ok(release_logs(image, &partitions, &answers)))
-            .await?;
-        let deadline = Instant::now() + NEW_LOGS_WITHIN;
-        while decide::choose_winners(&self.image(), &released, &logs).len() < released.len()
-            && Instant::now() < deadline
-        {
-            logs = self.replica_logs(asked).await;
-            // Also after the last look: a heartbeat that still calls the replica offline would depose it again.
-            sleep(NEW_LOGS_PAUSE).await;
-        }
-        Ok(logs)
+/// The logs that an unclean election chooses from. Tiered partitions without any get empty ones first.
+async fn candidate_logs(
+    controller: &Arc<Controller>,
+    asked: &[TopicPartition],
+) -> Result<BTreeMap<NodeId, ReplicaLogsResponse>, ChangeError> {
+    let mut logs = replica_logs(controller, asked).await;
+    let (partitions, answers) = (asked.to_vec(), logs.clone());
+    let released = controller
+        .change_image(move |image| Ok(release_logs(image, &partitions, &answers)))
+        .await?;
+    let deadline = Instant::now() + NEW_LOGS_WITHIN;
+    while decide::choose_winners(&controller.image(), &released, &logs).len() < released.len()
+        && Instant::now() < deadline
+    {
+        logs = replica_logs(controller, asked).await;
+        // Also after the last look: a heartbeat that still calls the replica offline would depose it again.
+        sleep(NEW_LOGS_PAUSE).await;
     }
+    Ok(logs)
+}
 
-    /// The log positions of the active replicas, by broker. Brokers that do not answer in time are missing.
-    async fn replica_logs(
-        &self,
-        asked: &[TopicPartition],
-    ) -> BTreeMap<NodeId, ReplicaLogsResponse> {
-        let image = self.image();
-        let to_ask = decide::replicas_to_ask(&image, asked);
-        let probes = to_ask.into_iter().map(|(node, topics)| async move {
-            Some((node, self.ask_for_logs(node, topics).await?))
-        });
-        let answers = futures_util::future::join_all(probes).await;
-        answers.into_iter().flatten().collect()
-    }
+/// The log positions of the active replicas, by broker. Brokers that do not answer in time are missing.
+async fn replica_logs(
+    controller: &Controller,
+    asked: &[TopicPartition],
+) -> BTreeMap<NodeId, ReplicaLogsResponse> {
+    let image = controller.image();
+    let to_ask = decide::replicas_to_ask(&image, asked);
+    let probes = to_ask.into_iter().map(|(node, topics)| async move {
+        Some((
+            node,
+            comparisons::ask_for_logs(controller, node, topics).await?,
+        ))
+    });
+    let answers = futures_util::future::join_all(probes).await;
+    answers.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

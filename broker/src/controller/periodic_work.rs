@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_cluster::controller::active::{ActiveController, Event, Tick};
+use highwater_cluster::controller::active::AddedBrokers;
+use highwater_cluster::controller::active::{Event, Tick};
 use highwater_cluster::controller::quorum_members::{Members, MembersPlan};
 use highwater_cluster::liveness::health::Outlook;
 use highwater_cluster::liveness::timers::TICKS_PER_SESSION;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
 use super::{ChangeError, Controller, now_ms, when_free};
+use crate::controller::identities;
 use crate::resources::spawn;
 
 /// Bounds of the time between two ticks.
@@ -115,7 +117,7 @@ impl Controller {
         if is_brief && self.is_deferring_fencing().await {
             return Ok(());
         }
-        self.keep_first_user().await;
+        identities::keep_first_user(self).await;
         self.keep_members().await;
         Ok(())
     }

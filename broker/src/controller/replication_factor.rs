@@ -19,21 +19,19 @@ use super::{Controller, now_ms};
 const HEARTBEATS_WAIT_MAX: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
-impl Controller {
-    /// Waits for a heartbeat of every active broker, and returns those that have sent none. A broker that has just failed
-    /// counts as in sync until its session ends; its replica must not be kept in place of a live one.
-    async fn silent_brokers(&self) -> Vec<NodeId> {
-        let time_limit = (3 * self.settings.cluster.heartbeat_interval).min(HEARTBEATS_WAIT_MAX);
-        let (since_ms, deadline) = (now_ms(), Instant::now() + time_limit);
-        loop {
-            let silent = self
-                .ask_policy(|policy, now| policy.registry().silent_since(now.image, since_ms))
-                .await;
-            if silent.is_empty() || Instant::now() >= deadline || self.term().is_err() {
-                return silent;
-            }
-            sleep(POLL).await;
+/// Waits for a heartbeat of every active broker, and returns those that have sent none. A broker that has just failed
+/// counts as in sync until its session ends; its replica must not be kept in place of a live one.
+async fn silent_brokers(controller: &Controller) -> Vec<NodeId> {
+    let time_limit = (3 * controller.settings.cluster.heartbeat_interval).min(HEARTBEATS_WAIT_MAX);
+    let (since_ms, deadline) = (now_ms(), Instant::now() + time_limit);
+    loop {
+        let silent = controller
+            .ask_policy(|policy, now| policy.registry().silent_since(now.image, since_ms))
+            .await;
+        if silent.is_empty() || Instant::now() >= deadline || controller.term().is_err() {
+            return silent;
         }
+        sleep(POLL).await;
     }
 }
 
@@ -43,7 +41,7 @@ impl ControllerRequest for SetReplicasRequest {
         let has_more = |partition: &PartitionImage| partition.replicas.len() > self.replicas.into();
         let drops = topic.is_some_and(|topic| topic.partitions.iter().any(has_more));
         let silent = if drops && !self.validate_only {
-            controller.silent_brokers().await
+            silent_brokers(controller).await
         } else {
             Vec::new()
         };

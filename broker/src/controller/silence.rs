@@ -17,100 +17,102 @@ use tracing::{debug, warn};
 use super::{Controller, millis};
 use crate::cluster::witness::OwnWitness;
 
-impl Controller {
-    /// Runs until the quorum ends, and works while this broker is the active controller. `own` is the witness of this
-    /// process, and `epoch` its broker epoch.
-    pub(crate) async fn fence_silent(self: Arc<Self>, own: Arc<OwnWitness>, epoch: BrokerEpoch) {
-        let Some(timeout_ms) = self.settings.cluster.failover().map(millis) else {
+/// Runs until the quorum ends, and works while this broker is the active controller. `own` is the witness of this
+/// process, and `epoch` its broker epoch.
+pub(crate) async fn fence_silent(
+    controller: Arc<Controller>,
+    own: Arc<OwnWitness>,
+    epoch: BrokerEpoch,
+) {
+    let Some(timeout_ms) = controller.settings.cluster.failover().map(millis) else {
+        return;
+    };
+    let mut leadership = controller.quorum.watch_leadership();
+    loop {
+        // If this broker is not watched, none is: a small cluster need not wake up.
+        own.watched().await;
+        if leadership.wait_for(Option::is_some).await.is_err() {
             return;
-        };
-        let mut leadership = self.quorum.watch_leadership();
-        loop {
-            // If this broker is not watched, none is: a small cluster need not wake up.
-            own.watched().await;
-            if leadership.wait_for(Option::is_some).await.is_err() {
-                return;
-            }
-            let mut questions = Vec::new();
-            for suspicion in self.suspects(timeout_ms) {
-                questions.push(self.ask_witnesses(suspicion, &own, epoch));
-            }
-            let answers: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
-            if !answers.is_empty() {
-                self.fence_given_up(answers).await;
-            }
-            tokio::time::sleep(Duration::from_millis(timeout_ms / LOOKS_PER_TIMEOUT)).await;
         }
+        let mut questions = Vec::new();
+        for suspicion in suspects(&controller, timeout_ms) {
+            questions.push(ask_witnesses(&controller, suspicion, &own, epoch));
+        }
+        let answers: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
+        if !answers.is_empty() {
+            fence_given_up(&controller, answers).await;
+        }
+        tokio::time::sleep(Duration::from_millis(timeout_ms / LOOKS_PER_TIMEOUT)).await;
     }
+}
 
-    /// None while the policy is locked. A long plan blocks one of the runtime's two threads; to wait for it would block the
-    /// other, and with it Raft and the pings.
-    fn suspects(&self, timeout_ms: u64) -> Vec<Suspicion> {
-        let Some(mut policy) = self.policy.try_lock() else {
-            return Vec::new();
-        };
-        self.ask(&mut policy, |policy, now| policy.suspects(now, timeout_ms))
-    }
+/// None while the policy is locked. A long plan blocks one of the runtime's two threads; to wait for it would block the
+/// other, and with it Raft and the pings.
+fn suspects(controller: &Controller, timeout_ms: u64) -> Vec<Suspicion> {
+    let Some(mut policy) = controller.policy.try_lock() else {
+        return Vec::new();
+    };
+    controller.ask(&mut policy, |policy, now| policy.suspects(now, timeout_ms))
+}
 
-    async fn fence_given_up(self: &Arc<Self>, answers: Vec<Inquired>) {
-        let change = self.change_by_policy("silence", move |policy, now| {
-            policy.decide_silence(now, &answers)
-        });
-        match change.await {
-            Ok((fenced, _)) => {
-                for node in fenced {
-                    warn!(%node, "broker fenced: no broker has heard from it");
-                }
+async fn fence_given_up(controller: &Arc<Controller>, answers: Vec<Inquired>) {
+    let change = controller.change_by_policy("silence", move |policy, now| {
+        policy.decide_silence(now, &answers)
+    });
+    match change.await {
+        Ok((fenced, _)) => {
+            for node in fenced {
+                warn!(%node, "broker fenced: no broker has heard from it");
             }
-            Err(error) => debug!(%error, "a silent broker is not fenced yet"),
         }
+        Err(error) => debug!(%error, "a silent broker is not fenced yet"),
     }
+}
 
-    /// The processes that have given the suspect up; `None` at the first one that says no. One that does not answer is only
-    /// missing. The own witness is asked first, so that no other stops vouching for a broker whose pings still arrive here.
-    async fn ask_witnesses(
-        &self,
-        suspicion: Suspicion,
-        own: &OwnWitness,
-        epoch: BrokerEpoch,
-    ) -> Option<Inquired> {
-        let (mut agreed, mut others) = (Vec::new(), Vec::new());
-        for (node, _) in &suspicion.witnesses {
-            if *node != self.me {
-                // Not sent before it is awaited.
-                others.push(self.ask_witness(*node, &suspicion, own));
-                continue;
-            }
-            let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
-            agreed.push(asked.await.then_some((self.me, epoch))?);
+/// The processes that have given the suspect up; `None` at the first one that says no. One that does not answer is only
+/// missing. The own witness is asked first, so that no other stops vouching for a broker whose pings still arrive here.
+async fn ask_witnesses(
+    controller: &Controller,
+    suspicion: Suspicion,
+    own: &OwnWitness,
+    epoch: BrokerEpoch,
+) -> Option<Inquired> {
+    let (mut agreed, mut others) = (Vec::new(), Vec::new());
+    for (node, _) in &suspicion.witnesses {
+        if *node != controller.me {
+            // Not sent before it is awaited.
+            others.push(ask_witness(controller, *node, &suspicion, own));
+            continue;
         }
-        agreed.extend(try_join_all(others).await.ok()?.into_iter().flatten());
-        Some((suspicion, agreed))
+        let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
+        agreed.push(asked.await.then_some((controller.me, epoch))?);
     }
+    agreed.extend(try_join_all(others).await.ok()?.into_iter().flatten());
+    Some((suspicion, agreed))
+}
 
-    /// `None` if the witness does not answer or has fallen silent, and an error if it says no.
-    async fn ask_witness(
-        &self,
-        node: NodeId,
-        suspicion: &Suspicion,
-        own: &OwnWitness,
-    ) -> Result<Option<Incarnation>, ()> {
-        let introduction = own.introduction(suspicion.subject, node, suspicion.timeout_ms);
-        let (subject, subject_epoch) = suspicion.subject;
-        let question = WitnessRequest {
-            from: self.me,
-            subject,
-            subject_epoch,
-            timeout_ms: u32::try_from(suspicion.timeout_ms).map_err(drop)?,
-            session_ms: u32::try_from(introduction.unwrap_or(0)).map_err(drop)?,
-            metadata_index: suspicion.index,
-            reserved: Reserved,
-        };
-        let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
-        match self.peers.call(node, &question, within).await {
-            Ok(answer) if is_objection(answer.agrees, answer.broker_epoch) => Err(()),
-            Ok(answer) => Ok(answer.agrees.then_some((node, answer.broker_epoch))),
-            Err(_) => Ok(None),
-        }
+/// `None` if the witness does not answer or has fallen silent, and an error if it says no.
+async fn ask_witness(
+    controller: &Controller,
+    node: NodeId,
+    suspicion: &Suspicion,
+    own: &OwnWitness,
+) -> Result<Option<Incarnation>, ()> {
+    let introduction = own.introduction(suspicion.subject, node, suspicion.timeout_ms);
+    let (subject, subject_epoch) = suspicion.subject;
+    let question = WitnessRequest {
+        from: controller.me,
+        subject,
+        subject_epoch,
+        timeout_ms: u32::try_from(suspicion.timeout_ms).map_err(drop)?,
+        session_ms: u32::try_from(introduction.unwrap_or(0)).map_err(drop)?,
+        metadata_index: suspicion.index,
+        reserved: Reserved,
+    };
+    let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
+    match controller.peers.call(node, &question, within).await {
+        Ok(answer) if is_objection(answer.agrees, answer.broker_epoch) => Err(()),
+        Ok(answer) => Ok(answer.agrees.then_some((node, answer.broker_epoch))),
+        Err(_) => Ok(None),
     }
 }

@@ -25,6 +25,8 @@ use tracing::info;
 
 use super::{ChangeError, Controller};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
+use crate::controller::first_brokers;
+use crate::controller::ordered_queues;
 
 /// The response for a created topic.
 #[derive(Debug, Clone, Copy)]
@@ -34,175 +36,180 @@ struct TopicCreated {
     replicas: u16,
 }
 
-impl Controller {
-    async fn create_topic(
-        self: &Arc<Self>,
-        request: &NewTopic,
-        lost: Option<RecoverTopicRequest>,
-        validate_only: bool,
-    ) -> Result<TopicCreated, ChangeError> {
-        self.until_formed().await;
-        let (mut asked, this) = (request.clone(), Arc::clone(self));
-        let change = self.change(move |situation| {
-            let (settings, image) = (this.topic_settings(), situation.image);
-            let config = settings.accept_new(&mut asked.configs)?;
-            if lost.is_none() {
-                let entries = asked.configs.iter();
-                let entries = entries.map(|one| (one.key.as_str(), Some(one.value.as_str())));
-                settings.check_guards(&BTreeMap::new(), entries, &config)?;
-            }
-            guard_new(&mut asked.configs, &config);
-            this.check_store(&config, image)?;
-            let assigned = std::mem::take(&mut asked.assigned);
-            let partitions = match &assigned[..] {
-                [] => asked.partitions.unwrap_or(settings.partitions_default()),
-                assigned => asked.partitions.unwrap_or(number(assigned.len())),
-            };
-            let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
-                [] => settings.replicas_default(image),
-                [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
-            });
-            settings.check_replicas(&config, replicas)?;
-            let grows =
-                asked.replicas.is_none() && assigned.is_empty() && settings.has_auto_replicas();
-            let command = CreateTopic {
-                id: lost
-                    .as_ref()
-                    .map_or_else(TopicId::random, |lost| lost.topic_id),
-                name: &asked.name,
-                partitions,
-                replicas,
-                isr_min: settings.isr_min(&config, replicas),
-                configs: asked.configs.clone(),
-                assigned: this.assign(image, assigned, partitions, replicas),
-            };
-            let mut decision = match &lost {
-                Some(lost) => decide::tier_recovery::recover_topic(image, &command, lost)?,
-                None => decide::create_topic(image, &command)?,
-            };
-            if grows {
-                let record = decide::let_grow(image, command.id, replicas);
-                decision.records.extend(record);
-            }
-            if config.restore_id.is_some() {
-                let distance = u32::from_be_bytes(random::bytes::<4>());
-                let record = skip_first_schema_ids(image, distance);
-                decision.records.extend(record);
-            }
-            if !validate_only {
-                this.limit_creation_rate(partitions, replicas, situation.now_ms)?;
-            }
-            Ok(validated(decision, validate_only).map(|id| TopicCreated {
-                id,
-                partitions,
-                replicas,
-            }))
+async fn create_topic(
+    controller: &Arc<Controller>,
+    request: &NewTopic,
+    lost: Option<RecoverTopicRequest>,
+    validate_only: bool,
+) -> Result<TopicCreated, ChangeError> {
+    first_brokers::until_formed(controller).await;
+    let (mut asked, this) = (request.clone(), Arc::clone(controller));
+    let change = controller.change(move |situation| {
+        let (settings, image) = (this.topic_settings(), situation.image);
+        let config = settings.accept_new(&mut asked.configs)?;
+        if lost.is_none() {
+            let entries = asked.configs.iter();
+            let entries = entries.map(|one| (one.key.as_str(), Some(one.value.as_str())));
+            settings.check_guards(&BTreeMap::new(), entries, &config)?;
+        }
+        guard_new(&mut asked.configs, &config);
+        check_store(&this, &config, image)?;
+        let assigned = std::mem::take(&mut asked.assigned);
+        let partitions = match &assigned[..] {
+            [] => asked.partitions.unwrap_or(settings.partitions_default()),
+            assigned => asked.partitions.unwrap_or(number(assigned.len())),
+        };
+        let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
+            [] => settings.replicas_default(image),
+            [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
         });
-        let (created, _) = change.await?;
+        settings.check_replicas(&config, replicas)?;
+        let grows = asked.replicas.is_none() && assigned.is_empty() && settings.has_auto_replicas();
+        let command = CreateTopic {
+            id: lost
+                .as_ref()
+                .map_or_else(TopicId::random, |lost| lost.topic_id),
+            name: &asked.name,
+            partitions,
+            replicas,
+            isr_min: settings.isr_min(&config, replicas),
+            configs: asked.configs.clone(),
+            assigned: assign(&this, image, assigned, partitions, replicas),
+        };
+        let mut decision = match &lost {
+            Some(lost) => decide::tier_recovery::recover_topic(image, &command, lost)?,
+            None => decide::create_topic(image, &command)?,
+        };
+        if grows {
+            let record = decide::let_grow(image, command.id, replicas);
+            decision.records.extend(record);
+        }
+        if config.restore_id.is_some() {
+            let distance = u32::from_be_bytes(random::bytes::<4>());
+            let record = skip_first_schema_ids(image, distance);
+            decision.records.extend(record);
+        }
         if !validate_only {
-            info!(topic = request.name, id = %created.id, partitions = created.partitions, replicas = created.replicas, "topic created");
+            limit_creation_rate(&this, partitions, replicas, situation.now_ms)?;
         }
-        Ok(created)
+        Ok(validated(decision, validate_only).map(|id| TopicCreated {
+            id,
+            partitions,
+            replicas,
+        }))
+    });
+    let (created, _) = change.await?;
+    if !validate_only {
+        info!(topic = request.name, id = %created.id, partitions = created.partitions, replicas = created.replicas, "topic created");
     }
+    Ok(created)
+}
 
-    /// The replicas of new partitions: those of the request, or else some that avoid filling disks. Empty: they are placed as usual.
-    fn assign(
-        &self,
-        image: &ClusterImage,
-        requested: Vec<Vec<NodeId>>,
-        partitions: u32,
-        replicas: u16,
-    ) -> Vec<Vec<NodeId>> {
-        if !requested.is_empty() {
-            return requested;
+/// The replicas of new partitions: those of the request, or else some that avoid filling disks. Empty: they are placed as usual.
+fn assign(
+    controller: &Controller,
+    image: &ClusterImage,
+    requested: Vec<Vec<NodeId>>,
+    partitions: u32,
+    replicas: u16,
+) -> Vec<Vec<NodeId>> {
+    if !requested.is_empty() {
+        return requested;
+    }
+    let filling = controller.policy.lock().filling_brokers();
+    place_beside_filling(image, &filling, partitions as usize, replicas).unwrap_or_default()
+}
+
+fn check_store(
+    controller: &Controller,
+    config: &TopicConfig,
+    image: &ClusterImage,
+) -> Result<(), ControllerError> {
+    if config.tiered != Tiered::Off
+        && controller.topic_settings().has_private_store()
+        && image.brokers().len() > 1
+    {
+        return Err(decide::tier::private_store());
+    }
+    Ok(())
+}
+
+/// Counts new replicas, and rejects too many within a short time.
+fn limit_creation_rate(
+    controller: &Controller,
+    partitions: u32,
+    replicas: u16,
+    now_ms: u64,
+) -> Result<(), ChangeError> {
+    let made = u64::from(partitions) * u64::from(replicas);
+    let taken = controller.creation_rate.lock().take(made, now_ms);
+    taken.map_err(|seconds| ChangeError::TooManyNew { seconds })
+}
+
+async fn delete_topic(
+    controller: &Arc<Controller>,
+    name: &str,
+    expected: Option<TopicId>,
+) -> Result<(), ChangeError> {
+    let asked = name.to_owned();
+    let deletes_topics = controller.topic_settings().deletes_topics();
+    let change = controller.change_image(move |image| {
+        let decision = decide::delete_topic(image, &asked)?;
+        decide::protection::check_default(image, &asked, deletes_topics)?;
+        match expected.filter(|id| *id != decision.reply) {
+            Some(id) => Err(ControllerError::UnknownTopicId { id }),
+            None => Ok(decision),
         }
-        let filling = self.policy.lock().filling_brokers();
-        place_beside_filling(image, &filling, partitions as usize, replicas).unwrap_or_default()
-    }
+    });
+    let id = change.await?;
+    info!(topic = name, %id, "topic deleted");
+    Ok(())
+}
 
-    fn check_store(
-        &self,
-        config: &TopicConfig,
-        image: &ClusterImage,
-    ) -> Result<(), ControllerError> {
-        if config.tiered != Tiered::Off
-            && self.topic_settings().has_private_store()
-            && image.brokers().len() > 1
-        {
-            return Err(decide::tier::private_store());
-        }
-        Ok(())
-    }
-
-    /// Counts new replicas, and rejects too many within a short time.
-    fn limit_creation_rate(
-        &self,
-        partitions: u32,
-        replicas: u16,
-        now_ms: u64,
-    ) -> Result<(), ChangeError> {
-        let made = u64::from(partitions) * u64::from(replicas);
-        let taken = self.creation_rate.lock().take(made, now_ms);
-        taken.map_err(|seconds| ChangeError::TooManyNew { seconds })
-    }
-
-    async fn delete_topic(
-        self: &Arc<Self>,
-        name: &str,
-        expected: Option<TopicId>,
-    ) -> Result<(), ChangeError> {
-        let asked = name.to_owned();
-        let deletes_topics = self.topic_settings().deletes_topics();
-        let change = self.change_image(move |image| {
-            let decision = decide::delete_topic(image, &asked)?;
-            decide::protection::check_default(image, &asked, deletes_topics)?;
-            match expected.filter(|id| *id != decision.reply) {
-                Some(id) => Err(ControllerError::UnknownTopicId { id }),
-                None => Ok(decision),
-            }
-        });
-        let id = change.await?;
-        info!(topic = name, %id, "topic deleted");
-        Ok(())
-    }
-
-    async fn add_partitions(
-        self: &Arc<Self>,
-        request: &MorePartitions,
-        validate_only: bool,
-    ) -> Result<(), ChangeError> {
-        self.check_ordered_queues(&request.name, request.total)
-            .await?;
-        let (asked, this) = (request.clone(), Arc::clone(self));
-        self.change(move |situation| {
+async fn add_partitions(
+    controller: &Arc<Controller>,
+    request: &MorePartitions,
+    validate_only: bool,
+) -> Result<(), ChangeError> {
+    ordered_queues::check_ordered_queues(controller, &request.name, request.total).await?;
+    let (asked, this) = (request.clone(), Arc::clone(controller));
+    controller
+        .change(move |situation| {
             let (name, total) = (&asked.name, asked.total);
             let (added, replicas) = known(situation.image, name).map_or((0, 0), |topic| {
                 let added = number((total as usize).saturating_sub(topic.partitions.len()));
                 (added, topic.replication_factor())
             });
-            let assigned = this.assign(situation.image, asked.assigned.clone(), added, replicas);
+            let assigned = assign(
+                &this,
+                situation.image,
+                asked.assigned.clone(),
+                added,
+                replicas,
+            );
             let decision = decide::add_partitions(situation.image, name, total, &assigned)?;
             if !validate_only {
-                this.limit_creation_rate(added, replicas, situation.now_ms)?;
+                limit_creation_rate(&this, added, replicas, situation.now_ms)?;
             }
             Ok(validated(decision, validate_only))
         })
         .await?;
-        if !validate_only {
-            let total = request.total;
-            info!(topic = request.name, total, "partitions added");
-        }
-        Ok(())
+    if !validate_only {
+        let total = request.total;
+        info!(topic = request.name, total, "partitions added");
     }
+    Ok(())
+}
 
-    async fn alter_config(
-        self: &Arc<Self>,
-        name: &str,
-        mut changes: Vec<ConfigChange>,
-        validate_only: bool,
-    ) -> Result<(), ChangeError> {
-        let (asked, this) = (name.to_owned(), Arc::clone(self));
-        self.change(move |situation| {
+async fn alter_config(
+    controller: &Arc<Controller>,
+    name: &str,
+    mut changes: Vec<ConfigChange>,
+    validate_only: bool,
+) -> Result<(), ChangeError> {
+    let (asked, this) = (name.to_owned(), Arc::clone(controller));
+    controller
+        .change(move |situation| {
             let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
             let config = settings.accept_changes(&topic.configs, &mut changes)?;
             let pairs = changes.iter();
@@ -212,7 +219,7 @@ impl Controller {
                 settings.in_force(own)
             })?;
             if !topic.is_tiered() {
-                this.check_store(&config, situation.image)?;
+                check_store(&this, &config, situation.image)?;
             }
             let replicas = topic.replication_factor();
             let mut isr_min = settings.isr_min(&config, replicas);
@@ -237,11 +244,10 @@ impl Controller {
             Ok(validated(decision, validate_only))
         })
         .await?;
-        if !validate_only {
-            info!(topic = name, "topic settings changed");
-        }
-        Ok(())
+    if !validate_only {
+        info!(topic = name, "topic settings changed");
     }
+    Ok(())
 }
 
 /// A number of partitions.
@@ -299,9 +305,7 @@ impl ControllerRequest for CreateTopicsRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
-            let outcome = controller
-                .create_topic(&topic, None, self.validate_only)
-                .await;
+            let outcome = create_topic(controller, &topic, None, self.validate_only).await;
             let outcome = or_elsewhere(outcome, topics.is_empty())?;
             topics.push(match outcome {
                 Ok(created) => NewTopicResult {
@@ -347,7 +351,7 @@ impl ControllerRequest for CreateTopicsRequest {
 impl ControllerRequest for RecoverTopicRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let (topic, validate_only) = (self.topic.clone(), self.validate_only);
-        let created = controller.create_topic(&topic, Some(self), validate_only);
+        let created = create_topic(controller, &topic, Some(self), validate_only);
         let replicas = created.await?.replicas;
         Ok(RecoverTopicResponse { replicas })
     }
@@ -358,7 +362,7 @@ impl ControllerRequest for DeleteTopicsRequest {
         let mut topics = Vec::with_capacity(self.topics.len());
         let mut ids = self.ids.into_iter();
         for name in self.topics {
-            let outcome = controller.delete_topic(&name, ids.next().flatten()).await;
+            let outcome = delete_topic(controller, &name, ids.next().flatten()).await;
             let outcome = or_elsewhere(outcome, topics.is_empty())?;
             topics.push(result(name, outcome));
         }
@@ -382,7 +386,7 @@ impl ControllerRequest for CreatePartitionsRequest {
         check_named_once(self.topics.iter().map(|topic| topic.name.as_str()))?;
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
-            let outcome = controller.add_partitions(&topic, self.validate_only).await;
+            let outcome = add_partitions(controller, &topic, self.validate_only).await;
             let outcome = or_elsewhere(outcome, topics.is_empty())?;
             topics.push(result(topic.name, outcome));
         }
@@ -417,7 +421,7 @@ impl ControllerRequest for AlterConfigsRequest {
         check_named_once(self.topics.iter().map(|topic| topic.name.as_str()))?;
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
-            let change = controller.alter_config(&topic.name, topic.changes, self.validate_only);
+            let change = alter_config(controller, &topic.name, topic.changes, self.validate_only);
             let outcome = or_elsewhere(change.await, topics.is_empty())?;
             topics.push(result(topic.name, outcome));
         }

@@ -23,6 +23,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
+use crate::controller::brokers;
+use crate::controller::silence;
+use crate::controller::comparisons;
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{
@@ -115,7 +118,7 @@ impl ClusterTasks {
         self.spawn(seeds::refresh_names(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.cluster.controller).keep_up());
         let counters = Arc::clone(shared.metrics.replication());
-        self.spawn(Arc::clone(&shared.cluster.controller).compare_logs(counters));
+        self.spawn(comparisons::compare_logs(&Arc::clone(&shared.cluster.controller), counters));
         self.spawn(death_report::run(Arc::clone(shared)));
         if shared.cluster.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
@@ -149,7 +152,7 @@ impl ClusterTasks {
             Arc::clone(&shared.cluster.controller),
             Arc::clone(&shared.membership.witness),
         );
-        self.spawn(controller.fence_silent(witness, shared.membership.broker_epoch()));
+        self.spawn(silence::fence_silent(&controller, witness, shared.membership.broker_epoch()));
         shared.membership.heartbeats.wish(Wish::Serve);
         let readiness = &shared.readiness;
         readiness.waits_for("waiting until the controller unfences it");
@@ -288,10 +291,7 @@ async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
         }
         if leadership.borrow_and_update().is_some() {
             let request = shared.membership.join_request();
-            match shared
-                .cluster
-                .controller
-                .found(shared.cluster.cluster_id, request)
+            match brokers::found(&shared.cluster.controller, shared.cluster.cluster_id, request)
                 .await
             {
                 Ok(()) => return Ok(()),

@@ -1,7 +1,5 @@
 //! Counts of the appends to a replica, from which the broker computes rates.
 
-use super::Partition;
-
 /// The appends to a replica since it was opened. They are counted under the lock that an append holds anyway.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traffic {
@@ -32,12 +30,5 @@ impl Traffic {
         self.produced_bytes += appended.bytes;
         self.produced_records += appended.end_offset.records_since(appended.base_offset);
         self.produced_batches += 1;
-    }
-}
-
-impl Partition {
-    /// The appends since this replica was opened.
-    pub fn traffic(&self) -> Traffic {
-        self.state.lock().traffic
     }
 }

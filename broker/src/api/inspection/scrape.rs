@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_storage::compaction::cleaned;
-use highwater_storage::log::known_damage;
 use highwater_cluster::controller::{protection, replicas_on};
 use highwater_cluster::metadata::partition_health::PartitionHealth;
 use highwater_coordinator::groups::Groups;
@@ -14,7 +12,10 @@ use highwater_coordinator::shard::host::shards::Shards;
 use highwater_coordinator::transactions::Transactions;
 use highwater_replica::partition::Partition;
 use highwater_storage::SYNC_LATENCY_BOUNDS_US;
+use highwater_storage::compaction::cleaned;
+use highwater_storage::log::known_damage;
 
+use crate::controller::first_brokers;
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -74,7 +75,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         partitions_offline: shared.replicas.partitions.failed_count() as u64,
         damaged_segments: online
             .iter()
-            .map(|one| known_damage::damaged_segments(&one.log()) as u64)
+            .map(|one| known_damage::damaged_segments(one.log()) as u64)
             .sum(),
         in_flight_bytes: shared.resources.budgets.clients.used_bytes(),
         in_flight_bytes_max: shared.resources.limits.in_flight_bytes_max,
@@ -162,8 +163,8 @@ fn compaction(clock: &Clock, online: &[Arc<Partition>]) -> Vec<CompactionScrape>
             });
         let log = partition.log();
         topic.dirty_bytes += dirt.dirty_bytes;
-        topic.unsettled_records += cleaned::clean_end(&log).records_since(cleaned::settled_end(&log));
-        let since_pass = cleaned::last_compacted(&log).map(|at| {
+        topic.unsettled_records += cleaned::clean_end(log).records_since(cleaned::settled_end(log));
+        let since_pass = cleaned::last_compacted(log).map(|at| {
             let millis = now.stamp().millis().saturating_sub(at.millis());
             u64::try_from(millis).unwrap_or(0) / 1000
         });
@@ -211,7 +212,8 @@ fn cluster(cluster: &Cluster, membership: &Membership, online: &[Arc<Partition>]
         quorum_term: cluster.quorum.term(),
         quorum_has_leader: cluster.quorum.leader().is_some(),
         is_voter: voters.contains(&me),
-        is_forming: cluster.controller.lacks_founders(&image) || cluster.controller.lacks_voters(),
+        is_forming: first_brokers::lacks_founders(&cluster.controller, &image)
+            || cluster.controller.lacks_voters(),
         is_fenced: image.broker(me).is_none_or(|own| own.fenced),
         lease: cluster.lease.left(),
         heartbeat_age: membership.heartbeats.age(),
