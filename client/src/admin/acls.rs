@@ -4,6 +4,7 @@ use highwater_protocol::messages::{self as m, Acl, AclFilter};
 
 use super::Admin;
 use super::lost_answers::Repetition;
+use crate::admin::lost_answers;
 use crate::error::AdminError;
 
 /// The number of different rules in `wanted` that are not in `before`.
@@ -80,7 +81,7 @@ impl Admin {
             }
             Ok(deleted)
         };
-        let deleted = self.until_certain(repetition, attempt).await?;
+        let deleted = lost_answers::until_certain(self, repetition, attempt).await?;
         Ok(deleted.unwrap_or_default())
     }
 
@@ -90,7 +91,9 @@ impl Admin {
             [only] => only.clone(),
             _ => AclFilter::ALL,
         };
-        let mut acls = self.glance(&m::DescribeAclsRequest { filter }).await?.acls;
+        let mut acls = lost_answers::glance(self, &m::DescribeAclsRequest { filter })
+            .await?
+            .acls;
         acls.retain(|acl| filters.iter().any(|filter| filter.selects(acl)));
         Some(acls)
     }

@@ -11,6 +11,7 @@ use super::{
     Admin, BalanceStatus, ClusterDescription, Election, PartitionName, PartitionOutcome,
     QuorumDescription, RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove,
 };
+use crate::admin::lost_answers;
 use crate::error::AdminError;
 
 /// Whether a move has left its partition with other replicas than those that it began with.
@@ -176,7 +177,7 @@ impl Admin {
             return found;
         }
         let topics = Some(topics.iter().cloned().collect());
-        let answer = self.glance(&m::MetadataRequest { topics }).await;
+        let answer = lost_answers::glance(self, &m::MetadataRequest { topics }).await;
         for topic in answer.map_or_else(Vec::new, |answer| answer.topics) {
             for one in topic.partitions {
                 found.insert(format!("{}/{}", topic.name, one.partition), one);

@@ -11,6 +11,7 @@ use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
 use super::{Admin, PartitionName, check, only};
+use crate::admin::handovers;
 use crate::consumer::{COMMIT_PARTITIONS_MAX, Unstable};
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
@@ -35,7 +36,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the responses.
     pub async fn list_groups(&self, states: &[GroupState]) -> Result<GroupList, AdminError> {
-        self.collect_list(|| self.listing_groups(states)).await
+        handovers::collect_list(self, || self.listing_groups(states)).await
     }
 
     fn listing_groups<'a>(
@@ -52,9 +53,9 @@ impl Admin {
             let (mut loading, mut leaders) = (0, Leaders::default());
             let kind = m::CoordinatorKind::Group;
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
                 let answer = self.core().ask(node_id, &request).await?;
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
                 loading += answer.loading;
                 let of_broker = answer.groups.into_iter();
                 groups.extend(of_broker.map(|group| (group.group_id.clone(), group)));

@@ -26,43 +26,41 @@ impl Leaders {
     }
 }
 
-impl Admin {
-    /// Collects a list from the start again while a broker fails to respond, for at most one request timeout. A broker that has just
-    /// stopped is in the metadata until it is fenced, and others then take its part.
-    pub(super) async fn collect_list<'a, T>(
-        &self,
-        collect: impl Fn() -> BoxFuture<'a, Result<T, AdminError>>,
-    ) -> Result<T, AdminError> {
-        let deadline = Instant::now() + self.core().request_timeout;
-        let mut failures = 0;
-        loop {
-            let error = match collect().await {
-                Err(AdminError::Request(error)) if error.is_retriable() => error,
-                result => return result,
-            };
-            failures += 1;
-            let pause = self.core().backoff.wait(failures);
-            if Instant::now() + pause >= deadline {
-                return Err(error.into());
-            }
-            tokio::time::sleep(pause).await;
+/// Collects a list from the start again while a broker fails to respond, for at most one request timeout. A broker that has just
+/// stopped is in the metadata until it is fenced, and others then take its part.
+pub(super) async fn collect_list<'a, T>(
+    admin: &Admin,
+    collect: impl Fn() -> BoxFuture<'a, Result<T, AdminError>>,
+) -> Result<T, AdminError> {
+    let deadline = Instant::now() + admin.core().request_timeout;
+    let mut failures = 0;
+    loop {
+        let error = match collect().await {
+            Err(AdminError::Request(error)) if error.is_retriable() => error,
+            result => return result,
+        };
+        failures += 1;
+        let pause = admin.core().backoff.wait(failures);
+        if Instant::now() + pause >= deadline {
+            return Err(error.into());
         }
+        tokio::time::sleep(pause).await;
     }
+}
 
-    /// Adds what a broker says now. To be called before and after it is asked for its part of a list.
-    pub(super) async fn note_leaders(
-        &self,
-        kind: m::CoordinatorKind,
-        broker: NodeId,
-        leaders: &mut Leaders,
-    ) -> Result<(), AdminError> {
-        let request = Metadata::request(kind.topic());
-        let topics = self.core().ask(broker, &request).await?.topics;
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        let said = partitions.map(|one| (one.partition, one.leader_epoch, one.leader));
-        leaders.0.extend(said);
-        Ok(())
-    }
+/// Adds what a broker says now. To be called before and after it is asked for its part of a list.
+pub(super) async fn note_leaders(
+    admin: &Admin,
+    kind: m::CoordinatorKind,
+    broker: NodeId,
+    leaders: &mut Leaders,
+) -> Result<(), AdminError> {
+    let request = Metadata::request(kind.topic());
+    let topics = admin.core().ask(broker, &request).await?.topics;
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let said = partitions.map(|one| (one.partition, one.leader_epoch, one.leader));
+    leaders.0.extend(said);
+    Ok(())
 }
 
 #[cfg(test)]

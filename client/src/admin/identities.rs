@@ -13,6 +13,7 @@ use highwater_security::{Secret, scram, token};
 
 use super::Admin;
 use super::lost_answers::Repetition;
+use crate::admin::lost_answers;
 use crate::error::{AdminError, RequestError};
 use crate::runtimes::need_runtime;
 
@@ -107,7 +108,7 @@ impl Admin {
         let before = self.count_tokens(&request.name).await;
         let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
         let attempt = move |_| self.ask(request, |_| None);
-        let deleted = self.until_certain(repetition, attempt).await?;
+        let deleted = lost_answers::until_certain(self, repetition, attempt).await?;
         let tokens = deleted.map(|answer| answer.tokens).or(before);
         tokens.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
     }
@@ -115,9 +116,13 @@ impl Admin {
     /// The number of a user's tokens, if a glance shows that the user exists.
     async fn count_tokens(&self, name: &str) -> Option<u32> {
         let names = Some(vec![name.to_owned()]);
-        let users = self.glance(&DescribeUsersRequest { names }).await?.users;
+        let users = lost_answers::glance(self, &DescribeUsersRequest { names })
+            .await?
+            .users;
         let user = Some(users.into_iter().next()?.name);
-        let tokens = self.glance(&DescribeTokensRequest { user }).await?.tokens;
+        let tokens = lost_answers::glance(self, &DescribeTokensRequest { user })
+            .await?
+            .tokens;
         u32::try_from(tokens.len()).ok()
     }
 
@@ -188,12 +193,12 @@ impl Admin {
         name: impl Into<String>,
     ) -> Result<TokenDescription, AdminError> {
         let request = &RevokeTokenRequest { name: name.into() };
-        let listed = self.glance(&DescribeTokensRequest { user: None }).await;
+        let listed = lost_answers::glance(self, &DescribeTokensRequest { user: None }).await;
         let tokens = listed.map_or_else(Vec::new, |answer| answer.tokens);
         let before = tokens.into_iter().find(|token| token.name == request.name);
         let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
         let attempt = move |_| self.ask(request, |_| None);
-        let revoked = self.until_certain(repetition, attempt).await?;
+        let revoked = lost_answers::until_certain(self, repetition, attempt).await?;
         let token = revoked.map(|answer| answer.token).or(before);
         token.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
     }

@@ -54,59 +54,57 @@ pub(crate) fn leaves_doubt(code: Option<ErrorCode>) -> bool {
     })
 }
 
-impl Admin {
-    /// Reads once and briefly. A change does not depend on it, because it needs neither the right to read nor a broker
-    /// that has recovered.
-    pub(super) async fn glance<R: Request>(&self, request: &R) -> Option<R::Response> {
-        need_runtime().ok()?;
-        let limit = GLANCE_MAX.min(self.core().request_timeout / 2);
-        let connecting = timeout(limit, self.core().brokers.any(&[]));
-        let connection = connecting.await.ok()?.ok()?;
-        connection.call(request, limit).await.ok()
-    }
+/// Reads once and briefly. A change does not depend on it, because it needs neither the right to read nor a broker
+/// that has recovered.
+pub(super) async fn glance<R: Request>(admin: &Admin, request: &R) -> Option<R::Response> {
+    need_runtime().ok()?;
+    let limit = GLANCE_MAX.min(admin.core().request_timeout / 2);
+    let connecting = timeout(limit, admin.core().brokers.any(&[]));
+    let connection = connecting.await.ok()?.ok()?;
+    connection.call(request, limit).await.ok()
+}
 
-    /// A topic or its absence, as a broker sees it that is in touch with a controller.
-    pub(super) async fn glance_at_topic(&self, name: &str) -> Option<TopicMetadata> {
-        let answer = self.glance(&Metadata::request(name)).await?;
-        answer.controller.and(answer.topics.into_iter().next())
-    }
+/// A topic or its absence, as a broker sees it that is in touch with a controller.
+pub(super) async fn glance_at_topic(admin: &Admin, name: &str) -> Option<TopicMetadata> {
+    let answer = glance(admin, &Metadata::request(name)).await?;
+    answer.controller.and(answer.topics.into_iter().next())
+}
 
-    /// Retries a change until its outcome is known or the request times out. The argument of `attempt` says whether
-    /// an earlier attempt may have made the change. Returns `None` if a refusal has shown that it has.
-    pub(super) async fn until_certain<T, F>(
-        &self,
-        repetition: Repetition,
-        attempt: impl Fn(bool) -> F,
-    ) -> Result<Option<T>, AdminError>
-    where
-        F: Future<Output = Result<T, AdminError>>,
-    {
-        let deadline = Instant::now() + self.core().request_timeout;
-        let is_lost = |error: &AdminError| error.may_have_committed() && error.is_retriable();
-        let doubt = match attempt(false).await {
-            Err(error) if repetition != Repetition::Forbidden && is_lost(&error) => error,
-            result => return result.map(Some),
+/// Retries a change until its outcome is known or the request times out. The argument of `attempt` says whether
+/// an earlier attempt may have made the change. Returns `None` if a refusal has shown that it has.
+pub(super) async fn until_certain<T, F>(
+    admin: &Admin,
+    repetition: Repetition,
+    attempt: impl Fn(bool) -> F,
+) -> Result<Option<T>, AdminError>
+where
+    F: Future<Output = Result<T, AdminError>>,
+{
+    let deadline = Instant::now() + admin.core().request_timeout;
+    let is_lost = |error: &AdminError| error.may_have_committed() && error.is_retriable();
+    let doubt = match attempt(false).await {
+        Err(error) if repetition != Repetition::Forbidden && is_lost(&error) => error,
+        result => return result.map(Some),
+    };
+    let mut failures = 0;
+    loop {
+        failures += 1;
+        let pause = admin.core().backoff.wait(failures);
+        if Instant::now() + pause >= deadline {
+            return Err(doubt);
+        }
+        sleep(pause).await;
+        let error = match timeout_at(deadline, attempt(true)).await {
+            Ok(Ok(value)) => return Ok(Some(value)),
+            Ok(Err(error)) => error,
+            Err(_) => return Err(doubt),
         };
-        let mut failures = 0;
-        loop {
-            failures += 1;
-            let pause = self.core().backoff.wait(failures);
-            if Instant::now() + pause >= deadline {
-                return Err(doubt);
-            }
-            sleep(pause).await;
-            let error = match timeout_at(deadline, attempt(true)).await {
-                Ok(Ok(value)) => return Ok(Some(value)),
-                Ok(Err(error)) => error,
-                Err(_) => return Err(doubt),
-            };
-            let code = error.broker_code();
-            if code.map(Repetition::RefusedWith) == Some(repetition) {
-                return Ok(None);
-            }
-            if !is_lost(&error) {
-                return Err(if leaves_doubt(code) { doubt } else { error });
-            }
+        let code = error.broker_code();
+        if code.map(Repetition::RefusedWith) == Some(repetition) {
+            return Ok(None);
+        }
+        if !is_lost(&error) {
+            return Err(if leaves_doubt(code) { doubt } else { error });
         }
     }
 }

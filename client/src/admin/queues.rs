@@ -19,6 +19,7 @@ use super::handovers::Leaders;
 use super::lost_answers::leaves_doubt;
 use super::offsets::topic_name;
 use super::{Admin, NewTopic, PartitionName, TopicDescription};
+use crate::admin::handovers;
 use crate::coordinators::Coordinated;
 use crate::error::{AdminError, RequestError};
 use crate::moment::now;
@@ -289,7 +290,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`] if a broker does not respond.
     pub fn list_queues(&self) -> Call<'_, QueueList> {
-        Box::pin(self.collect_list(|| self.listing_queues(false)))
+        Box::pin(handovers::collect_list(self, || self.listing_queues(false)))
     }
 
     /// Like [`Self::list_queues`], with the names that have only settings.
@@ -297,7 +298,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`] if a broker does not respond.
     pub fn list_all_queues(&self) -> Call<'_, QueueList> {
-        Box::pin(self.collect_list(|| self.listing_queues(true)))
+        Box::pin(handovers::collect_list(self, || self.listing_queues(true)))
     }
 
     fn listing_queues(&self, with_reserved: bool) -> Call<'_, QueueList> {
@@ -309,9 +310,9 @@ impl Admin {
             );
             let (mut queues, mut loading, mut leaders) = (BTreeMap::new(), 0, Leaders::default());
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
                 let answer = self.core().ask(node_id, &request).await?;
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
                 loading += answer.loading;
                 for one in answer.queues {
                     queues.insert(one.queue.clone(), one);

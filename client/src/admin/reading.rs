@@ -17,21 +17,19 @@ use crate::reader::{OutOfRange, Reader, ReaderBuilder, Start, Until};
 /// Most bytes of a key or a value in a listing.
 const SHOWN_BYTES_MAX: usize = 1 << 10;
 
-impl Admin {
-    /// A reader of those of the offsets that the log still has, committed or not.
-    pub(super) fn reader_of(
-        &self,
-        topic: &str,
-        partition: PartitionId,
-        offsets: Range<Offset>,
-    ) -> ReaderBuilder {
-        ReaderBuilder::new(Arc::clone(self.core()), topic.to_owned())
-            .partitions([partition])
-            .start(Start::Offset(offsets.start))
-            .until(Until::Offset(offsets.end))
-            .isolation(Isolation::ReadUncommitted)
-            .on_out_of_range(OutOfRange::Beginning)
-    }
+/// A reader of those of the offsets that the log still has, committed or not.
+pub(super) fn reader_of(
+    admin: &Admin,
+    topic: &str,
+    partition: PartitionId,
+    offsets: Range<Offset>,
+) -> ReaderBuilder {
+    ReaderBuilder::new(Arc::clone(admin.core()), topic.to_owned())
+        .partitions([partition])
+        .start(Start::Offset(offsets.start))
+        .until(Until::Offset(offsets.end))
+        .isolation(Isolation::ReadUncommitted)
+        .on_out_of_range(OutOfRange::Beginning)
 }
 
 pub(super) async fn open(topic: &str, reader: ReaderBuilder) -> Result<Reader, AdminError> {

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::lost_answers::Repetition;
 use super::{Admin, ConfigDescription, CreatedTopic, NewTopic, TopicDescription, check, only};
+use crate::admin::lost_answers;
 use crate::error::AdminError;
 
 impl Admin {
@@ -28,8 +29,7 @@ impl Admin {
             let name = topic.topic.name.as_str();
             let exists = ErrorCode::TopicAlreadyExists;
             let was_absent = !topic.validate_only
-                && self
-                    .glance_at_topic(name)
+                && lost_answers::glance_at_topic(self, name)
                     .await
                     .is_some_and(|before| before.error == ErrorCode::UnknownTopicOrPartition);
             let repetition = if !was_absent && (topic.validate_only || topic.if_not_exists) {
@@ -53,7 +53,7 @@ impl Admin {
                     created: true,
                 })
             };
-            let is_new = match self.until_certain(repetition, attempt).await {
+            let is_new = match lost_answers::until_certain(self, repetition, attempt).await {
                 Ok(Some(created)) => return Ok(created),
                 Ok(None) => true,
                 Err(error) if topic.if_not_exists && error.broker_code() == Some(exists) => false,
@@ -105,7 +105,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the topic may be deleted nevertheless.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
-        let before = self.glance_at_topic(name).await;
+        let before = lost_answers::glance_at_topic(self, name).await;
         let id = before.and_then(|topic| topic.topic_id);
         let attempt = move |is_repeated: bool| async move {
             let request = m::DeleteTopicsRequest {
@@ -118,7 +118,9 @@ impl Admin {
             check(name, result.error, result.message)
         };
         let repetition = Repetition::if_known(id.is_some(), ErrorCode::UnknownTopicOrPartition);
-        self.until_certain(repetition, attempt).await.map(drop)
+        lost_answers::until_certain(self, repetition, attempt)
+            .await
+            .map(drop)
     }
 
     /// Checks that a topic exists and is not protected, without deleting it. It checks no right to delete, and sees the
@@ -398,7 +400,7 @@ impl Admin {
             let result = result_of(&answer).ok_or_else(|| AdminError::incomplete(name))?;
             check(name, result.error, result.message.clone())
         };
-        self.until_certain(Repetition::Accepted, attempt).await?;
+        lost_answers::until_certain(self, Repetition::Accepted, attempt).await?;
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use super::groups::error_of;
 use super::handovers::Leaders;
 use super::offsets::topic_name;
 use super::{Admin, PartitionName, check, only};
+use crate::admin::handovers;
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
 
@@ -108,8 +109,7 @@ impl Admin {
         &self,
         open_for: Option<Duration>,
     ) -> Result<TransactionList, AdminError> {
-        self.collect_list(|| self.listing_transactions(open_for))
-            .await
+        handovers::collect_list(self, || self.listing_transactions(open_for)).await
     }
 
     fn listing_transactions(
@@ -121,7 +121,7 @@ impl Admin {
             let (mut pages, mut leaders) = (TransactionPages::default(), Leaders::default());
             let kind = m::CoordinatorKind::Transaction;
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
                 let mut request = m::ListTransactionsRequest {
                     producer_id: None,
                     open_ms_min: open_for
@@ -134,7 +134,7 @@ impl Admin {
                         break;
                     }
                 }
-                self.note_leaders(kind, node_id, &mut leaders).await?;
+                handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
             }
             Ok(TransactionList {
                 transactions: pages.transactions.into_values().collect(),

@@ -63,13 +63,13 @@ impl<'a> Claim<'a> {
         let interval_ms = settings_of(queue, &stored.definition)?.heartbeat_ms;
         let member = format!("{MEMBER}{}", IncarnationId::random());
         check_alone(queue, &member, &stored)?;
-        let epoch = admin.attend(queue, &member, Some(GroupEpoch::ZERO)).await?;
+        let epoch = attend(admin, queue, &member, Some(GroupEpoch::ZERO)).await?;
         let (sender, name, id) = (admin.clone(), queue.to_owned(), member.clone());
         let heartbeats = tokio::spawn(async move {
             loop {
                 sleep(Duration::from_millis(interval_ms.into())).await;
                 // Only `confirm` joins again. A member without topics gets the same epoch each time.
-                let _ = sender.attend(&name, &id, Some(epoch)).await;
+                let _ = attend(&sender, &name, &id, Some(epoch)).await;
             }
         });
         let mut claim = Self {
@@ -109,14 +109,14 @@ impl<'a> Claim<'a> {
     /// Leaves the queue. If that fails, the member expires.
     pub(super) async fn release(self) {
         self.heartbeats.abort();
-        let _ = self.admin.attend(self.queue, &self.member, None).await;
+        let _ = attend(self.admin, self.queue, &self.member, None).await;
     }
 
     /// Makes sure that the claim still holds. The session may have expired, or a new coordinator may not know the member.
     pub(super) async fn confirm(&mut self) -> Result<(), AdminError> {
         let forgotten = [ErrorCode::UnknownMember, ErrorCode::FencedMemberEpoch].map(Some);
         let epoch = Some(self.epoch);
-        let answer = self.admin.attend(self.queue, &self.member, epoch).await;
+        let answer = attend(self.admin, self.queue, &self.member, epoch).await;
         let result = match answer {
             Err(error) if forgotten.contains(&error.broker_code()) => self.join_again().await,
             answer => answer.map(drop),
@@ -129,7 +129,7 @@ impl<'a> Claim<'a> {
         // Joining would bring a deleted queue back, so the check also comes first.
         self.check_unchanged().await?;
         let joining = Some(GroupEpoch::ZERO);
-        self.epoch = self.admin.attend(self.queue, &self.member, joining).await?;
+        self.epoch = attend(self.admin, self.queue, &self.member, joining).await?;
         self.check_unchanged().await
     }
 
@@ -224,24 +224,22 @@ async fn check_not_mirror(admin: &Admin, queue: &str, dead: &str) -> Result<(), 
     Err(refused(queue, ErrorCode::PreconditionFailed, &message))
 }
 
-impl Admin {
-    /// Sends a heartbeat; without an epoch, the last one.
-    async fn attend(
-        &self,
-        queue: &str,
-        member: &str,
-        epoch: Option<GroupEpoch>,
-    ) -> Result<GroupEpoch, AdminError> {
-        let request = || m::QueueHeartbeatRequest {
-            queue: queue.to_owned(),
-            member_id: member.to_owned(),
-            epoch: epoch.unwrap_or(GroupEpoch::ZERO),
-            is_leaving: epoch.is_none(),
-            topics: Some(Vec::new()),
-            rack: None,
-        };
-        let (core, subject) = (self.core(), Coordinated::group(queue));
-        let answer = core.ask_coordinator(&subject, request, |_| None).await?;
-        Ok(answer.epoch)
-    }
+/// Sends a heartbeat; without an epoch, the last one.
+async fn attend(
+    admin: &Admin,
+    queue: &str,
+    member: &str,
+    epoch: Option<GroupEpoch>,
+) -> Result<GroupEpoch, AdminError> {
+    let request = || m::QueueHeartbeatRequest {
+        queue: queue.to_owned(),
+        member_id: member.to_owned(),
+        epoch: epoch.unwrap_or(GroupEpoch::ZERO),
+        is_leaving: epoch.is_none(),
+        topics: Some(Vec::new()),
+        rack: None,
+    };
+    let (core, subject) = (admin.core(), Coordinated::group(queue));
+    let answer = core.ask_coordinator(&subject, request, |_| None).await?;
+    Ok(answer.epoch)
 }

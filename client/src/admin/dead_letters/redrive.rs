@@ -19,6 +19,7 @@ use super::claim::Claim;
 use super::letter::{Letter, Original};
 use super::selection::LetterSelection;
 use super::walk::{Step, Stretch, Walk};
+use crate::admin::dead_letters::originals;
 use crate::admin::offsets::topic_name;
 use crate::admin::queues::{Call, Topics};
 use crate::admin::reading::{failed, naming_right};
@@ -180,9 +181,7 @@ impl Run<'_> {
         }
         // Otherwise every attempt would deliver the same jobs again, and then fail.
         self.claim.validate(&whole).await?;
-        self.admin
-            .find_originals(self.queue, &self.topics, &mut step.letters)
-            .await?;
+        originals::find_originals(self.admin, self.queue, &self.topics, &mut step.letters).await?;
         self.group_by_source(step).await;
         let result = self.deliver(step, handled).await;
         if *handled == 0 || self.claim.is_lost {

@@ -15,6 +15,7 @@ use super::seen::Seen;
 use super::selection::LetterSelection;
 use crate::admin::Admin;
 use crate::admin::queues::refused;
+use crate::admin::reading;
 use crate::admin::reading::{naming_right, next_record, open};
 use crate::error::AdminError;
 use crate::range::Place;
@@ -218,7 +219,7 @@ impl<'a> Walk<'a> {
     async fn read(&self, stretch: &mut Stretch) -> Result<Option<Record>, AdminError> {
         if stretch.reader.is_none() && !stretch.offsets.is_empty() {
             let (dead, offsets) = (self.dead.as_str(), stretch.offsets.clone());
-            let reader = self.admin.reader_of(dead, stretch.at.partition, offsets);
+            let reader = reading::reader_of(self.admin, dead, stretch.at.partition, offsets);
             stretch.reader = Some(open(dead, reader).await?);
         }
         match &mut stretch.reader {

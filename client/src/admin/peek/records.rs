@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::QueuedJob;
 use crate::admin::Admin;
+use crate::admin::reading;
 use crate::admin::reading::start_of;
 use crate::error::ReadError;
 use crate::reader::{ReadBatch, ReaderBuilder};
@@ -58,8 +59,7 @@ pub(super) fn small_reader(
     partition: PartitionId,
     offsets: Range<Offset>,
 ) -> ReaderBuilder {
-    admin
-        .reader_of(topic, partition, offsets)
+    reading::reader_of(admin, topic, partition, offsets)
         .fetch_bytes_max(FETCH_BYTES)
         .prefetch_bytes(FETCH_BYTES as usize)
         .skip_damaged(true)
