@@ -146,17 +146,15 @@ pub(crate) fn dispatch(
     frame: Bytes,
     received: Instant,
 ) -> Eventual<Response> {
-    let is_offloaded = offload::is_offloaded(shared, &frame);
+    let is_offloaded = offload::is_offloaded(&shared.cluster, &frame);
     let mut input = Decoder::new(frame).limit_elements(REQUEST_ELEMENTS_MAX);
     let Ok(header) = decode_request_header(&mut input) else {
         // Without a correlation id the response cannot be matched to a request, so the connection
         // ends.
         let message = "a request must start with API key, version and correlation id";
-        return Eventual::Ready(Response::error(
-            ErrorCode::MalformedRequest,
-            message,
-            CorrelationId::ZERO,
-        ).and_close());
+        return Eventual::Ready(
+            Response::error(ErrorCode::MalformedRequest, message, CorrelationId::ZERO).and_close(),
+        );
     };
     let RequestHeader {
         api: api_code,
@@ -176,11 +174,9 @@ pub(crate) fn dispatch(
             shared.telemetry.foreign.note(remote, &reason);
         }
         let message = "the first request of a connection must be Hello";
-        return Eventual::Ready(Response::error(
-            ErrorCode::HelloExpected,
-            message,
-            correlation,
-        ).and_close());
+        return Eventual::Ready(
+            Response::error(ErrorCode::HelloExpected, message, correlation).and_close(),
+        );
     }
     let Some(api) = api else {
         let message = format!("unknown API key {api_code}");
@@ -208,16 +204,18 @@ pub(crate) fn dispatch(
         correlation,
         received,
     };
-    if let Err(error) = gate::check_login(shared, api, peer) {
-        peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
-        return Eventual::Ready(sender.refuse(api, shared, &error).and_close());
+    if let Err(error) =
+        gate::check_login(&shared.clock, &shared.cluster, &shared.security, api, peer)
+    {
+        peer.audit_refusal(&shared.security, api.name(), NOT_LOGGED_IN);
+        return Eventual::Ready(sender.refuse(api, &shared.metrics, &error).and_close());
     }
     if let Err(error) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
-        peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
-        return Eventual::Ready(sender.refuse(api, shared, &error).and_close());
+        peer.audit_refusal(&shared.security, api.name(), NOT_THIS_NODE);
+        return Eventual::Ready(sender.refuse(api, &shared.metrics, &error).and_close());
     }
-    if let Err(error) = gate::check(shared, api, peer.node_id()) {
-        return Eventual::Ready(sender.refuse(api, shared, &error));
+    if let Err(error) = gate::check(&shared.readiness, api, peer.node_id()) {
+        return Eventual::Ready(sender.refuse(api, &shared.metrics, &error));
     }
     let held = input.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
@@ -264,13 +262,13 @@ impl Incoming<'_> {
                     code: ErrorCode::MalformedRequest,
                     message: format!("{}: {error}", api.name()),
                 };
-                return Eventual::Ready(sender.refuse(api, shared, &refusal));
+                return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
             }
         };
         if let Some(named) = request.sender()
             && let Err(refusal) = gate::check_sender(peer.node_id(), named)
         {
-            return Eventual::Ready(sender.refuse(api, shared, &refusal));
+            return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
         }
         // On a link between brokers, the rule of the API decides.
         if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
@@ -278,8 +276,8 @@ impl Incoming<'_> {
             && let Err(refusal) =
                 nodes::check_claim(&shared.metrics, &shared.security, peer, joining.node_id)
         {
-            peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
-            return Eventual::Ready(sender.refuse(api, shared, &refusal));
+            peer.audit_refusal(&shared.security, api.name(), NOT_THIS_NODE);
+            return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
         }
         let call = Call {
             shared,
@@ -304,7 +302,7 @@ pub(crate) fn translated<R: Answered>(
     translate: impl FnOnce(&Shared, Result<R::Response, ApiError>) -> Response + Send + 'static,
 ) -> Eventual<Response> {
     let reply = Reply::translated(translate);
-    if let Err(error) = gate::check(shared, R::API, None) {
+    if let Err(error) = gate::check(&shared.readiness, R::API, None) {
         return Eventual::Ready(reply.refuse(shared, error));
     }
     let call = Call {

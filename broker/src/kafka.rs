@@ -73,13 +73,13 @@ pub(crate) use self::connection::KafkaConnection;
 use self::rules::Guarded;
 use crate::access::Permissions;
 use crate::api::{
-    Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders,
-    translated,
+    Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders, translated,
 };
 use crate::auth::audit::NOT_LOGGED_IN;
 use crate::auth::caller::Origin;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
+use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::Stalls;
 
 /// Clients' names are cut to this length, because they are logged.
@@ -108,7 +108,11 @@ where
     fn answer(self, call: Call<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         let answer = call.later::<Self>(async move { self.respond(&handlers).await });
-        if Self::BEGINS_AT_DISPATCH { answer.polled_once() } else { answer }
+        if Self::BEGINS_AT_DISPATCH {
+            answer.polled_once()
+        } else {
+            answer
+        }
     }
 }
 
@@ -183,7 +187,7 @@ pub(crate) fn dispatch(
     if api == Some(ApiKey::ApiVersions) && !ApiKey::ApiVersions.versions().contains(&start.version)
     {
         // The layout of such a request is unknown.
-        return versions::unsupported(shared, to);
+        return versions::unsupported(&shared.metrics, to);
     }
     let Some(api) = api.filter(|api| api.versions().contains(&start.version)) else {
         if let Some(remote) = peer.remote {
@@ -196,10 +200,10 @@ pub(crate) fn dispatch(
     };
     Stalls::on_request(api.name(), received);
     if !sasl::allows(shared, peer, api) {
-        peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
+        peer.audit_refusal(&shared.security, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
-    let is_offloaded = offload::is_offloaded(shared, api, start.version, &rest);
+    let is_offloaded = offload::is_offloaded(&shared.cluster, api, start.version, &rest);
     let body = match read_header(peer, api, start.version, rest) {
         Ok(body) => body,
         Err(error) => {
@@ -298,9 +302,8 @@ struct Recipient {
 
 impl Recipient {
     /// Encodes the response, and updates the metrics.
-    fn respond<R: Request>(self, shared: &Shared, response: &R::Response) -> Response {
-        shared
-            .metrics
+    fn respond<R: Request>(self, metrics: &Metrics, response: &R::Response) -> Response {
+        metrics
             .kafka()
             .answered(R::KEY, self.version, self.received.elapsed());
         let slices = encode_response(R::KEY, self.version, self.correlation_id, response);
@@ -345,7 +348,7 @@ impl Call<'_> {
 
     /// Responds at once.
     fn now<R: Request>(self, response: &R::Response) -> Eventual<Response> {
-        Eventual::Ready(self.to.respond::<R>(self.shared, response))
+        Eventual::Ready(self.to.respond::<R>(&self.shared.metrics, response))
     }
 
     /// Passes a request to this broker's handler, and translates its response.
@@ -375,17 +378,20 @@ impl Call<'_> {
             held,
             handler,
             request,
-            move |shared, result| to.respond::<R>(shared, &translate(result)),
+            move |shared, result| to.respond::<R>(&shared.metrics, &translate(result)),
         )
     }
 
     /// Responds when the work is done.
-    fn later<R: Request>(self, work: impl Future<Output = R::Response> + Send + 'static) -> Eventual<Response>
+    fn later<R: Request>(
+        self,
+        work: impl Future<Output = R::Response> + Send + 'static,
+    ) -> Eventual<Response>
     where
         R::Response: Send,
     {
         let (shared, to) = (Arc::clone(self.shared), self.to);
-        let answer = async move { to.respond::<R>(&shared, &work.await) };
+        let answer = async move { to.respond::<R>(&shared.metrics, &work.await) };
         Eventual::pending(answer, self.held)
     }
 

@@ -526,7 +526,7 @@ impl Control {
         });
         native.open()?;
         control.cluster.join_cluster(&shared).await?;
-        first_user::wait(&shared).await?;
+        first_user::wait(&shared.cluster, &shared.config, &shared.security).await?;
         let coordinators =
             CoordinatorTasks::start(&shared, last_known).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
@@ -580,7 +580,7 @@ impl Control {
         if let Some(coordinators) = self.coordinators {
             coordinators.stop().await;
         }
-        self.cluster.stop(&shared).await;
+        self.cluster.stop(&shared.cluster).await;
         self.stop_network.cancel();
         let threads = self.acceptor.await.unwrap_or_default();
         let joined = spawn::blocking(move || threads.into_iter().for_each(NetworkThread::join));
@@ -686,7 +686,7 @@ fn start_chores(
 
 /// Logs the resources of the machine and the limits that follow from them.
 fn log_limits(shared: &Shared) {
-    housekeeping::check_space(shared);
+    housekeeping::check_space(&shared.config, &shared.metrics, &shared.replicas);
     let limits = &shared.resources.limits;
     info!(
         file_descriptors = limits.machine.descriptors,

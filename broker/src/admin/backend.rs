@@ -43,6 +43,7 @@ use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
 use crate::shared::readiness::{Phase, Readiness};
+use crate::shared::replicas::Replicas;
 use crate::telemetry::metrics::Metrics;
 
 /// Answers the admin endpoint, also before the broker serves clients.
@@ -271,7 +272,7 @@ impl AdminBackend for Backend {
             id: topic.id,
             partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
             replicas: topic.replication_factor().into(),
-            size_bytes: hosted(&shared, topic)
+            size_bytes: hosted(&shared.replicas, topic)
                 .filter_map(|hosted| match hosted {
                     Some(Hosted::Online(partition)) => Some(partition.log().size_bytes()),
                     Some(Hosted::Offline(_) | Hosted::Waiting(_)) | None => None,
@@ -285,7 +286,9 @@ impl AdminBackend for Backend {
         let shared = self.shared()?;
         let image = shared.cluster.metadata.image();
         let topic = image.topic(name)?;
-        let partitions = hosted(&shared, topic).zip(&topic.partitions).zip(0u32..);
+        let partitions = hosted(&shared.replicas, topic)
+            .zip(&topic.partitions)
+            .zip(0u32..);
         let partitions = partitions.map(|((hosted, image), index)| {
             let (offline, log) = match hosted {
                 Some(Hosted::Online(partition)) => {
@@ -386,7 +389,9 @@ impl AdminBackend for Backend {
 
     fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
         let shared = self.attached()?;
-        Ok(self.client()?.on_behalf_of(&shared, origin)?)
+        Ok(self
+            .client()?
+            .on_behalf_of(&shared.coordinators, &shared.security, origin)?)
     }
 
     fn groups(&self) -> BackendFuture<GroupsView> {
@@ -508,15 +513,12 @@ fn topic_error(ApiError { code, message }: ApiError) -> AdminError {
 }
 
 fn hosted<'a>(
-    shared: &'a Shared,
+    replicas: &'a Replicas,
     topic: &'a TopicImage,
 ) -> impl Iterator<Item = Option<Hosted>> + 'a {
-    (0u32..).take(topic.partitions.len()).map(|index| {
-        shared
-            .replicas
-            .partitions
-            .get((topic.id, PartitionId::new(index)))
-    })
+    (0u32..)
+        .take(topic.partitions.len())
+        .map(|index| replicas.partitions.get((topic.id, PartitionId::new(index))))
 }
 
 fn log_view(partition: &Partition) -> LogView {

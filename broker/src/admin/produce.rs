@@ -55,6 +55,7 @@ use crate::access::Permissions;
 use crate::auth::caller::Origin;
 use crate::cluster::peers::Peers;
 use crate::resources::admission::{Budget, Reservation, Share};
+use crate::shared::Resources;
 use crate::shared::Shared;
 
 /// The name of these requests in the audit log and in the metrics of refusals.
@@ -111,8 +112,8 @@ impl Gateway {
     }
 
     /// All requests together have the share of one address and an overdraft of their own, so the other protocols keep memory.
-    fn memory(&self, shared: &Shared) -> &(Budget, Share) {
-        let clients = &shared.resources.budgets.clients;
+    fn memory(&self, resources: &Resources) -> &(Budget, Share) {
+        let clients = &resources.budgets.clients;
         self.memory
             .get_or_init(|| (clients.with_own_overdraft(), clients.share()))
     }
@@ -205,7 +206,7 @@ async fn answer(
     drop(text);
     let batches = batcher.finish();
     // Before the append, after which the response must not fail.
-    let (budget, _) = gateway.memory(&shared);
+    let (budget, _) = gateway.memory(&shared.resources);
     let reserved = before(deadline, budget.reserve(&mut memory, batches.memory())).await;
     reserved.inspect_err(count)?;
     for place in &batches.places {
@@ -219,7 +220,9 @@ async fn answer(
 
     let delivery = Delivery {
         shared: &shared,
-        links: gateway.links.get_or_init(|| delivery::links(&shared)),
+        links: gateway
+            .links
+            .get_or_init(|| delivery::links(&shared.cluster)),
         origin: &origin,
         topic_id: topic.id,
         time_limit: within / 2,

@@ -13,13 +13,13 @@ use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
 use highwater_replica::api_error::ApiError;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle, Peer, dispatch};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
 use crate::resources::admission::Budget;
 use crate::service::api_error;
-use crate::shared::Shared;
+use crate::service::eventual::Eventual;
+use crate::shared::Resources;
 
 fn invalid(message: impl Into<String>) -> ApiError {
     api_error(ErrorCode::InvalidRequest, message)
@@ -28,10 +28,10 @@ fn invalid(message: impl Into<String>) -> ApiError {
 impl Peer {
     /// The memory budget of a connection from another broker. Forwarded records are those of clients, and must not take the
     /// memory that replication needs to acknowledge them.
-    pub(crate) fn budget_as_broker(&self, shared: &Shared) -> Budget {
+    pub(crate) fn budget_as_broker(&self, resources: &Resources) -> Budget {
         match &self.client {
-            Some(client) if client.name == RECORDS_LINK => shared.resources.budgets.clients.clone(),
-            _ => shared.resources.budgets.brokers.clone(),
+            Some(client) if client.name == RECORDS_LINK => resources.budgets.clients.clone(),
+            _ => resources.budgets.brokers.clone(),
         }
     }
 }

@@ -12,19 +12,28 @@ use highwater_replica::api_error::ApiError;
 
 use super::Peer;
 use crate::api::login;
+use crate::resources::clock::Clock;
 use crate::service::api_error;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::readiness::Readiness;
+use crate::shared::security::Security;
 
 /// Whether the state of the client's login allows this API. The connection ends after a refusal.
-pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), ApiError> {
+pub(super) fn check_login(
+    clock: &Clock,
+    cluster: &Cluster,
+    security: &Security,
+    api: Api,
+    peer: &Peer,
+) -> Result<(), ApiError> {
     let message = match api {
         Api::Hello | Api::Authenticate => return Ok(()),
-        _ if login::is_required(&shared.security, peer) => {
+        _ if login::is_required(security, peer) => {
             format!("{api} needs a login or a client certificate: security.mode is on")
         }
         // The connection looks at intervals, which costs these two nothing.
         Api::Produce | Api::Fetch => return Ok(()),
-        _ if peer.login.has_ended(shared) => {
+        _ if peer.login.has_ended(clock, cluster) => {
             "the password of this connection was changed or removed, or its token has expired"
                 .to_owned()
         }
@@ -35,7 +44,7 @@ pub(super) fn check_login(shared: &Shared, api: Api, peer: &Peer) -> Result<(), 
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
 /// client.
-pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(), ApiError> {
+pub(super) fn check(readiness: &Readiness, api: Api, node: Option<NodeId>) -> Result<(), ApiError> {
     match (api.asked_by(), node) {
         (AskedBy::Both, _) | (AskedBy::Clients, None) | (AskedBy::Brokers, Some(_)) => {}
         // The controller receives it from the broker that forwards it.
@@ -52,7 +61,7 @@ pub(super) fn check(shared: &Shared, api: Api, node: Option<NodeId>) -> Result<(
         }
     }
     match api.needs() {
-        Needs::Recovery if node.is_none() => shared.readiness.check_serves_clients(),
+        Needs::Recovery if node.is_none() => readiness.check_serves_clients(),
         Needs::Nothing | Needs::Hello | Needs::Recovery => Ok(()),
     }
 }

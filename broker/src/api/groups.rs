@@ -12,7 +12,6 @@ use highwater_protocol::principal::Principal;
 use highwater_replica::api_error::ApiError;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
 use super::queues::{is_queue, reminders};
 use super::transactions::{first_active, leaders, not_begun};
@@ -22,6 +21,7 @@ use crate::auth::caller::Caller;
 use crate::service::api_error;
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
@@ -285,7 +285,7 @@ pub(super) fn list<T: Send>(
     request: &GroupRequest,
     take: fn(Outcome<Groups>) -> Result<Vec<T>, ApiError>,
 ) -> Result<impl Future<Output = Listed<T>> + Send + use<T>, ApiError> {
-    let now = Now::of(shared);
+    let now = Now::of(&shared.clock, &shared.cluster);
     let shards = shared.coordinators.groups().all();
     let begun: Vec<_> = shards
         .iter()

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use highwater_config::BrokerConfig;
 use highwater_coordinator::queues::host::STORE_BYTES_MAX;
 use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
@@ -12,10 +13,11 @@ use highwater_protocol::messages::{
 };
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Client, Handle, Peer, Reply};
 use crate::api::login;
 use crate::auth::audit::NOT_THIS_NODE;
+use crate::service::eventual::Eventual;
+use crate::shared::Resources;
 use crate::shared::Shared;
 
 /// Clients' names and versions are cut to this length, because they are logged.
@@ -60,14 +62,10 @@ impl Peer {
     }
 
     /// The size limit of its requests. Brokers cannot split the write of a queue's partition.
-    pub(crate) fn frame_bytes_max(&self, shared: &Shared) -> u32 {
+    pub(crate) fn frame_bytes_max(&self, config: &BrokerConfig, resources: &Resources) -> u32 {
         match self.node_id() {
-            Some(_) => shared.config.network.frame_bytes_max.max(STORE_BYTES_MAX),
-            None => shared
-                .resources
-                .limits
-                .memory
-                .request_bytes_max(&shared.config),
+            Some(_) => config.network.frame_bytes_max.max(STORE_BYTES_MAX),
+            None => resources.limits.memory.request_bytes_max(config),
         }
     }
 }
@@ -80,17 +78,25 @@ fn greet(
 ) -> Eventual<Response> {
     if peer.client.is_some() {
         let message = "Hello was already received on this connection";
-        return Eventual::Ready(reply.error(shared, ErrorCode::HelloExpected, message).and_close());
+        return Eventual::Ready(
+            reply
+                .error(shared, ErrorCode::HelloExpected, message)
+                .and_close(),
+        );
     }
     if request.magic != HELLO_MAGIC {
         let message = "the client does not use the Highwater protocol";
-        return Eventual::Ready(reply.error(shared, ErrorCode::MalformedRequest, message).and_close());
+        return Eventual::Ready(
+            reply
+                .error(shared, ErrorCode::MalformedRequest, message)
+                .and_close(),
+        );
     }
     if request.node_id.is_some()
         && let Err(error) =
             super::nodes::check_claim(&shared.metrics, &shared.security, peer, request.node_id)
     {
-        peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
+        peer.audit_refusal(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
         return Eventual::Ready(reply.refuse(shared, error).and_close());
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
@@ -107,17 +113,25 @@ fn greet(
             "this broker belongs to cluster {}, quorum {}, not to {expected}",
             shared.cluster.cluster_id, shared.cluster.identity.quorum
         );
-        return Eventual::Ready(reply.error(shared, ErrorCode::WrongCluster, &message).and_close());
+        return Eventual::Ready(
+            reply
+                .error(shared, ErrorCode::WrongCluster, &message)
+                .and_close(),
+        );
     }
     if request.node_id.is_some() && request.cluster_id.is_none() {
         let message = "a broker must name its cluster in Hello";
-        return Eventual::Ready(reply.error(shared, ErrorCode::WrongCluster, message).and_close());
+        return Eventual::Ready(
+            reply
+                .error(shared, ErrorCode::WrongCluster, message)
+                .and_close(),
+        );
     }
     if peer.is_beyond_limits && request.node_id.is_none() {
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
         if let Err(error) = super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
         {
-            peer.audit_refusal(shared, Api::Hello.name(), NOT_THIS_NODE);
+            peer.audit_refusal(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
             return Eventual::Ready(reply.refuse(shared, error).and_close());
         }
         if !TOOLS.contains(&request.client_name.as_str()) {
@@ -145,7 +159,7 @@ fn greet(
         node_id: shared.cluster.node_id,
         broker_version: env!("CARGO_PKG_VERSION").to_owned(),
         apis: Api::ALL.iter().map(|api| api_range(*api)).collect(),
-        frame_bytes_max: peer.frame_bytes_max(shared),
+        frame_bytes_max: peer.frame_bytes_max(&shared.config, &shared.resources),
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,

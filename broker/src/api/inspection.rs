@@ -14,12 +14,12 @@ use highwater_protocol::messages::{
     DumpDiagnosticsRequest, DumpDiagnosticsResponse,
 };
 
-use super::Response;
-use crate::service::eventual::Eventual;
 use self::scrape::scrape;
+use super::Response;
 use super::{ApiError, Call, Handle, log_level};
 use crate::resources::spawn;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
 
@@ -43,7 +43,7 @@ impl Handle for DescribeLoadRequest {
 impl Handle for DescribeSettingsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let settings = settings(&call.shared.config, &call.shared.origins);
-        let log_level = Some(log_level::describe(call.shared));
+        let log_level = Some(log_level::describe(&call.shared.config));
         call.now(DescribeSettingsResponse {
             settings,
             log_level,

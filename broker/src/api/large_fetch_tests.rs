@@ -35,7 +35,10 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, _) = create(shared, "delete").await;
-    assert!(!is_offloaded(shared, &frame(&fetch_of(topic_id, 1_000))));
+    assert!(!is_offloaded(
+        &shared.cluster,
+        &frame(&fetch_of(topic_id, 1_000))
+    ));
     let mut request = fetch_of(topic_id, 5_000);
     request.wait_ms_max = 300_000;
     let mut polls = Vec::new();

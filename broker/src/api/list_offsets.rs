@@ -20,8 +20,8 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout_at};
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle};
+use crate::service::eventual::Eventual;
 use crate::service::fetch::pause;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
@@ -73,7 +73,11 @@ pub(crate) fn list_final_offsets(
     answer(request, call, asker)
 }
 
-fn answer(request: ListOffsetsRequest, call: Call<'_, ListOffsetsRequest>, asker: Asker) -> Eventual<Response> {
+fn answer(
+    request: ListOffsetsRequest,
+    call: Call<'_, ListOffsetsRequest>,
+    asker: Asker,
+) -> Eventual<Response> {
     let shared = Arc::clone(call.shared);
     if is_in_memory(&request) {
         let results = lookups(&request).map(|lookup| one(&shared, &(lookup, asker)));

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
+use highwater_config::BrokerConfig;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResponse};
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{ApiError, Call, Handle};
 use crate::service::api_error;
-use crate::shared::Shared;
+use crate::service::eventual::Eventual;
 use crate::telemetry::log_filter::LogFilter;
 use crate::telemetry::log_level;
 
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-pub(crate) fn describe(shared: &Shared) -> LogLevel {
+pub(crate) fn describe(config: &BrokerConfig) -> LogLevel {
     let (filter, left) = log_level::temporary().unzip();
     LogLevel {
-        configured: shared.config.log.level.clone(),
+        configured: config.log.level.clone(),
         temporary: filter.as_ref().map(ToString::to_string),
         left_ms: u32::try_from(left.unwrap_or_default().as_millis()).unwrap_or(u32::MAX),
     }
@@ -26,7 +26,7 @@ pub(crate) fn describe(shared: &Shared) -> LogLevel {
 
 impl Handle for SetLogLevelRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        match change(&self).map(|()| describe(call.shared)) {
+        match change(&self).map(|()| describe(&call.shared.config)) {
             Ok(level) => call.now(SetLogLevelResponse::new(level)),
             Err(error) => call.refuse(error),
         }

@@ -31,7 +31,9 @@ use tokio::sync::oneshot;
 use self::validation::Attempt;
 use crate::api::Peer;
 use crate::auth::caller::Caller;
+use crate::resources::clock::Clock;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
 
 /// Size limit of frames until a client that has to log in has done so.
@@ -109,13 +111,18 @@ pub(crate) fn mechanism_names(
 }
 
 /// The mechanism of this name, if the client may use it.
-pub(crate) fn choose(shared: &Shared, peer: &Peer, name: &str) -> Result<Mechanism, ApiError> {
-    let mut offered = mechanisms(&shared.config, &shared.security, peer).into_iter();
+pub(crate) fn choose(
+    config: &BrokerConfig,
+    security: &Security,
+    peer: &Peer,
+    name: &str,
+) -> Result<Mechanism, ApiError> {
+    let mut offered = mechanisms(config, security, peer).into_iter();
     offered.find(|one| one.name() == name).ok_or_else(|| ApiError {
         code: ErrorCode::AuthenticationFailed,
         message: format!(
             "this connection offers {}; PLAIN needs TLS and security.plain, OAUTHBEARER needs TLS and oidc.issuer",
-            mechanism_names(&shared.config, &shared.security, peer).join(", ")
+            mechanism_names(config, security, peer).join(", ")
         ),
     })
 }
@@ -194,17 +201,17 @@ impl Login {
 
     /// Whether the password of the login was changed or removed; or its token has expired, or names a user that the
     /// cluster has got since.
-    pub(crate) fn has_ended(&self, shared: &Shared) -> bool {
+    pub(crate) fn has_ended(&self, clock: &Clock, cluster: &Cluster) -> bool {
         let Some(session) = &self.session else {
             return false;
         };
-        let applied = shared.cluster.quorum.applied();
+        let applied = cluster.quorum.applied();
         let user = applied.image.security().identities().user(&session.user);
         match &session.proof {
             Proof::Password(keys) => user.and_then(|user| user.password(keys.hash)) != Some(keys),
             Proof::Token { expires } => {
                 let end = expires.millis().saturating_add(CLOCK_SKEW_MS);
-                user.is_some() || shared.clock.of_machine().millis() >= end
+                user.is_some() || clock.of_machine().millis() >= end
             }
         }
     }

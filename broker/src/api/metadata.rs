@@ -14,11 +14,12 @@ use highwater_protocol::messages::{
 use highwater_replica::partitions::Hosted;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle, Peer};
 use crate::resources::spawn::is_on_worker_pool;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 impl Handle for MetadataRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
@@ -31,7 +32,9 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
     let image = shared.cluster.metadata.image();
     // A look at each replica would be half of the cost of a large response.
     let may_be_offline = !is_on_worker_pool() || shared.replicas.partitions.offline_count() > 0;
-    let describe = |topic: &Arc<TopicImage>| described(shared, topic, may_be_offline);
+    let describe = |topic: &Arc<TopicImage>| {
+        described(&shared.cluster, &shared.replicas, topic, may_be_offline)
+    };
     let mut seen = HashSet::new();
     let mut topics: Vec<TopicMetadata> = match &request.topics {
         None => image
@@ -61,7 +64,7 @@ fn metadata(shared: &Shared, peer: &Peer, request: &MetadataRequest) -> Metadata
     MetadataResponse {
         cluster_id: shared.cluster.cluster_id,
         controller,
-        brokers: endpoints(shared, peer, &image).collect(),
+        brokers: endpoints(&shared.cluster, peer, &image).collect(),
         topics,
     }
 }
@@ -74,7 +77,7 @@ pub(crate) fn knows_leaders(cluster: &Cluster) -> bool {
 
 /// The addresses of all active brokers.
 fn endpoints(
-    shared: &Shared,
+    cluster: &Cluster,
     peer: &Peer,
     image: &ClusterImage,
 ) -> impl Iterator<Item = BrokerEndpoint> {
@@ -83,7 +86,7 @@ fn endpoints(
         .filter(|(_, broker)| broker.registration.is_some() && !broker.fenced)
         .map(|(node_id, broker)| {
             let mut endpoint = broker.endpoint(node_id);
-            endpoint.host = reachable_host(&shared.cluster, peer.local, node_id, &endpoint.host);
+            endpoint.host = reachable_host(cluster, peer.local, node_id, &endpoint.host);
             endpoint
         })
 }
@@ -105,7 +108,12 @@ pub(crate) fn reachable_host(
     }
 }
 
-fn described(shared: &Shared, topic: &TopicImage, may_be_offline: bool) -> TopicMetadata {
+fn described(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    topic: &TopicImage,
+    may_be_offline: bool,
+) -> TopicMetadata {
     let replication_factor = Some(topic.replication_factor());
     let partitions = topic
         .partitions
@@ -114,12 +122,12 @@ fn described(shared: &Shared, topic: &TopicImage, may_be_offline: bool) -> Topic
         .map(|(partition, index)| {
             let id = PartitionId::new(index);
             // Only the local state of a replica is reported; other brokers report their own.
-            let is_here = partition.replicas.contains(&shared.cluster.node_id);
-            let is_leader = partition.leader == Some(shared.cluster.node_id);
+            let is_here = partition.replicas.contains(&cluster.node_id);
+            let is_leader = partition.leader == Some(cluster.node_id);
             let offline = may_be_offline
                 && is_here
                 && (is_leader || partition.replicas.len() == 1)
-                && match shared.replicas.partitions.get((topic.id, id)) {
+                && match replicas.partitions.get((topic.id, id)) {
                     Some(Hosted::Online(found)) => found.offline_reason().is_some(),
                     Some(Hosted::Offline(_) | Hosted::Waiting(_)) | None => true,
                 };

@@ -16,8 +16,8 @@ use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_request_header};
 use highwater_protocol::messages::MetadataRequest;
 
+use super::Peer;
 use super::Response;
-use super::{Peer};
 use crate::resources::spawn::RequestClass;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
@@ -52,18 +52,18 @@ pub(super) fn class(api: Api, peer: &Peer) -> RequestClass {
 }
 
 /// Whether a frame of Highwater's own protocol is an offloaded request.
-pub(super) fn is_offloaded(shared: &Shared, frame: &Bytes) -> bool {
+pub(super) fn is_offloaded(cluster: &Cluster, frame: &Bytes) -> bool {
     let code = frame.first_chunk::<2>().copied().map(u16::from_be_bytes);
     match code.and_then(Api::from_code) {
         Some(Api::Metadata) => {
-            frame.len() > FEW_NAMES_BYTES || asks_for_many(&shared.cluster, frame) == Some(true)
+            frame.len() > FEW_NAMES_BYTES || asks_for_many(cluster, frame) == Some(true)
         }
         Some(Api::Fetch) => frame.len() > SMALL_FETCH_BYTES,
         Some(Api::DescribeConfigs) => frame.len() > FEW_NAMES_BYTES,
         Some(Api::DeleteRecords | Api::EndOfEpoch | Api::Lease | Api::ListOffsets) => {
             frame.len() > FEW_PARTITIONS_BYTES
         }
-        Some(Api::OffsetFetch) => may_fetch_many_offsets(&shared.cluster, frame),
+        Some(Api::OffsetFetch) => may_fetch_many_offsets(cluster, frame),
         // Markers need no order: the fence and the epochs refuse those that come late.
         Some(Api::WriteMarkers) => frame.len() > FEW_MARKERS_BYTES,
         Some(
@@ -166,20 +166,23 @@ mod tests {
         let shared = broker.running().shared();
         call(shared, &create_topic("a", 20, &[])).await;
         let names = |count: usize| vec!["a".to_owned(); count];
-        let metadata = |topics| is_offloaded(shared, &frame(&MetadataRequest { topics }));
+        let metadata = |topics| is_offloaded(&shared.cluster, &frame(&MetadataRequest { topics }));
         assert!(!metadata(None));
         // A name counts each time, which saves the test from creating so many partitions.
         assert!(!metadata(Some(names(FEW_PARTITIONS / 20))));
         assert!(metadata(Some(names(FEW_PARTITIONS / 20 + 1))));
         let configs = |topics| {
             let request = DescribeConfigsRequest { topics, keys: None };
-            is_offloaded(shared, &frame(&request))
+            is_offloaded(&shared.cluster, &frame(&request))
         };
         assert!(!configs(names(1)));
         assert!(configs(names(FEW_NAMES_BYTES)));
         let states = Vec::new();
-        assert!(is_offloaded(shared, &frame(&ListGroupsRequest { states })));
-        assert!(!is_offloaded(shared, &Bytes::new()));
+        assert!(is_offloaded(
+            &shared.cluster,
+            &frame(&ListGroupsRequest { states })
+        ));
+        assert!(!is_offloaded(&shared.cluster, &Bytes::new()));
         broker.shutdown().await.unwrap();
     }
 
@@ -241,7 +244,7 @@ mod tests {
         );
         let topics = Some(vec!["orders".to_owned(); 1000]);
         let request = frame(&MetadataRequest { topics });
-        assert!(is_offloaded(shared, &request));
+        assert!(is_offloaded(&shared.cluster, &request));
         let mut client = peer(Caller::default(), None);
         let later = dispatch(shared, &mut client, request, Instant::now());
         let response = tokio::time::timeout(Duration::from_secs(60), later.into_future()).await;
@@ -268,7 +271,7 @@ mod tests {
                 let mut frame = api.code().to_be_bytes().to_vec();
                 frame.resize(bytes, 0);
                 let frame = Bytes::from(frame);
-                assert_eq!(is_offloaded(shared, &frame), bytes > most, "{api}");
+                assert_eq!(is_offloaded(&shared.cluster, &frame), bytes > most, "{api}");
             }
         }
         broker.shutdown().await.unwrap();

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::service::time_slice::TimeSlice;
 use super::login::Login;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::{Caller, Origin};
@@ -20,7 +19,8 @@ use crate::service::controller::Asker;
 use crate::service::fetch::{ColdReads, Reader};
 use crate::service::produce::Producer;
 use crate::service::produce::producer_order::ProducerOrder;
-use crate::shared::Shared;
+use crate::service::time_slice::TimeSlice;
+use crate::shared::security::Security;
 use crate::shared::used_queues::UsedQueues;
 
 /// Information about the other end of a connection.
@@ -63,8 +63,8 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Records the refusal of a request that has not got as far as the rule of its API.
-    pub(crate) fn audit_refusal(&self, shared: &Shared, api: &'static str, reason: &str) {
-        shared.security.audit.count(Event {
+    pub(crate) fn audit_refusal(&self, security: &Security, api: &'static str, reason: &str) {
+        security.audit.count(Event {
             reason: Some(reason.to_owned()),
             ..Event::new(&self.caller, self.remote, api, Outcome::Refused)
         });
@@ -90,7 +90,7 @@ impl Peer {
             hurried: Arc::clone(&self.waiting_fetches),
             cold_reads: self.cold_reads.clone(),
             needs: ConsumerNeeds::default(),
-skips_aborted: true,
+            skips_aborted: true,
             listener: None,
         }
     }

@@ -19,12 +19,12 @@ use highwater_protocol::messages as m;
 use highwater_replica::api_error::ApiError;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::coordinated::{self, CoordinatorRequest, only};
 use super::groups::list;
 use super::{Call, Handle, Peer};
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
@@ -191,8 +191,14 @@ impl Handle for m::QueueHoldsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (_, request) = part(QueueRequest::Holds);
         let shard = call.shared.coordinators.groups().get(self.shard);
-        let accepted =
-            shard.and_then(|shard| ask(call.shared, &shard, request, &Now::of(call.shared)));
+        let accepted = shard.and_then(|shard| {
+            ask(
+                call.shared,
+                &shard,
+                request,
+                &Now::of(&call.shared.clock, &call.shared.cluster),
+            )
+        });
         let outcomes = outcomes(call.shared, vec![accepted], Duration::ZERO);
         call.later(async move {
             let outcome = outcomes

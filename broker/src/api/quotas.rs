@@ -9,9 +9,9 @@ use highwater_protocol::messages::{
 };
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle};
-use crate::shared::Shared;
+use crate::service::eventual::Eventual;
+use crate::shared::replicas::Replicas;
 
 impl Handle for DescribeQuotasRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
@@ -26,16 +26,19 @@ impl Handle for DescribeQuotasRequest {
 
 impl Handle for MeasureStorageRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        let measured = measure(call.shared, &self);
+        let measured = measure(&call.shared.replicas, &self);
         call.now(measured)
     }
 }
 
 /// The bytes of the logs that this broker leads, for each prefix. Records count once, whether local or in the store.
-pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> MeasureStorageResponse {
+pub(crate) fn measure(
+    replicas: &Replicas,
+    request: &MeasureStorageRequest,
+) -> MeasureStorageResponse {
     let places: BTreeMap<String, usize> = request.prefixes.iter().cloned().zip(0..).collect();
     let mut bytes = vec![0; request.prefixes.len()];
-    for partition in shared.replicas.partitions.online() {
+    for partition in replicas.partitions.online() {
         let topic = partition.topic().as_str();
         if partition.leads_in().is_some() && !is_internal(topic) {
             for (_, place) in prefixes(&places, topic) {

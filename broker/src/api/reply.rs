@@ -14,6 +14,7 @@ use super::{Repeatable, Response};
 use crate::access::{Amend, Permissions};
 use crate::auth::caller::Origin;
 use crate::shared::Shared;
+use crate::telemetry::metrics::Metrics;
 
 /// A client that waits for a response in Highwater's protocol.
 #[derive(Debug, Clone, Copy)]
@@ -25,11 +26,9 @@ pub(super) struct Sender {
 
 impl Sender {
     /// An error for the whole request.
-    pub(super) fn refuse(&self, api: Api, shared: &Shared, error: &ApiError) -> Response {
-        shared.metrics.request_failed(api, error.code);
-        shared
-            .metrics
-            .request_answered(api, self.received.elapsed());
+    pub(super) fn refuse(&self, api: Api, metrics: &Metrics, error: &ApiError) -> Response {
+        metrics.request_failed(api, error.code);
+        metrics.request_answered(api, self.received.elapsed());
         Response::error(error.code, &error.message, self.correlation)
     }
 }
@@ -113,7 +112,7 @@ impl<R: Request> Reply<R> {
             shared.metrics.coordinator_refused(R::API.name(), &error);
         }
         match self.to {
-            To::Client(sender) => sender.refuse(R::API, shared, &error),
+            To::Client(sender) => sender.refuse(R::API, &shared.metrics, &error),
             To::Translator(translate) => translate(shared, Err(error)),
         }
     }

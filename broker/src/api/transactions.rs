@@ -14,7 +14,6 @@ use highwater_protocol::transaction_record::{Transaction, TransactionVersion};
 use highwater_replica::api_error::ApiError;
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::coordinated::{CoordinatorRequest, only};
 use super::{Call, Handle, Peer};
 use crate::access::Permissions;
@@ -22,6 +21,7 @@ use crate::access::undescribed::undescribed_transaction;
 use crate::auth::caller::Origin;
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
+use crate::service::eventual::Eventual;
 use crate::service::transactions::{HELD_MAX, done, identity, verification};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -288,7 +288,7 @@ pub(super) async fn list(
     shared: Arc<Shared>,
     request: m::ListTransactionsRequest,
 ) -> Result<m::ListTransactionsResponse, ApiError> {
-    let now = Now::of(&shared);
+    let now = Now::of(&shared.clock, &shared.cluster);
     let open_since = request.open_ms_min.map(|open_ms| {
         let open_ms = i64::try_from(open_ms).unwrap_or(i64::MAX);
         Timestamp::from_millis(shared.clock.stamp().millis().saturating_sub(open_ms))

@@ -26,12 +26,12 @@ use highwater_replica::key::Key;
 use tokio::time::{Instant, timeout_at};
 
 use super::Response;
-use crate::service::eventual::Eventual;
 use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
 use crate::service::api_error;
 use crate::service::coordinators::{check_not_internal, unexpected};
 use crate::service::decisions::{Now, ask};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 
@@ -55,7 +55,7 @@ pub(crate) fn write(
     shared: &Arc<Shared>,
     request: &WriteMarkersRequest,
 ) -> impl Future<Output = WriteMarkersResponse> + Send + use<> {
-    let now = Now::of(shared);
+    let now = Now::of(&shared.clock, &shared.cluster);
     let wall = shared.clock.stamp();
     let (mut waits, mut of_groups) = (Vec::new(), Vec::new());
     let mut timeout = COMMIT_TIMEOUT;

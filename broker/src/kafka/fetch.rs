@@ -52,7 +52,8 @@ impl Translate for FetchRequest {
         let last_session = Arc::clone(&call.connection.fetch_session);
         let params = FetchParams {
             // Some clients ask for a new session in every request, and would fill the table.
-            closes_session: (self.session_epoch == NEW_SESSION).then(|| last_session.load(Ordering::Relaxed)),
+            closes_session: (self.session_epoch == NEW_SESSION)
+                .then(|| last_session.load(Ordering::Relaxed)),
             ..params(self, to.version)
         };
         let isolation = params.limits.isolation;
@@ -67,7 +68,7 @@ impl Translate for FetchRequest {
     }
 }
 
-/// Answers a request that wants no session. 
+/// Answers a request that wants no session.
 pub(super) fn without_session(
     shared: &Arc<Shared>,
     reader: Reader,
@@ -77,7 +78,7 @@ pub(super) fn without_session(
 ) -> Eventual<Response> {
     let params = params(request, to.version);
     let isolation = params.limits.isolation;
-    
+
     let respond =
         move |shared: &Shared, fetched| respond(shared, to, &client_listener, isolation, fetched);
     fetch(shared, reader, params).map(shared, respond)
@@ -123,9 +124,9 @@ fn params(request: FetchRequest, version: i16) -> FetchParams {
             uses_topic_ids: version >= TOPIC_IDS_FROM,
             reports_all_named: false,
             forgotten,
-}),
-closes_session: (request.session_epoch == NO_SESSION).then_some(request.session_id),
-}
+        }),
+        closes_session: (request.session_epoch == NO_SESSION).then_some(request.session_id),
+    }
 }
 
 fn partition_params(one: &FetchPartition) -> m::FetchPartition {
@@ -191,7 +192,7 @@ fn respond(
                 error_code: session_error_code(error),
                 ..FetchResponse::default()
             };
-            return to.respond::<FetchRequest>(shared, &response);
+            return to.respond::<FetchRequest>(&shared.metrics, &response);
         }
         // Kafka has no error of a whole fetch that clients take as a reason to repeat it.
         Err(FetchError::HasAborted | FetchError::Other(_)) => return Response::closing(),
@@ -214,7 +215,7 @@ fn respond(
     response.node_endpoints = name_leaders(shared, client_listener, moved(&mut response.responses));
     let mut transfer = fetched.transfer;
     transfer.shareable.take_if(|_| is_personal(&response));
-    to.respond::<FetchRequest>(shared, &response)
+    to.respond::<FetchRequest>(&shared.metrics, &response)
         .with_transfer(transfer)
         .repeatable(Repeatable::KafkaFetch {
             version: to.version,

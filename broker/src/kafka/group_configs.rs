@@ -73,7 +73,11 @@ fn cluster(
         return Err((INVALID_REQUEST, "the group must have a name".to_owned()));
     }
     ClusterClient::for_request(&handlers.shared)
-        .on_behalf_of(&handlers.shared, handlers.origin.clone())
+        .on_behalf_of(
+            &handlers.shared.coordinators,
+            &handlers.shared.security,
+            handlers.origin.clone(),
+        )
         .map_err(|error| refused(handlers, error))
 }
 

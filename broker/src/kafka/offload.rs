@@ -11,7 +11,6 @@ use crate::api::offload::{
     may_fetch_many_offsets,
 };
 use crate::resources::spawn::RequestClass;
-use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 
 /// A commit up to this size has fewer than 5,000 offsets. Highwater's own protocol limits their number instead.
@@ -36,11 +35,10 @@ pub(super) const fn class(api: ApiKey) -> RequestClass {
 }
 
 /// Whether a request is an offloaded request. `rest` is its frame from the client's name on.
-pub(super) fn is_offloaded(shared: &Shared, api: ApiKey, version: i16, rest: &Bytes) -> bool {
+pub(super) fn is_offloaded(cluster: &Cluster, api: ApiKey, version: i16, rest: &Bytes) -> bool {
     match api {
         ApiKey::Metadata => {
-            rest.len() > FEW_NAMES_BYTES
-                || asks_for_many(&shared.cluster, version, rest) == Some(true)
+            rest.len() > FEW_NAMES_BYTES || asks_for_many(cluster, version, rest) == Some(true)
         }
         ApiKey::Fetch => rest.len() > SMALL_FETCH_BYTES && fetches_many(version, rest),
         ApiKey::DescribeConfigs => rest.len() > FEW_NAMES_BYTES,
@@ -51,7 +49,7 @@ pub(super) fn is_offloaded(shared: &Shared, api: ApiKey, version: i16, rest: &By
         | ApiKey::ListOffsets
         | ApiKey::OffsetDelete
         | ApiKey::OffsetForLeaderEpoch => rest.len() > FEW_PARTITIONS_BYTES,
-        ApiKey::OffsetFetch => may_fetch_many_offsets(&shared.cluster, rest),
+        ApiKey::OffsetFetch => may_fetch_many_offsets(cluster, rest),
         ApiKey::ConsumerGroupDescribe
         | ApiKey::DescribeAcls
         | ApiKey::DescribeClientQuotas
@@ -182,7 +180,7 @@ mod tests {
         for (topics, expected) in [(1_000, false), (1_001, true)] {
             let (_, rest) = read_start(fetch(topics)).unwrap();
             assert_eq!(
-                is_offloaded(shared, ApiKey::Fetch, VERSION, &rest),
+                is_offloaded(&shared.cluster, ApiKey::Fetch, VERSION, &rest),
                 expected
             );
         }
@@ -222,7 +220,10 @@ mod tests {
                 ..MetadataRequest::default()
             };
             let (_, rest) = read_start(frame_in(9, &request)).unwrap();
-            assert_eq!(is_offloaded(shared, ApiKey::Metadata, 9, &rest), expected);
+            assert_eq!(
+                is_offloaded(&shared.cluster, ApiKey::Metadata, 9, &rest),
+                expected
+            );
         }
         broker.shutdown().await.unwrap();
     }

@@ -18,13 +18,13 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp, TopicId};
 use highwater_protocol::messages as m;
 
-use crate::api::Response;
-use crate::service::eventual::Eventual;
 use super::partitions::{Topic, Use, by_topic};
 use super::{Call, Translate, epoch_number, known, offset_number};
+use crate::api::Response;
 use crate::api::delete_records::delete_live_records;
 use crate::api::list_offsets::list_final_offsets;
-use crate::shared::Shared;
+use crate::service::eventual::Eventual;
+use crate::shared::replicas::Replicas;
 
 /// In place of a time: the first offset on the leader's disk, and the last one in the store.
 const EARLIEST_LOCAL: i64 = -4;
@@ -58,14 +58,11 @@ type Found = (TopicId, m::ListOffsetsPartitionResult);
 impl Lookup {
     fn response(
         &self,
-        shared: &Shared,
+        replicas: &Replicas,
         partition_index: i32,
         (topic_id, found): &Found,
     ) -> ListOffsetsPartitionResponse {
-        let here = shared
-            .replicas
-            .partitions
-            .online_one((*topic_id, found.partition));
+        let here = replicas.partitions.online_one((*topic_id, found.partition));
         let pointer = here.as_ref().and_then(|here| here.tier());
         let pointer = pointer.filter(|pointer| pointer.has_records());
         let offset = match self.timestamp {
@@ -81,20 +78,11 @@ impl Lookup {
             None => pointer?.last_epoch,
             // In a later epoch, the offset may be that of another record.
             _ => {
-                let led = shared
-                    .replicas
-                    .leader((*topic_id, found.partition), Some(found.leader_epoch));
+                let led = replicas.leader((*topic_id, found.partition), Some(found.leader_epoch));
                 let led = led.ok()?;
                 // The log start must be known while the store is down, so nothing is loaded for its epoch. Without one, clients
                 // take it from the first batch that they fetch.
-                let stored = || {
-                    shared
-                        .replicas
-                        .tier
-                        .manifests
-                        .cached(&led)?
-                        .epoch_at(offset)
-                };
+                let stored = || replicas.tier.manifests.cached(&led)?.epoch_at(offset);
                 led.log().epoch_at(offset).or_else(stored)
             }
         });
@@ -194,7 +182,9 @@ impl Translate for ListOffsetsRequest {
                     let error = match found {
                         Ok((_, found)) if found.error != ErrorCode::None => found.error,
                         Ok(_) if !asked.is_supported => ErrorCode::UnsupportedVersion,
-                        Ok(found) => return asked.response(&shared, partition_index, &found),
+                        Ok(found) => {
+                            return asked.response(&shared.replicas, partition_index, &found);
+                        }
                         Err(error) => error,
                     };
                     ListOffsetsPartitionResponse {

@@ -15,13 +15,13 @@ use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::BatchHeader;
 
-use crate::service::eventual::Eventual;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
 use super::transactions::transaction_rules;
 use super::{Call, Recipient, Translate, offset_number, throttle_time, uuid};
-use crate::api::{Response};
+use crate::api::Response;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::service::produce::{
     Malformed, PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, Producer,
     TransactionParams, produce,
@@ -54,7 +54,7 @@ impl Translate for ProduceRequest {
             ..call.peer.producer()
         };
         let params = params(self, acks, to.version);
-let produced = produce(call.shared, producer, params, &mut call.peer.time_slice);
+        let produced = produce(call.shared, producer, params, &mut call.peer.time_slice);
         let respond = move |shared: &Shared, produced: Produced| {
             if is_silent {
                 let mut results = produced.topics.iter().flat_map(|topic| &topic.partitions);
@@ -63,10 +63,10 @@ let produced = produce(call.shared, producer, params, &mut call.peer.time_slice)
                     false => Response::closing(),
                 };
             }
-            let mut response = encode(shared, to, produced);
+            let mut response = encode(&shared.cluster, &shared.replicas, to, produced);
             response.node_endpoints =
                 name_leaders(shared, &client_listener, moved(&mut response.responses));
-            let mut response = to.respond::<Self>(shared, &response);
+            let mut response = to.respond::<Self>(&shared.metrics, &response);
             response.closes = gaps.lock().has_overflowed();
             response
         };
@@ -134,7 +134,12 @@ fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Eventual<Response> {
     call.now::<ProduceRequest>(&response)
 }
 
-fn encode(shared: &Shared, to: Recipient, produced: Produced) -> ProduceResponse {
+fn encode(
+    cluster: &Cluster,
+    replicas: &Replicas,
+    to: Recipient,
+    produced: Produced,
+) -> ProduceResponse {
     let responses = produced
         .topics
         .into_iter()
@@ -149,7 +154,7 @@ fn encode(shared: &Shared, to: Recipient, produced: Produced) -> ProduceResponse
                     log_append_time_ms: written.append_time.map_or(-1, Timestamp::millis),
                     ..PartitionProduceResponse::default()
                 },
-                Err(error) => encode_error(shared, to, &topic, one.partition, error),
+                Err(error) => encode_error(cluster, replicas, to, &topic, one.partition, error),
             };
             let partition_responses = partitions.iter().map(of_partition).collect();
             let (name, id) = topic.into_parts();
@@ -168,7 +173,8 @@ fn encode(shared: &Shared, to: Recipient, produced: Produced) -> ProduceResponse
 
 #[cold]
 fn encode_error(
-    shared: &Shared,
+    cluster: &Cluster,
+    replicas: &Replicas,
     to: Recipient,
     topic: &TopicRef,
     partition: PartitionId,
@@ -203,7 +209,7 @@ fn encode_error(
     }
     PartitionProduceResponse {
         record_errors: record_errors(error),
-        log_start_offset: log_start(&shared.cluster, &shared.replicas, topic, partition, code),
+        log_start_offset: log_start(cluster, replicas, topic, partition, code),
         ..failed(index, to.code::<ProduceRequest>(code), message())
     }
 }

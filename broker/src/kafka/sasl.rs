@@ -17,10 +17,10 @@ use highwater_protocol::frame::encode_frame;
 use highwater_protocol::masked::Masked;
 use highwater_security::sasl::Mechanism;
 
-use crate::service::eventual::Eventual;
 use super::{Call, Translate};
 use crate::api::login::{self, Handshake};
 use crate::api::{Peer, Response};
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows a request. Kafka's protocol has no error for one that it does not allow.
@@ -36,13 +36,18 @@ pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
         }
         // The connection looks at intervals, which costs these two nothing.
         ApiKey::Produce | ApiKey::Fetch => true,
-        _ => !peer.login.has_ended(shared),
+        _ => !peer.login.has_ended(&shared.clock, &shared.cluster),
     }
 }
 
 impl Translate for SaslHandshakeRequest {
     fn answer(self, call: Call<'_>) -> Eventual<Response> {
-        let error_code = match login::choose(call.shared, call.peer, &self.mechanism) {
+        let error_code = match login::choose(
+            &call.shared.config,
+            &call.shared.security,
+            call.peer,
+            &self.mechanism,
+        ) {
             Ok(_) if call.peer.login.handshake.is_some() => ILLEGAL_SASL_STATE,
             Ok(mechanism) => {
                 let is_bare = call.to.version == 0;
@@ -65,7 +70,7 @@ impl Translate for SaslHandshakeRequest {
                 call.peer,
             ),
         };
-        let response = call.to.respond::<Self>(call.shared, &response);
+        let response = call.to.respond::<Self>(&call.shared.metrics, &response);
         Eventual::Ready(match error_code {
             NONE => response,
             _ => response.and_close(),
@@ -82,7 +87,7 @@ impl Translate for SaslAuthenticateRequest {
                 error_message: Some(message),
                 ..SaslAuthenticateResponse::default()
             };
-            to.respond::<Self>(shared, &response).and_close()
+            to.respond::<Self>(&shared.metrics, &response).and_close()
         };
         let Some(Handshake { mechanism, .. }) = call.peer.login.handshake else {
             let message = "a login begins with SaslHandshake".to_owned();
@@ -100,7 +105,7 @@ impl Translate for SaslAuthenticateRequest {
                         // Java's clients multiply it into nanoseconds.
                         session_lifetime_ms: i32::try_from(lifetime).unwrap_or(i32::MAX).into(),
                     };
-                    to.respond::<Self>(&shared, &response)
+                    to.respond::<Self>(&shared.metrics, &response)
                 }
                 // Clients give up after any error, and come back after a lost connection.
                 Err(error) if error.code == ErrorCode::Busy => Response::closing(),

@@ -45,16 +45,16 @@ use highwater_protocol::transaction_record::{
 use highwater_replica::api_error::ApiError;
 use tokio::time::timeout;
 
-use crate::api::Response;
-use crate::service::eventual::Eventual;
 use super::consumer_groups::indexes;
 use super::group_offsets::{Committed, Committer, commit, commit_response, remove_invalid};
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
+use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::api_error;
 use crate::service::coordinators::ask_one;
+use crate::service::eventual::Eventual;
 use crate::service::transactions::{self, TransactionRules, done};
 use crate::shared::coordinators::Coordinators;
 
@@ -107,7 +107,7 @@ impl Call<'_> {
         let (shared, to) = (Arc::clone(self.shared), self.to);
         let answer = async move {
             let (response, error) = work.await;
-            let mut response = to.respond::<R>(&shared, &response);
+            let mut response = to.respond::<R>(&shared.metrics, &response);
             response.closes = error == OUTDATED_CONNECTION;
             response
         };

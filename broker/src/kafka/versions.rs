@@ -6,10 +6,10 @@ use highwater_kafka::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::service::eventual::Eventual;
 use super::{Call, Recipient, Translate, cut};
-use crate::api::{Response};
-use crate::shared::Shared;
+use crate::api::Response;
+use crate::service::eventual::Eventual;
+use crate::telemetry::metrics::Metrics;
 
 /// A feature that clients use only if all brokers have it.
 struct Feature {
@@ -85,7 +85,7 @@ impl Translate for ApiVersionsRequest {
 
 /// The response to a version of ApiVersions that is newer than this broker: in the layout that every client reads, and
 /// with nothing but the range from which the client has to choose.
-pub(super) fn unsupported(shared: &Shared, to: Recipient) -> Eventual<Response> {
+pub(super) fn unsupported(metrics: &Metrics, to: Recipient) -> Eventual<Response> {
     let api = ApiKey::ApiVersions;
     let response = ApiVersionsResponse {
         error_code: UNSUPPORTED_VERSION,
@@ -97,7 +97,7 @@ pub(super) fn unsupported(shared: &Shared, to: Recipient) -> Eventual<Response> 
         ..ApiVersionsResponse::default()
     };
     let elapsed = to.received.elapsed();
-    shared.metrics.kafka().answered(api, to.version, elapsed);
+    metrics.kafka().answered(api, to.version, elapsed);
     let slices = encode_response(api, 0, to.correlation_id, &response);
     Eventual::Ready(Response::new(slices))
 }

@@ -28,6 +28,8 @@ use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::heartbeats::Wish;
 use crate::shared::membership::Membership;
+use crate::shared::readiness::Readiness;
+use crate::shared::replicas::Replicas;
 
 /// Longest time for one attempt to register.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,10 +49,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// The cluster refuses this broker, and waiting does not help; or the disk fails.
 pub(crate) async fn register(
-    shared: &Shared,
+    cluster: &Cluster,
+    readiness: &Readiness,
+    replicas: &Replicas,
     mut request: RegisterBrokerRequest,
 ) -> Result<(BrokerEpoch, u64), ApiError> {
-    let (client, engine) = (&shared.cluster.controller_client, &shared.replicas.engine);
+    let (client, engine) = (&cluster.controller_client, &replicas.engine);
     let mut reported: Option<Instant> = None;
     loop {
         match client.call(request.clone(), REGISTER_TIMEOUT).await {
@@ -74,10 +78,10 @@ pub(crate) async fn register(
                     error.message =
                         format!("{}; by the last known metadata, {open}", error.message);
                 }
-                if let Some(awaited) = shared.cluster.quorum.awaited_voter() {
+                if let Some(awaited) = cluster.quorum.awaited_voter() {
                     error.message = format!("{}; {awaited}", error.message);
                 }
-                shared.readiness.waits_for(&error.message);
+                readiness.waits_for(&error.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());
                     let reason = error.message;

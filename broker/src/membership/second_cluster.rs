@@ -16,7 +16,8 @@ use highwater_storage::io::disk::{Disk, FsDisk};
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::formation::Newcomer;
 use crate::membership::{rejoin, seeds, stale_copy};
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::membership::Membership;
 
 /// How the reason for the stop begins.
 const REASON: &str = "this data directory has formed a second cluster";
@@ -47,30 +48,31 @@ pub(crate) fn has_lasting_address(config: &BrokerConfig) -> bool {
 }
 
 /// Returns the reason and the remedy if this broker's cluster turns out to be a second one, and otherwise never.
-pub(crate) async fn until_exposed(shared: &Shared) -> String {
+pub(crate) async fn until_exposed(
+    cluster: &Cluster,
+    config: &BrokerConfig,
+    membership: &Membership,
+) -> String {
     let began = Instant::now();
     // A clone may have the address of its original.
-    let may_be_second = has_lasting_address(&shared.config)
-        && shared.cluster.identity.quorum == QuorumGeneration::ZERO;
+    let may_be_second =
+        has_lasting_address(config) && cluster.identity.quorum == QuorumGeneration::ZERO;
     // Before its registration a node may have only the beginning of the metadata.
     let is_registered = |image: &ClusterImage| {
-        let own = image.broker(shared.cluster.node_id);
+        let own = image.broker(cluster.node_id);
         let life = own.and_then(|own| own.registration.as_ref());
-        life.is_some_and(|life| life.incarnation == shared.membership.incarnation)
+        life.is_some_and(|life| life.incarnation == membership.incarnation)
     };
-    shared.cluster.metadata.until(is_registered).await;
-    let mut calls = shared.membership.foreign_call.subscribe();
+    cluster.metadata.until(is_registered).await;
+    let mut calls = membership.foreign_call.subscribe();
     calls.mark_changed();
     while may_be_second && calls.changed().await.is_ok() {
         let call = *calls.borrow_and_update();
-        let is_young = shared.cluster.identity.stage != Stage::Member && began.elapsed() < YOUTH;
+        let is_young = cluster.identity.stage != Stage::Member && began.elapsed() < YOUTH;
         if let Some((node, from)) = call
-            && is_new(&shared.cluster.metadata.image(), is_young)
+            && is_new(&cluster.metadata.image(), is_young)
         {
-            shared
-                .membership
-                .is_second_cluster
-                .store(true, Ordering::Relaxed);
+            membership.is_second_cluster.store(true, Ordering::Relaxed);
             let at = from.map(|ip| format!(" at {ip}")).unwrap_or_default();
             return format!(
                 "{REASON}: node {node}{at} belongs to another cluster, and looks for one of its brokers at this address. If the \

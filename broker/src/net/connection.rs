@@ -37,8 +37,6 @@ use highwater_transport::Activity;
 use tokio::net::TcpStream;
 use tracing::debug;
 
-use crate::service::eventual::Eventual;
-use crate::service::time_slice::TimeSlice;
 use self::checks::Traffic;
 use self::commit_pacing::CommitPacing;
 use self::in_flight::InFlight;
@@ -55,8 +53,9 @@ use crate::net::connection_limits::Slot;
 use crate::net::handshake::linger;
 use crate::resources::admission::Reservation;
 use crate::service::eventual::Barrier;
+use crate::service::eventual::Eventual;
+use crate::service::time_slice::TimeSlice;
 use crate::shared::Shared;
-
 
 /// Interval at which a connection checks its time-outs and releases an unused buffer.
 const TICK: Duration = Duration::from_secs(2);
@@ -265,11 +264,11 @@ impl Connection<'_> {
                 Ok(is_exhausted) => is_exhausted,
                 Err(end) => {
                     // Send the error as far as the socket accepts it without waiting.
-                    let _ = self.outbox.write(&self.writer, self.shared);
+                    let _ = self.outbox.write(&self.writer, &self.shared.metrics);
                     return end;
                 }
             };
-            if let Err(error) = self.outbox.write(&self.writer, self.shared) {
+            if let Err(error) = self.outbox.write(&self.writer, &self.shared.metrics) {
                 return End::Io(error);
             }
             self.adjust_reservation();
@@ -315,7 +314,7 @@ impl Connection<'_> {
                 biased;
                 Some(first) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     if let Err(end) = self.answer_finished(first) {
-                        let _ = self.outbox.write(&self.writer, self.shared);
+                        let _ = self.outbox.write(&self.writer, &self.shared.metrics);
                         return end;
                     }
                 }
@@ -431,7 +430,9 @@ impl Connection<'_> {
             };
             self.note_role(&frame);
             let frame_bytes = frame.len();
-            self.peer.time_slice.charge(frame_bytes + TIME_SLICE_REQUEST_BYTES);
+            self.peer
+                .time_slice
+                .charge(frame_bytes + TIME_SLICE_REQUEST_BYTES);
             let is_before_hello = self.peer.client.is_none();
             match self.protocol.dispatch(self.shared, &mut self.peer, frame) {
                 Eventual::Ready(response) => {
@@ -451,7 +452,8 @@ impl Connection<'_> {
                 Eventual::Pending(mut pending) => {
                     let bytes = pending.held_bytes;
                     self.barrier = pending.barrier.take();
-                    self.in_flight.push(Eventual::Pending(pending).into_future(), bytes);
+                    self.in_flight
+                        .push(Eventual::Pending(pending).into_future(), bytes);
                     self.memory.in_flight_bytes += bytes;
                     self.adjust_reservation();
                     // Beside a quick commit, the ACK of a small request would cost more time than it saves.
@@ -496,7 +498,7 @@ impl Connection<'_> {
             if let Some(pending) = self.slot.pending() {
                 pending.keep();
             }
-            self.memory.budget = self.peer.budget_as_broker(self.shared);
+            self.memory.budget = self.peer.budget_as_broker(&self.shared.resources);
             let share = self.memory.budget.share();
             self.memory.reservation = Reservation::empty(&share);
             self.inbox.use_share(&share);
@@ -512,7 +514,10 @@ impl Connection<'_> {
             self.inbox.accept(login::FRAME_BYTES_MAX);
         } else if self.peer.client.is_some() || !self.protocol.has_hello() {
             self.is_admitted = true;
-            self.inbox.accept(self.peer.frame_bytes_max(self.shared));
+            self.inbox.accept(
+                self.peer
+                    .frame_bytes_max(&self.shared.config, &self.shared.resources),
+            );
             self.limit_memory();
         }
     }
@@ -520,7 +525,12 @@ impl Connection<'_> {
     /// Applies the present quotas for memory to the receive buffer and to the responses.
     fn limit_memory(&mut self) {
         self.memory.quotas_at = self.shared.cluster.metadata.index();
-        let shares = memory_quotas::shares(self.shared, &self.peer);
+        let shares = memory_quotas::shares(
+            &self.shared.cluster,
+            &self.shared.resources,
+            &self.shared.security,
+            &self.peer,
+        );
         self.memory.reservation.limit_by(&shares);
         self.inbox.reservation.limit_by(&shares);
     }

@@ -21,6 +21,7 @@ use tracing::warn;
 use crate::net::connection::Dialect;
 use crate::resources::admission::Share;
 use crate::resources::seldom::Seldom;
+use crate::shared::Resources;
 use crate::shared::Shared;
 
 /// Maximum number of TLS handshakes of one address that are in progress. Further ones wait.
@@ -124,7 +125,7 @@ impl Slots {
     /// Like [`Taken::take`]. At a limit, it names the address with the most connections, which need not be the refused one.
     fn take_or_report(&self, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
         let mut taken = self.taken.lock();
-        let slot = taken.take(&self.shared, origin);
+        let slot = taken.take(&self.shared.resources, origin);
         if slot.is_some() || !self.search_for_busiest.is_due() {
             return slot;
         }
@@ -147,16 +148,16 @@ impl Slots {
 
 impl Taken {
     /// Returns the address's share and its turns for handshakes, or `None` if the limits allow no further connection.
-    fn take(&mut self, shared: &Shared, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
-        if self.total >= shared.resources.limits.connections_max {
+    fn take(&mut self, resources: &Resources, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
+        if self.total >= resources.limits.connections_max {
             return None;
         }
         let of_origin = self.by_origin.entry(origin).or_insert_with(|| Origin {
             connections: 0,
-            share: shared.resources.budgets.clients.share(),
+            share: resources.budgets.clients.share(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
         });
-        if of_origin.connections >= shared.resources.limits.connections_per_ip_max {
+        if of_origin.connections >= resources.limits.connections_per_ip_max {
             return None;
         }
         of_origin.connections += 1;

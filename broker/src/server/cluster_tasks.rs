@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-use crate::controller::brokers;
-use crate::controller::silence;
-use crate::controller::comparisons;
 use crate::cluster::identity::{Identity, Stage};
+use crate::controller::brokers;
+use crate::controller::comparisons;
+use crate::controller::silence;
 use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{
     death_report, floor, identity_repair, life, pings, probes, relocation, roll_call,
@@ -118,7 +118,10 @@ impl ClusterTasks {
         self.spawn(seeds::refresh_names(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.cluster.controller).keep_up());
         let counters = Arc::clone(shared.metrics.replication());
-        self.spawn(comparisons::compare_logs(&Arc::clone(&shared.cluster.controller), counters));
+        self.spawn(comparisons::compare_logs(
+            Arc::clone(&shared.cluster.controller),
+            counters,
+        ));
         self.spawn(death_report::run(Arc::clone(shared)));
         if shared.cluster.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
@@ -152,7 +155,11 @@ impl ClusterTasks {
             Arc::clone(&shared.cluster.controller),
             Arc::clone(&shared.membership.witness),
         );
-        self.spawn(silence::fence_silent(&controller, witness, shared.membership.broker_epoch()));
+        self.spawn(silence::fence_silent(
+            controller,
+            witness,
+            shared.membership.broker_epoch(),
+        ));
         shared.membership.heartbeats.wish(Wish::Serve);
         let readiness = &shared.readiness;
         readiness.waits_for("waiting until the controller unfences it");
@@ -226,12 +233,12 @@ impl ClusterTasks {
     }
 
     /// Ends all tasks, the metadata quorum last.
-    pub(crate) async fn stop(mut self, shared: &Arc<Shared>) {
+    pub(crate) async fn stop(mut self, cluster: &Cluster) {
         self.stop.cancel();
         if let Some(replication) = self.replication.take() {
             replication.stop().await;
         }
-        let quorum = Arc::clone(&shared.cluster.quorum);
+        let quorum = Arc::clone(&cluster.quorum);
         let ended = self.run(async move { quorum.shutdown().await });
         if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
             error!("the metadata quorum did not stop in time");
@@ -253,13 +260,25 @@ async fn register_and_apply(
     shared: Arc<Shared>,
     request: RegisterBrokerRequest,
 ) -> Result<BrokerEpoch, StartError> {
-    let mut registered = life::register(&shared, request.clone()).await;
+    let mut registered = life::register(
+        &shared.cluster,
+        &shared.readiness,
+        &shared.replicas,
+        request.clone(),
+    )
+    .await;
     // It was removed as a node that never registered, unless there is another reason.
     if matches!(&registered, Err(error) if error.code == ErrorCode::NodeRefused)
         && shared.cluster.identity.stage == Stage::Joined
         && life::join_again(&shared.cluster, &shared.membership).await
     {
-        registered = life::register(&shared, request).await;
+        registered = life::register(
+            &shared.cluster,
+            &shared.readiness,
+            &shared.replicas,
+            request,
+        )
+        .await;
     }
     let (epoch, index) = registered.map_err(|error| {
         // Only the refusal of a wrong directory names it.
@@ -291,8 +310,12 @@ async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
         }
         if leadership.borrow_and_update().is_some() {
             let request = shared.membership.join_request();
-            match brokers::found(&shared.cluster.controller, shared.cluster.cluster_id, request)
-                .await
+            match brokers::found(
+                &shared.cluster.controller,
+                shared.cluster.cluster_id,
+                request,
+            )
+            .await
             {
                 Ok(()) => return Ok(()),
                 Err(crate::controller::ChangeError::NotController) => {}
@@ -370,7 +393,8 @@ async fn end_if_copy(shared: Arc<Shared>) {
 }
 
 async fn end_if_second_cluster(shared: Arc<Shared>) {
-    let reason = second_cluster::until_exposed(&shared).await;
+    let reason =
+        second_cluster::until_exposed(&shared.cluster, &shared.config, &shared.membership).await;
     let reason = stale_copy::mark(&shared.replicas.engine, &reason);
     withdraw(&shared, &reason).await;
 }

@@ -9,18 +9,22 @@ use tracing::warn;
 
 use crate::controller::identities::read_password;
 use crate::server::StartError;
-use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
+use crate::shared::security::Security;
 
 /// How long a start waits. A controller that has the setting needs one tick.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Waits for the first user, and warns if a closed cluster has no administrator.
-pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
-    wait_for_user(&shared.config, &shared.cluster).await?;
-    let image = shared.cluster.metadata.image();
+pub(crate) async fn wait(
+    cluster: &Cluster,
+    config: &BrokerConfig,
+    security: &Security,
+) -> Result<(), StartError> {
+    wait_for_user(config, cluster).await?;
+    let image = cluster.metadata.image();
     let mut users = image.security().identities().users();
-    if shared.security.mode == SecurityMode::On && !users.any(|(_, user)| user.administrator) {
+    if security.mode == SecurityMode::On && !users.any(|(_, user)| user.administrator) {
         warn!(
             "security.mode is on and the cluster has no administrator. Set security.first.user.password.file, or use admin.token \
              (docs/operating/SECURITY.md)"

@@ -30,6 +30,8 @@ use crate::cluster::metadata::Metadata;
 use crate::cluster::peers::Peers;
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
+use crate::shared::security::Security;
 use crate::telemetry::lag::{FirstRecord, KnownRecords, Lag};
 
 /// Time limit for a response.
@@ -89,11 +91,16 @@ impl ClusterClient {
     }
 
     /// The same client, which makes changes with the permissions of this caller.
-    pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, ApiError> {
-        if shared.security.mode == SecurityMode::Off {
+    pub(crate) fn on_behalf_of(
+        self,
+        coordinators: &Coordinators,
+        security: &Security,
+        origin: Origin,
+    ) -> Result<Self, ApiError> {
+        if security.mode == SecurityMode::Off {
             return Ok(self);
         }
-        let on_behalf = Some((origin, Arc::clone(shared.coordinators.peers()?)));
+        let on_behalf = Some((origin, Arc::clone(coordinators.peers()?)));
         Ok(Self { on_behalf, ..self })
     }
 

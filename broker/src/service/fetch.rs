@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_cluster::metadata::locality::Locality;
+use highwater_config::BrokerConfig;
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::is_shared;
 use highwater_protocol::ids::{PartitionId, TopicId};
@@ -38,6 +39,7 @@ use crate::cluster::lease;
 use crate::resources::quotas::QuotaAccounts;
 use crate::resources::spawn::RequestClass;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::consumer_sessions::{Session, SessionError};
 use crate::shared::topic_ref::TopicRef;
 use crate::telemetry::metrics::Delivery;
@@ -147,10 +149,12 @@ pub(crate) enum FetchError {
     Other(ApiError),
 }
 
-
-
 /// Reads for a consumer.
-pub(crate) fn fetch(shared: &Arc<Shared>, reader: Reader, mut params: FetchParams) -> Eventual<FetchResult> {
+pub(crate) fn fetch(
+    shared: &Arc<Shared>,
+    reader: Reader,
+    mut params: FetchParams,
+) -> Eventual<FetchResult> {
     params.limits.wait_ms_max = params.limits.wait_ms_max.min(WAIT_MS_MAX);
     if let Some(id) = params.closes_session {
         let principal = &reader.origin.caller.principal;
@@ -212,7 +216,7 @@ fn read(
         ..FetchRequest::default()
     };
     drop(permissions);
-    let locality = reader.locality(shared, &params.rack);
+    let locality = reader.locality(&shared.cluster, &shared.config, &params.rack);
     long_poll::read(
         shared,
         reader,
@@ -224,15 +228,14 @@ fn read(
 
 impl Reader {
     /// Where a consumer is that names this rack, which may be empty.
-    fn locality(&self, shared: &Shared, rack: &str) -> Locality {
+    fn locality(&self, cluster: &Cluster, config: &BrokerConfig, rack: &str) -> Locality {
         if rack.is_empty() {
             return Locality::Unknown;
         }
-        let image = shared.cluster.metadata.published().load();
-        Locality::of(&image, shared.cluster.node_id, rack, |broker| {
+        let image = cluster.metadata.published().load();
+        Locality::of(&image, cluster.node_id, rack, |broker| {
             let has_listener = |name: &str| broker.listeners().iter().any(|one| one.name == name);
-            shared.config.replication.follower_reads
-                && self.listener.as_deref().is_none_or(has_listener)
+            config.replication.follower_reads && self.listener.as_deref().is_none_or(has_listener)
         })
     }
 }

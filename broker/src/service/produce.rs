@@ -37,7 +37,6 @@ use highwater_replica::partition::Partition;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::time_slice::TimeSlice;
 use self::decompression::Decompression;
 pub(crate) use self::error::{Malformed, ProduceError};
 use self::gaps::Gaps;
@@ -48,6 +47,10 @@ use self::preconditions::{check_disk, check_lease, check_owner, check_storage, c
 use self::producer_order::ProducerOrder;
 pub(crate) use self::results::{PartitionResult, Produced};
 use self::results::{Position, Results};
+use super::time_slice::TimeSlice;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
+use crate::telemetry::metrics::Metrics;
 
 use super::eventual::Eventual;
 use super::topics::{RefusedTopics, TopicPartitions, authorize};
@@ -106,8 +109,6 @@ pub(crate) struct PartitionBatches {
     pub(crate) records: Bytes,
 }
 
-
-
 impl ProduceParams {
     /// Parameters without a transaction.
     pub(crate) const fn new(
@@ -132,7 +133,12 @@ impl ProduceParams {
 
 /// Appends batches. With [`Acks::None`], the result does not wait for any acknowledgement. What the calling thread
 /// decompresses is charged to `time_slice`.
-pub(crate) fn produce(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, time_slice: &mut TimeSlice) -> Eventual<Produced> {
+pub(crate) fn produce(
+    shared: &Arc<Shared>,
+    producer: Producer,
+    params: ProduceParams,
+    time_slice: &mut TimeSlice,
+) -> Eventual<Produced> {
     let size = Size::of(&params);
     if size.partitions <= FEW_PARTITIONS {
         return begin(shared, producer, params, size, time_slice);
@@ -196,7 +202,13 @@ struct Checked {
     inspected: Option<Inspected>,
 }
 
-fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: Size, time_slice: &mut TimeSlice) -> Eventual<Produced> {
+fn begin(
+    shared: &Arc<Shared>,
+    producer: Producer,
+    params: ProduceParams,
+    size: Size,
+    time_slice: &mut TimeSlice,
+) -> Eventual<Produced> {
     let now = shared.clock.stamp();
     let mut decompression =
         Decompression::of_bytes(size.record_bytes, &shared.resources.limits.memory);
@@ -249,7 +261,11 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
                 now,
                 &mut decompression,
             ) {
-                Err(error) => producing.results.refuse(shared, position, error),
+                Err(error) => {
+                    producing
+                        .results
+                        .refuse(&shared.cluster, &shared.metrics, position, error);
+                }
                 // A request can name a partition twice, so nothing overtakes a batch that waits.
                 Ok(Checked {
                     partition,
@@ -262,7 +278,14 @@ fn begin(shared: &Arc<Shared>, producer: Producer, params: ProduceParams, size: 
                 }) if waiting.is_empty() => {
                     let records = corrected.as_ref().unwrap_or(&batches.records);
                     let records = stored(rules.timestamps, records, now);
-                    producing.append(shared, position, partition, &records, now);
+                    producing.append(
+                        &shared.cluster,
+                        &shared.metrics,
+                        position,
+                        partition,
+                        &records,
+                        now,
+                    );
                 }
                 Ok(checked) => waiting.push(Postponed {
                     position,
@@ -297,7 +320,14 @@ impl Producing {
             .as_ref()
             .err()
             .is_none_or(|error| error.code() != ErrorCode::NotAuthorized);
-        if is_allowed && self.follows_gap(shared, position, key.as_ref().ok(), &batches.records) {
+        if is_allowed
+            && self.follows_gap(
+                &shared.replicas,
+                position,
+                key.as_ref().ok(),
+                &batches.records,
+            )
+        {
             return Err(ProduceError::AfterGap);
         }
         let key = key?;
@@ -336,13 +366,13 @@ impl Producing {
     /// Whether the batches would overtake a refused one, and their log would not notice.
     fn follows_gap(
         &self,
-        shared: &Shared,
+        replicas: &Replicas,
         position: Position,
         key: Option<&Key>,
         records: &[u8],
     ) -> bool {
         let log_notices = || {
-            let partition = key.and_then(|key| shared.replicas.leader(*key, None).ok());
+            let partition = key.and_then(|key| replicas.leader(*key, None).ok());
             partition.is_some_and(|partition| partition.log().notices_gap_before(records))
         };
         self.results.is_held_back(position) && !log_notices()
@@ -351,7 +381,8 @@ impl Producing {
     /// Appends the result of [`stored`], or adds it to the transaction.
     fn append(
         &mut self,
-        shared: &Shared,
+        cluster: &Cluster,
+        metrics: &Metrics,
         position: Position,
         partition: Arc<Partition>,
         records: &Bytes,
@@ -362,7 +393,7 @@ impl Producing {
             None => {
                 let appended = partition.append_as_leader(records, self.acks, now);
                 self.results
-                    .settle(shared, position, partition, records, appended);
+                    .settle(cluster, metrics, position, partition, records, appended);
             }
         }
     }
@@ -373,7 +404,9 @@ impl Producing {
         let unwritten = self
             .transaction
             .and_then(|transaction| transaction.write(shared, &self.producer, &mut results));
-        if self.acks == Acks::None || unwritten.is_none() && results.is_acknowledged(shared) {
+        if self.acks == Acks::None
+            || unwritten.is_none() && results.is_acknowledged(&shared.cluster)
+        {
             return Eventual::Ready(results.into_produced());
         }
         // Gaps are recorded with the result, and the next request must see them.
@@ -395,7 +428,9 @@ impl Producing {
             if let Some(unwritten) = unwritten {
                 Box::pin(unwritten.write(&shared, &mut results, deadline)).await;
             }
-            results.await_acknowledgements(&shared, deadline).await;
+            results
+                .await_acknowledgements(&shared.cluster, deadline)
+                .await;
             results.into_produced()
         };
         match may_leave_gap {

@@ -158,7 +158,11 @@ async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRe
                 is_relayed: true,
                 ..request.clone()
             };
-            let client = ClusterClient::for_request(shared).on_behalf_of(shared, origin.clone());
+            let client = ClusterClient::for_request(shared).on_behalf_of(
+                &shared.coordinators,
+                &shared.security,
+                origin.clone(),
+            );
             client
                 .map_err(failure)?
                 .ask(node, &request)
@@ -191,7 +195,12 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
         .get(PartitionId::new(0))
         .map_err(failure)?;
     let decide = async |change| {
-        let accepted = ask(shared, &shard, change, &Now::of(shared));
+        let accepted = ask(
+            shared,
+            &shard,
+            change,
+            &Now::of(&shared.clock, &shared.cluster),
+        );
         let outcome = outcomes(shared, vec![accepted], Duration::ZERO).await.pop();
         outcome
             .unwrap_or_else(|| Err(not_coordinator()))

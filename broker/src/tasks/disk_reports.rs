@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use highwater_config::BrokerConfig;
 use highwater_config::Tiered;
 use highwater_protocol::messages::{DiskReport, ReplicaSize};
 use highwater_replica::partitions::Partitions;
@@ -14,6 +15,7 @@ use tracing::error;
 
 use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Most replicas in a report, and the smallest that is worth a move.
 const LISTED_MAX: usize = 4096;
@@ -59,7 +61,9 @@ impl DiskReports {
         }
         let (shared, file_system) = (Arc::clone(shared), self.file_system.clone());
         let sizes = std::mem::take(&mut self.sizes);
-        match spawn::blocking(move || report(&shared, file_system, sizes)).await {
+        match spawn::blocking(move || report(&shared.config, &shared.replicas, file_system, sizes))
+            .await
+        {
             Ok(sizes) => {
                 self.skips = (sizes.logs / LOGS_PER_SKIP).min(SKIPS_MAX);
                 self.sizes = sizes;
@@ -77,15 +81,15 @@ fn file_system_of(dir: &Path) -> Option<String> {
 }
 
 /// Leaves a report for the next heartbeat.
-fn report(shared: &Shared, file_system: String, last: Sizes) -> Sizes {
-    let free_bytes_min = shared.config.storage.min_free_bytes;
+fn report(config: &BrokerConfig, replicas: &Replicas, file_system: String, last: Sizes) -> Sizes {
+    let free_bytes_min = config.storage.min_free_bytes;
     // Eviction begins at twice the minimum. If the disk has become full all the same, it cannot be counted on.
-    let evicts = free_bytes_min > 0 && !shared.replicas.is_disk_low();
-    let sizes = measure(&shared.replicas.partitions, evicts, last);
-    shared.replicas.disk.put_report(DiskReport {
+    let evicts = free_bytes_min > 0 && !replicas.is_disk_low();
+    let sizes = measure(&replicas.partitions, evicts, last);
+    replicas.disk.put_report(DiskReport {
         file_system,
-        total_bytes: shared.replicas.disk.total_bytes(),
-        free_bytes: shared.replicas.disk.free_bytes(),
+        total_bytes: replicas.disk.total_bytes(),
+        free_bytes: replicas.disk.free_bytes(),
         free_bytes_min,
         evictable_bytes: sizes.evictable_bytes,
         replicas: sizes.listed.clone(),

@@ -5,17 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_storage::engine::preallocation;
-use highwater_storage::compaction::reclaim;
-use highwater_storage::log::retention;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use highwater_cluster::cluster_time::PAUSE_MS;
 use highwater_config::{BrokerConfig, Tiered};
 use highwater_protocol::ids::Offset;
 use highwater_replica::partition::Partition;
+use highwater_storage::compaction::reclaim;
 use highwater_storage::data_dir::ballast;
 use highwater_storage::data_dir::pinned::reach;
+use highwater_storage::engine::preallocation;
+use highwater_storage::log::retention;
 use highwater_storage::{RetentionOutcome, StorageError};
 use highwater_tier::Host as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
@@ -55,12 +55,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         tokio::select! {
             _ = space.tick() => {
                 let measured = Arc::clone(&shared);
-                if let Err(error) = spawn::blocking(move || check_space(&measured)).await {
+                if let Err(error) = spawn::blocking(move || check_space(&measured.config, &measured.metrics, &measured.replicas)).await {
                     error!(%error, "the free space was not measured");
                 }
                 reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared.metrics, &shared.replicas);
-                differences.log_changes(&shared);
+                differences.log_changes( &shared.cluster, &shared.replicas);
                 if !has_judged_clock && shared.cluster.lease.is_valid() {
                     has_judged_clock = true;
                     warn_if_logs_have_expired(&shared.clock, &shared.replicas);
@@ -100,7 +100,7 @@ fn warn_if_logs_have_expired(clock: &Clock, replicas: &Replicas) {
         // A shorter retention has run out before anybody could act.
         let kept_ms = log.options().retention_ms;
         let kept_ms = kept_ms.filter(|kept| kept.unsigned_abs() > PAUSE_MS);
-        let last = retention::segments_from(&log, Offset::new(log.end().get().saturating_sub(1)));
+        let last = retention::segments_from(log, Offset::new(log.end().get().saturating_sub(1)));
         let last = last.first().filter(|last| last.bytes > 0);
         let newest_ms = last.and_then(|last| last.max_timestamp_ms);
         let times = newest_ms.zip(kept_ms);
@@ -124,7 +124,7 @@ fn warn_if_logs_have_expired(clock: &Clock, replicas: &Replicas) {
 async fn retain_all(shared: &Arc<Shared>) {
     let now = shared.clock.expiry();
     retain(shared, move |partition| {
-        reclaim::review_trimmed(&partition.log(), now.stamp());
+        reclaim::review_trimmed(partition.log(), now.stamp());
         partition.apply_retention(now)
     })
     .await;
@@ -206,21 +206,21 @@ fn measure_space(config: &BrokerConfig) -> rustix::io::Result<[u64; 2]> {
 }
 
 /// Measures the free disk space, and stops appends if it is low even without the space that was allocated ahead.
-pub(crate) fn check_space(shared: &Shared) {
-    let limit = shared.config.storage.min_free_bytes;
-    let mut space = measure_space(&shared.config);
+pub(crate) fn check_space(config: &BrokerConfig, metrics: &Metrics, replicas: &Replicas) {
+    let limit = config.storage.min_free_bytes;
+    let mut space = measure_space(config);
     if let Ok([free, _]) = space
-        && preallocation::fit_to_room(&shared.replicas.engine, free.saturating_sub(limit))
+        && preallocation::fit_to_room(&replicas.engine, free.saturating_sub(limit))
     {
-        space = measure_space(&shared.config);
+        space = measure_space(config);
     }
     let [free, total] = match space {
         Ok(space) => space,
         Err(error) => return warn!(%error, "cannot measure the free space of the data directory"),
     };
-    shared.metrics.disk_free_bytes(free);
-    ballast::keep(&shared.config.data_dir);
-    let (before, now) = shared.replicas.disk.note(free, total, limit);
+    metrics.disk_free_bytes(free);
+    ballast::keep(&config.data_dir);
+    let (before, now) = replicas.disk.note(free, total, limit);
     if before == now {
         return;
     }

@@ -3,7 +3,8 @@
 use highwater_cluster::metadata::broker_settings::BrokerSettings;
 use tracing::{info, warn};
 
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// What was logged last.
 #[derive(Debug, Default)]
@@ -13,13 +14,13 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    pub(super) fn log_changes(&mut self, shared: &Shared) {
-        let image = shared.cluster.metadata.image();
+    pub(super) fn log_changes(&mut self, cluster: &Cluster, replicas: &Replicas) {
+        let image = cluster.metadata.image();
         if self.reported == *image.broker_settings() {
             return;
         }
         self.reported = image.broker_settings().clone();
-        let agreed = shared.replicas.settings.at(&image);
+        let agreed = replicas.settings.at(&image);
         for &setting in &agreed.differing {
             let values = self.reported.all().filter_map(|(node, values)| {
                 Some(format!("{} on broker {node}", values.get(setting)?))

@@ -13,7 +13,10 @@ use tracing::{info, warn};
 use crate::resources::machine::{mappings_max, threads_of_groups};
 use crate::resources::seldom::Seldom;
 use crate::resources::spawn;
+use crate::shared::Resources;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
+use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::process;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -40,7 +43,7 @@ pub(crate) async fn watch_resources(shared: Arc<Shared>) {
     loop {
         let shared = Arc::clone(&shared);
         let measured = spawn::blocking(move || {
-            watch.measure(&shared);
+            watch.measure(&shared.metrics, &shared.replicas, &shared.resources);
             watch
         });
         // It fails only if the runtime is stopping.
@@ -51,7 +54,7 @@ pub(crate) async fn watch_resources(shared: Arc<Shared>) {
 }
 
 impl Watch {
-    fn measure(&mut self, shared: &Shared) {
+    fn measure(&mut self, metrics: &Metrics, replicas: &Replicas, resources: &Resources) {
         let limit = |resource| getrlimit(resource).current;
         let (threads, address_space) = process::threads_and_virtual_bytes().unzip();
         // The limit of the user also counts its other processes, which are not known here.
@@ -59,12 +62,8 @@ impl Watch {
             .into_iter()
             .chain(threads.zip(limit(Resource::Nproc)))
             .min_by_key(|(used, most)| most.saturating_sub(*used));
-        let memory = Some(shared.resources.limits.machine.memory_bytes);
-        let inodes = shared
-            .replicas
-            .engine
-            .disk()
-            .inodes(shared.replicas.engine.dir());
+        let memory = Some(resources.limits.machine.memory_bytes);
+        let inodes = replicas.engine.disk().inodes(replicas.engine.dir());
         let inodes = inodes.map(|all| (all.total.saturating_sub(all.free), all.total));
         let descriptors = process::open_fds().zip(limit(Resource::Nofile));
         for (resource, usage) in [
@@ -74,17 +73,17 @@ impl Watch {
             ("address-space", address_space.zip(limit(Resource::As))),
             ("inodes", inodes),
         ] {
-            self.report(shared, resource, usage);
+            self.report(metrics, resource, usage);
         }
         if self.count_of_mappings.is_due() {
-            self.report(shared, "mappings", mappings());
+            self.report(metrics, "mappings", mappings());
         }
-        let waiting = shared.replicas.partitions.waiting_count();
-        shared.metrics.resources().set_replicas_waiting(waiting);
+        let waiting = replicas.partitions.waiting_count();
+        metrics.resources().set_replicas_waiting(waiting);
     }
 
-    fn report(&mut self, shared: &Shared, resource: &'static str, usage: Usage) {
-        shared.metrics.resources().set_usage(resource, usage);
+    fn report(&mut self, metrics: &Metrics, resource: &'static str, usage: Usage) {
+        metrics.resources().set_usage(resource, usage);
         let Some((used, limit)) = usage else { return };
         let part = used as f64 / limit as f64;
         if part >= SHORT_FROM && self.short.insert(resource) {

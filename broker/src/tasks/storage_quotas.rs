@@ -12,6 +12,8 @@ use tracing::{debug, info, warn};
 
 use crate::api::quotas::measure;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::shared::replicas::Replicas;
 
 /// Interval at which storage is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
@@ -23,7 +25,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn watch_storage(shared: Arc<Shared>) {
     loop {
         let known = Arc::clone(shared.cluster.metadata.image().security().quotas());
-        measure_storage(&shared).await;
+        measure_storage(&shared.cluster, &shared.replicas).await;
         // A new quota is looked at without delay.
         let has_changed = |image: &ClusterImage| !Arc::ptr_eq(image.security().quotas(), &known);
         shared
@@ -35,11 +37,8 @@ pub(crate) async fn watch_storage(shared: Arc<Shared>) {
 }
 
 /// Asks all brokers for their bytes, and stops or resumes the writes to topics with a storage quota.
-pub(crate) async fn measure_storage(shared: &Shared) {
-    let (controller, image) = (
-        &shared.cluster.controller,
-        shared.cluster.controller.image(),
-    );
+pub(crate) async fn measure_storage(cluster: &Cluster, replicas: &Replicas) {
+    let (controller, image) = (&cluster.controller, cluster.controller.image());
     let limited = image.security().quotas().storage();
     let prefixes = limited.map(|(prefix, _)| prefix.clone()).collect();
     let request = &MeasureStorageRequest { prefixes };
@@ -49,10 +48,9 @@ pub(crate) async fn measure_storage(shared: &Shared) {
     let brokers = image.brokers();
     let brokers = brokers.filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
     let asked = brokers.map(|(node, _)| async move {
-        match node == shared.cluster.node_id {
-            true => Some(measure(shared, request)),
-            false => shared
-                .cluster
+        match node == cluster.node_id {
+            true => Some(measure(replicas, request)),
+            false => cluster
                 .peers
                 .call(node, request, MEASURE_TIMEOUT)
                 .await

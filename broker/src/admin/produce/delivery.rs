@@ -20,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::service::time_slice::TimeSlice;
 use super::batches::{Batches, Load, RecordSlot};
 use crate::api::produce::decode_error;
 use crate::auth::caller::Origin;
@@ -28,8 +27,10 @@ use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
 use crate::service::api_error;
 use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
+use crate::service::time_slice::TimeSlice;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
 
 /// The pause before the first repetition. It doubles with each further one.
@@ -53,13 +54,10 @@ type Answer = Result<Offset, ProduceError>;
 type Answers = BTreeMap<PartitionId, Answer>;
 
 /// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
-pub(super) fn links(shared: &Shared) -> Arc<Peers> {
-    let mut dialer = peers::dialer(shared.cluster.node_id, shared.cluster.identity.quorum_id());
+pub(super) fn links(cluster: &Cluster) -> Arc<Peers> {
+    let mut dialer = peers::dialer(cluster.node_id, cluster.identity.quorum_id());
     dialer.name = RECORDS_LINK.into();
-    let (addresses, dialing) = (
-        shared.cluster.addresses.book(),
-        shared.cluster.dialing.clone(),
-    );
+    let (addresses, dialing) = (cluster.addresses.book(), cluster.dialing.clone());
     Peers::with_dialer(dialer, addresses, dialing, Handle::current())
 }
 
@@ -182,7 +180,9 @@ impl Delivery<'_> {
             vec![TopicPartitions { topic, partitions }],
         );
         let began = Instant::now();
-        let produced = produce(self.shared, producer, params, &mut TimeSlice::default()).wait().await;
+        let produced = produce(self.shared, producer, params, &mut TimeSlice::default())
+            .wait()
+            .await;
         self.shared
             .metrics
             .request_answered(Api::Produce, began.elapsed());

@@ -77,7 +77,7 @@ impl Session {
         let announced = HttpBody::size_hint(body).lower();
         check_size(&shared.config, announced)?;
         let announced = announced as usize;
-        let (budget, share) = self.gateway.memory(shared);
+        let (budget, share) = self.gateway.memory(&shared.resources);
         let mut memory = Reservation::empty(share);
         let (quota_accounts, wait_as_new) = self.follow_quotas(shared, origin, &mut memory)?;
         wait_for_turn(
@@ -138,11 +138,18 @@ impl Session {
         if peer.caller != origin.caller {
             peer.caller = Arc::clone(&origin.caller);
         }
-        let wait = throttle.follow(shared, peer).map_err(|error| {
-            shared.metrics.access().quota_refused();
-            codes::failure(&error)
-        })?;
-        memory.limit_by(&memory_quotas::shares(shared, peer));
+        let wait = throttle
+            .follow(&shared.cluster, &shared.resources, &shared.security, peer)
+            .map_err(|error| {
+                shared.metrics.access().quota_refused();
+                codes::failure(&error)
+            })?;
+        memory.limit_by(&memory_quotas::shares(
+            &shared.cluster,
+            &shared.resources,
+            &shared.security,
+            peer,
+        ));
         Ok((peer.quota_accounts.clone(), wait))
     }
 }

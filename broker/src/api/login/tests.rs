@@ -23,13 +23,13 @@ use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-use crate::service::eventual::Eventual;
 use super::*;
 use crate::EmbeddedBroker;
 use crate::access::tests::{eventually, frame, peer};
-use crate::api::{dispatch};
+use crate::api::dispatch;
 use crate::auth::https;
 use crate::net::tls_tests::Closed;
+use crate::service::eventual::Eventual;
 
 /// A client behind Hello.
 struct Visitor<'a> {
@@ -112,7 +112,9 @@ impl<'a> Visitor<'a> {
     }
 
     fn has_ended(&self) -> bool {
-        self.peer.login.has_ended(self.shared)
+        self.peer
+            .login
+            .has_ended(&self.shared.clock, &self.shared.cluster)
     }
 }
 
@@ -187,11 +189,9 @@ async fn a_password_reset_ends_the_users_session_despite_a_concurrent_password_c
     thief.scram("alice", "stolen").await.unwrap();
     let request = frame(&new_password("alice", "stolen"));
     let admitted = dispatch(thief.shared, &mut thief.peer, request, Instant::now());
-    let Eventual::Pending(decision) = admitted else {
-        panic!("{admitted:?}");
-    };
+    assert!(matches!(admitted, Eventual::Pending(_)));
     set_password(&broker, "alice", "new").await;
-    decision.await;
+    admitted.await;
     assert!(thief.has_ended());
 }
 

@@ -23,13 +23,14 @@ use highwater_transport::RequestError;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::service::eventual::Eventual;
-use crate::service::time_slice::TimeSlice;
 use crate::api::{Answered, Call, Handle, Peer, Reply, Response};
 use crate::cluster::lease;
+use crate::resources::clock::Clock;
 use crate::resources::spawn;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
+use crate::service::time_slice::TimeSlice;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -41,8 +42,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// Time limit for a response of another broker.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(super) fn time(shared: &Shared) -> Time {
-    let expiry = shared.clock.expiry();
+pub(super) fn time(clock: &Clock) -> Time {
+    let expiry = clock.expiry();
     Time {
         now: lease::now(),
         expiry,
@@ -93,7 +94,7 @@ async fn run(shared: Arc<Shared>, queue: Arc<LedQueue>) {
         if is_tick && in_flight.is_empty() && shared.coordinators.queues.retire(&queue) {
             return;
         }
-        for pending_rpc in queue.due(is_tick, time(&shared)) {
+        for pending_rpc in queue.due(is_tick, time(&shared.clock)) {
             in_flight.push(carry_out(&shared, &queue, pending_rpc));
         }
         tokio::task::coop::consume_budget().await;
@@ -110,7 +111,12 @@ async fn carry_out(shared: &Arc<Shared>, queue: &LedQueue, pending_rpc: PendingR
     match pending_rpc {
         PendingRpc::Load(served, request) => {
             let loaded = Box::pin(load(shared, coordinator, request)).await;
-            queue.on_loaded(&shared.replicas.fetches(), &served, loaded, time(shared));
+            queue.on_loaded(
+                &shared.replicas.fetches(),
+                &served,
+                loaded,
+                time(&shared.clock),
+            );
         }
         PendingRpc::Store(request) => {
             let stored = ask(shared, coordinator, request).await;
@@ -296,7 +302,9 @@ impl Handle for m::AppendDeadLettersRequest {
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let params = ProduceParams::new(m::Acks::All, timeout, topics);
-            let produced = produce(&shared, producer, params, &mut TimeSlice::default()).wait().await?;
+            let produced = produce(&shared, producer, params, &mut TimeSlice::default())
+                .wait()
+                .await?;
             let result = produced.topics[0].partitions[0].result.as_ref();
             let written = result.map_err(ProduceError::to_api_error)?;
             Ok(m::AppendDeadLettersResponse {

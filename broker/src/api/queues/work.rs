@@ -18,12 +18,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::Response;
-use crate::service::eventual::Eventual;
 use super::pending_rpcs::{self, time};
+use crate::api::Response;
 use crate::api::{Call, Handle, Peer};
 use crate::cluster::lease;
 use crate::service::api_error;
+use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
 /// Longest wait for records. A worker that is silent for twice as long is forgotten.
@@ -151,7 +151,7 @@ async fn wait(
             .cluster
             .lease
             .is_valid()
-            .then(|| poll.look(&shared.replicas.fetches(), may_block, time(shared)));
+            .then(|| poll.look(&shared.replicas.fetches(), may_block, time(&shared.clock)));
         step.filter(|_| shared.cluster.lease.is_valid())
     };
     let began = Instant::now();

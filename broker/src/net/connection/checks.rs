@@ -52,7 +52,11 @@ impl Connection<'_> {
         {
             return Some(End::HandshakeTimeout);
         }
-        if !self.peer.login.has_ended(self.shared) {
+        if !self
+            .peer
+            .login
+            .has_ended(&self.shared.clock, &self.shared.cluster)
+        {
             return None;
         }
         let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
@@ -88,7 +92,8 @@ impl Connection<'_> {
         if self.half_closed.is_some_and(is_long_ago) {
             return Some(End::Closed);
         }
-        self.throttle.on_tick(self.shared, &self.peer);
+        self.throttle
+            .on_tick(&self.shared.cluster, &self.shared.security, &self.peer);
         if self.outbox.is_empty()
             && let Some(notice) = self.throttle.notice(&self.peer)
         {

@@ -11,7 +11,7 @@ use highwater_storage::FileRange;
 
 use super::wire::Writer;
 use crate::api::Response;
-use crate::shared::Shared;
+use crate::telemetry::metrics::Metrics;
 
 /// Maximum number of slices in one vectored write.
 const WRITE_SLICES_MAX: usize = 64;
@@ -74,7 +74,7 @@ impl Outbox {
     }
 
     /// Writes as much as the socket accepts now.
-    pub(super) fn write(&mut self, writer: &Writer<'_>, shared: &Shared) -> io::Result<()> {
+    pub(super) fn write(&mut self, writer: &Writer<'_>, metrics: &Metrics) -> io::Result<()> {
         while let Some(first) = self.slices.front_mut() {
             let written = match &first.file {
                 Some(file) if writer.sends_files() => {
@@ -91,7 +91,7 @@ impl Outbox {
             match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    shared.metrics.bytes_out(written);
+                    metrics.bytes_out(written);
                     self.advance(written);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),

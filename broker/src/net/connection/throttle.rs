@@ -22,6 +22,7 @@ use super::protocol::Protocol;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
 use crate::resources::quotas::{QuotaAccounts, Seat};
+use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
 use crate::shared::{Resources, Shared};
 use crate::telemetry::metrics::Metrics;
@@ -146,7 +147,8 @@ impl Throttle {
         if peer.client.is_none() && protocol.has_hello() {
             return Ok(Some(frame));
         }
-        let mut wait = match self.follow(shared, peer) {
+        let mut wait = match self.follow(&shared.cluster, &shared.resources, &shared.security, peer)
+        {
             Ok(wait) => wait,
             Err(error) => {
                 shared.metrics.access().quota_refused();
@@ -195,10 +197,12 @@ impl Throttle {
     /// that is in use stays, whatever the new quotas are.
     pub(crate) fn follow(
         &mut self,
-        shared: &Shared,
+        cluster: &Cluster,
+        resources: &Resources,
+        security: &Security,
         peer: &mut Peer,
     ) -> Result<Duration, ApiError> {
-        let image = shared.cluster.metadata.published().load();
+        let image = cluster.metadata.published().load();
         let quotas = image.security().quotas();
         let known = self.known.as_ref();
         let is_same_caller = self.had_name == peer.client.is_some()
@@ -206,11 +210,11 @@ impl Throttle {
         if is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas)) {
             return Ok(Duration::ZERO);
         }
-        let holders = holders(&shared.security, &image, peer);
+        let holders = holders(security, &image, peer);
         let seats = holders.into_iter().filter_map(|holder| {
             let limits = quotas.limits(holder.0, &holder.1);
             let holder = account_of(holder, peer);
-            (limits != Limits::default()).then(|| shared.resources.accounts.enter(holder, limits))
+            (limits != Limits::default()).then(|| resources.accounts.enter(holder, limits))
         });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
@@ -248,19 +252,15 @@ impl Throttle {
     }
 
     /// Ends the wait if its time is over, or if the quotas of this connection have changed.
-    pub(super) fn on_tick(&mut self, shared: &Shared, peer: &Peer) {
+    pub(super) fn on_tick(&mut self, cluster: &Cluster, security: &Security, peer: &Peer) {
         let (Some(until), Some((known, _))) = (self.until, &self.known) else {
             return;
         };
-        let image = shared.cluster.metadata.image();
+        let image = cluster.metadata.image();
         let has_changed = |(entity, name): &(QuotaEntity, String)| {
             known.limits(*entity, name) != image.security().quotas().limits(*entity, name)
         };
-        if until <= Instant::now()
-            || holders(&shared.security, &image, peer)
-                .iter()
-                .any(has_changed)
-        {
+        if until <= Instant::now() || holders(security, &image, peer).iter().any(has_changed) {
             self.until = None;
         }
     }

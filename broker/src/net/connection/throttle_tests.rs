@@ -192,7 +192,7 @@ async fn produce_is_refused_while_a_topic_is_over_its_storage_quota() {
     world.insist(&elsewhere).await;
     let prefix = (QuotaEntity::TopicPrefix, Some("present-"));
     set(&world, prefix, QuotaLimit::StorageBytes, Some(2 * bytes)).await;
-    measure_storage(world.shared()).await;
+    measure_storage(&world.shared().cluster, &world.shared().replicas).await;
     assert_eq!(written(&produce).await, ErrorCode::None);
     let is_full = || {
         let image = world.shared().cluster.metadata.image();
@@ -304,7 +304,12 @@ async fn with_security_on_the_default_user_quota_is_a_quarter_of_the_request_mem
     let fifth = shared.resources.limits.in_flight_bytes_max / 5;
     // Each from an address of its own.
     let fifths_of = |caller: Caller| {
-        let shares = super::super::memory_quotas::shares(shared, &peer(caller, None));
+        let shares = super::super::memory_quotas::shares(
+            &shared.cluster,
+            &shared.resources,
+            &shared.security,
+            &peer(caller, None),
+        );
         let mut held = [(); 4].map(|()| Reservation::empty(&budget.share()));
         let reserved = held.iter_mut().filter_map(|reservation| {
             reservation.limit_by(&shares);

@@ -25,6 +25,7 @@ use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
 use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
+use crate::shared::replicas::Replicas;
 
 /// Maximum number of fetches of a client's connection that new records wake. Further fetches read again after
 /// [`UNWATCHED_WAIT`].
@@ -78,14 +79,14 @@ pub(super) fn read(
         .answer_from(request, locality, lease::now())
     {
         Ok(fetch) => fetch,
-        Err(error) => return Eventual::Ready(Err(FetchError::Other(error))).into(),
+        Err(error) => return Eventual::Ready(Err(FetchError::Other(error))),
     };
     let had_lease = shared.cluster.lease.is_valid();
     if fetch.is_loading() {
         wait.longest = wait.longest.max(LOAD_WAIT);
     }
-    let is_ready =
-        wait.longest.is_zero() || (fetch.is_enough() && wait.hold_end(shared, &fetch).is_none());
+    let is_ready = wait.longest.is_zero()
+        || (fetch.is_enough() && wait.hold_end(&shared.replicas, &fetch).is_none());
     if is_ready && fetch.is_resident() {
         return Eventual::Ready(completion.complete(shared, fetch, had_lease));
     }
@@ -157,15 +158,11 @@ impl Wait {
     }
 
     /// The time until which a follower's response waits for more records, which then share one commit on the follower.
-    fn hold_end(self, shared: &Shared, fetch: &Fetch) -> Option<Instant> {
+    fn hold_end(self, replicas: &Replicas, fetch: &Fetch) -> Option<Instant> {
         if !self.is_for_follower || !fetch.is_small() {
             return None;
         }
-        shared
-            .replicas
-            .engine
-            .hold_followers()
-            .map(Instant::from_std)
+        replicas.engine.hold_followers().map(Instant::from_std)
     }
 
     /// Reads the partitions repeatedly until there is enough, the time is over, or `hurried` reports that other
@@ -196,7 +193,7 @@ impl Wait {
                 had_lease = shared.cluster.lease.is_valid();
             }
             if fetch.is_enough() {
-                if let Some(end) = self.hold_end(shared, fetch) {
+                if let Some(end) = self.hold_end(&shared.replicas, fetch) {
                     let released = poll_fn(|context| {
                         shared
                             .replicas

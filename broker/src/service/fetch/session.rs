@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::moment::Moment;
+use highwater_config::BrokerConfig;
 use highwater_protocol::api::Api;
 
 use highwater_protocol::messages::FetchPartition;
@@ -19,6 +20,7 @@ use super::{FetchError, FetchLimits, FetchParams, FetchResult, Reader, SessionPa
 use crate::access::Permissions;
 use crate::cluster::lease;
 use crate::resources::spawn::RequestClass;
+use crate::shared::cluster::Cluster;
 
 use crate::service::eventual::Eventual;
 use crate::service::topics::{TopicPartitions, readable};
@@ -46,9 +48,10 @@ pub(super) fn fetch(
         rack: params.rack,
         session,
     };
-    let outlook = request
-        .session
-        .outlook(|| request.circumstances(shared), now);
+    let outlook = request.session.outlook(
+        || request.circumstances(&shared.cluster, &shared.config),
+        now,
+    );
     Eventual::in_session(shared, RequestClass::Consumers, outlook, move |shared| {
         let mut request = request;
         match request.update(shared, params.topics, named, now) {
@@ -95,13 +98,13 @@ struct InSession {
 
 impl InSession {
     /// Call this before reading the metadata and the permissions, so that no change is missed.
-    fn circumstances(&self, shared: &Shared) -> Circumstances {
+    fn circumstances(&self, cluster: &Cluster, config: &BrokerConfig) -> Circumstances {
         Circumstances {
-            topics: shared.cluster.metadata.index(),
-            rules: shared.cluster.quorum.applied().index,
+            topics: cluster.metadata.index(),
+            rules: cluster.quorum.applied().index,
             caller: Arc::clone(&self.reader.origin.caller),
             isolation: self.limits.isolation,
-            locality: self.reader.locality(shared, &self.rack),
+            locality: self.reader.locality(cluster, config, &self.rack),
         }
     }
 
@@ -113,7 +116,10 @@ impl InSession {
         named: SessionParams,
         now: Moment,
     ) -> Result<(), SessionError> {
-        let (before, circumstances) = (self.session.size(), self.circumstances(shared));
+        let (before, circumstances) = (
+            self.session.size(),
+            self.circumstances(&shared.cluster, &shared.config),
+        );
         for TopicPartitions { topic, partitions } in named.forgotten {
             self.session.forget(&Arc::new(topic), &partitions);
         }
@@ -135,11 +141,7 @@ impl InSession {
         }
     }
 
-    fn read_when_due(
-        mut self,
-        shared: &Arc<Shared>,
-        now: Moment,
-    ) -> Eventual<FetchResult> {
+    fn read_when_due(mut self, shared: &Arc<Shared>, now: Moment) -> Eventual<FetchResult> {
         if self.is_due(shared, now) || self.limits.wait_ms_max == 0 {
             return self.read(shared);
         }
@@ -209,7 +211,7 @@ impl InSession {
             rack: self.rack,
             topics: topics.collect(),
             session: None,
-closes_session: None,
+            closes_session: None,
         };
         read(shared, self.reader, params, Some(self.session))
     }

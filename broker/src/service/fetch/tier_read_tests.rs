@@ -142,7 +142,7 @@ async fn a_completed_remote_read_wakes_a_waiting_fetch_session() {
 async fn list_offsets_follows_record_deletion_across_remote_and_local_segments() {
     let (_broker, shared, partition) = evicted().await;
     let prefixes = vec![TOPIC.to_owned()];
-    let measured = quotas::measure(&shared, &m::MeasureStorageRequest { prefixes });
+    let measured = quotas::measure(&shared.replicas, &m::MeasureStorageRequest { prefixes });
     assert_eq!(measured.bytes[0] / 1000, 5);
     // The earliest, the newest, the earliest local, the last stored, and two times.
     let asked = [-2, -3, -4, -5, 400, 800];

@@ -33,6 +33,8 @@ use super::{Producer, TransactionParams};
 use crate::service::api_error;
 use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
+use crate::telemetry::metrics::Metrics;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.
 const ATTEMPTS_MAX: usize = 3;
@@ -50,7 +52,7 @@ pub(super) struct Transaction {
 pub(super) struct Unwritten {
     producer: CommitInTransaction,
     rules: TransactionRules,
-    turn: OrderTicket,
+    ticket: OrderTicket,
     /// The transactional id, if the coordinator must confirm that the producer id belongs to it.
     claimed: Option<Fingerprint>,
     writes: Vec<(Position, TransactionalWrite)>,
@@ -113,15 +115,15 @@ impl Transaction {
     ) -> Option<Unwritten> {
         let producer = self.producer.filter(|_| !self.writes.is_empty())?;
         let is_checked = shared.security.mode == SecurityMode::On;
-        let mut turns = client.turns.lock();
+        let mut order = client.order.lock();
         let mut unwritten = Unwritten {
-            claimed: is_checked.then(|| turns.fingerprint(&self.transactional_id)),
-            turn: turns.enter(producer.producer_id),
+            claimed: is_checked.then(|| order.fingerprint(&self.transactional_id)),
+            ticket: order.enter(producer.producer_id),
             producer,
             rules: self.rules,
             writes: self.writes,
         };
-        drop(turns);
+        drop(order);
         if unwritten.may_append() {
             unwritten.append(shared, results);
         }
@@ -147,8 +149,8 @@ impl Unwritten {
 
     /// Whether its turn has come, and the producer is the one that the request names.
     fn may_append(&self) -> bool {
-        let is_confirmed = |claimed| self.turn.is_confirmed(claimed);
-        self.turn.has_come() && self.claimed.is_none_or(is_confirmed)
+        let is_confirmed = |claimed| self.ticket.is_confirmed(claimed);
+        self.ticket.has_come() && self.claimed.is_none_or(is_confirmed)
     }
 
     async fn ask_coordinator(
@@ -160,7 +162,7 @@ impl Unwritten {
         let partitions: Vec<_> = partitions.collect();
         check_partitions(shared, &self.producer, self.rules, partitions, deadline).await?;
         if let Some(claimed) = self.claimed {
-            self.turn.confirm(claimed);
+            self.ticket.confirm(claimed);
         }
         Ok(())
     }
@@ -172,13 +174,20 @@ impl Unwritten {
             if let Err(error) = check_lease(&shared.cluster)
                 .and_then(|()| check_disk(&shared.config, &shared.replicas))
             {
-                results.refuse(shared, position, error);
+                results.refuse(&shared.cluster, &shared.metrics, position, error);
                 continue;
             }
             match write.append(now) {
                 None => self.writes.push((position, write)),
                 Some(appended) => {
-                    results.settle(shared, position, write.partition, &write.records, appended);
+                    results.settle(
+                        &shared.cluster,
+                        &shared.metrics,
+                        position,
+                        write.partition,
+                        &write.records,
+                        appended,
+                    );
                 }
             }
         }
@@ -192,15 +201,27 @@ impl Unwritten {
         deadline: Instant,
     ) {
         if !self.may_append() {
-            if timeout_at(deadline, self.turn.come()).await.is_err() {
+            if timeout_at(deadline, self.ticket.come()).await.is_err() {
                 let message =
                     "nothing was appended, because earlier batches of the producer still wait";
-                return self.refuse(shared, results, ErrorCode::Busy, message);
+                return self.refuse(
+                    &shared.cluster,
+                    &shared.metrics,
+                    results,
+                    ErrorCode::Busy,
+                    message,
+                );
             }
             if !self.may_append()
                 && let Err(error) = self.ask_coordinator(shared, deadline).await
             {
-                return self.refuse(shared, results, error.code, &error.message);
+                return self.refuse(
+                    &shared.cluster,
+                    &shared.metrics,
+                    results,
+                    error.code,
+                    &error.message,
+                );
             }
             self.append(shared, results);
         }
@@ -209,18 +230,37 @@ impl Unwritten {
                 return;
             }
             if let Err(error) = self.ask_coordinator(shared, deadline).await {
-                return self.refuse(shared, results, error.code, &error.message);
+                return self.refuse(
+                    &shared.cluster,
+                    &shared.metrics,
+                    results,
+                    error.code,
+                    &error.message,
+                );
             }
             self.append(shared, results);
         }
         let message = "nothing was appended, because the producer has an earlier transaction that is open here";
-        self.refuse(shared, results, ErrorCode::ConcurrentTransactions, message);
+        self.refuse(
+            &shared.cluster,
+            &shared.metrics,
+            results,
+            ErrorCode::ConcurrentTransactions,
+            message,
+        );
     }
 
-    fn refuse(self, shared: &Shared, results: &mut Results, code: ErrorCode, message: &str) {
+    fn refuse(
+        self,
+        cluster: &Cluster,
+        metrics: &Metrics,
+        results: &mut Results,
+        code: ErrorCode,
+        message: &str,
+    ) {
         for (position, _) in self.writes {
             let message = message.to_owned();
-            results.refuse(shared, position, ApiError { code, message });
+            results.refuse(cluster, metrics, position, ApiError { code, message });
         }
     }
 }

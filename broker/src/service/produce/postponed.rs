@@ -37,7 +37,7 @@ pub(super) fn append(
     mut decompression: Decompression,
     size: Size,
 ) -> Eventual<Produced> {
-    let mut validation = Validation::of(size.record_bytes, shared);
+    let mut validation = Validation::of(size.record_bytes, &shared.resources);
     let shared = Arc::clone(shared);
     let call = async move {
         for mut one in waiting {
@@ -48,9 +48,20 @@ pub(super) fn append(
                 Ok(partition) => {
                     let now = shared.clock.stamp();
                     let records = stored(one.checked.rules.timestamps, &one.batches.records, now);
-                    producing.append(&shared, one.position, partition, &records, now);
+                    producing.append(
+                        &shared.cluster,
+                        &shared.metrics,
+                        one.position,
+                        partition,
+                        &records,
+                        now,
+                    );
                 }
-                Err(error) => producing.results.refuse(&shared, one.position, error),
+                Err(error) => {
+                    producing
+                        .results
+                        .refuse(&shared.cluster, &shared.metrics, one.position, error);
+                }
             }
         }
         producing.finish(&shared)

@@ -97,11 +97,11 @@ mod tests {
 
     #[tokio::test]
     async fn requests_of_the_same_producer_run_one_at_a_time_in_arrival_order() {
-        let mut turns = ProducerOrder::default();
+        let mut order = ProducerOrder::default();
         let [one, two] = [1, 2].map(ProducerId::new);
-        let first = turns.enter(one);
-        let (mut second, gone, mut third) = (turns.enter(one), turns.enter(one), turns.enter(one));
-        assert!(first.has_come() && turns.enter(two).has_come());
+        let first = order.enter(one);
+        let (mut second, gone, mut third) = (order.enter(one), order.enter(one), order.enter(one));
+        assert!(first.has_come() && order.enter(two).has_come());
         assert!(second.come().now_or_never().is_none());
         drop((first, gone));
         assert!(
@@ -114,8 +114,8 @@ mod tests {
         third.come().await;
         drop(third);
         for id in 0..10 * PRODUCERS_KEPT as u64 {
-            assert!(turns.enter(ProducerId::new(id)).has_come());
+            assert!(order.enter(ProducerId::new(id)).has_come());
         }
-        assert!(turns.producers.len() <= PRODUCERS_KEPT);
+        assert!(order.producers.len() <= PRODUCERS_KEPT);
     }
 }

@@ -20,8 +20,9 @@ use super::{PartitionBatches, ProduceError, Producer, Size};
 use crate::service::acknowledgement::{Wait, acknowledged};
 use crate::service::api_error;
 use crate::service::topics::TopicPartitions;
-use crate::shared::Shared;
+use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
+use crate::telemetry::metrics::Metrics;
 
 /// The result of a produce request.
 #[derive(Debug)]
@@ -123,7 +124,8 @@ impl Results {
     #[cold]
     pub(super) fn refuse(
         &mut self,
-        shared: &Shared,
+        cluster: &Cluster,
+        metrics: &Metrics,
         position: Position,
         error: impl Into<ProduceError>,
     ) {
@@ -136,20 +138,16 @@ impl Results {
             &self.produced.topics[position.0].topic,
             error.to_api_error(),
         );
-        let image = shared.cluster.metadata.image();
+        let image = cluster.metadata.image();
         match (topic, topic.find(&image)) {
             (_, Some(found)) => {
-                shared
-                    .metrics
-                    .batch_refused(found.name.as_str(), self.client, &refusal);
+                metrics.batch_refused(found.name.as_str(), self.client, &refusal);
             }
             (TopicRef::Name(name), None) => {
-                shared.metrics.batch_refused(name, self.client, &refusal);
+                metrics.batch_refused(name, self.client, &refusal);
             }
             (TopicRef::Id(id), None) => {
-                shared
-                    .metrics
-                    .batch_refused(&id.to_string(), self.client, &refusal);
+                metrics.batch_refused(&id.to_string(), self.client, &refusal);
             }
         }
         self.held_bytes += refusal.message.len();
@@ -160,7 +158,8 @@ impl Results {
     /// Sets the result of an append of these batches.
     pub(super) fn settle(
         &mut self,
-        shared: &Shared,
+        cluster: &Cluster,
+        metrics: &Metrics,
         position: Position,
         partition: Arc<Partition>,
         records: &[u8],
@@ -168,10 +167,12 @@ impl Results {
     ) {
         let appended = match appended {
             Ok(appended) => appended,
-            Err(error) => return self.refuse(shared, position, append_error(&partition, &error)),
+            Err(error) => {
+                return self.refuse(cluster, metrics, position, append_error(&partition, &error));
+            }
         };
         if !appended.is_duplicate {
-            shared.metrics.produced(records.len());
+            metrics.produced(records.len());
         }
         let log_start = appended.log_start;
         let written = appended.base_offset.map(|base_offset| Written {
@@ -207,14 +208,14 @@ impl Results {
     }
 
     /// Whether no append has to wait. Without a lease, another broker may lead the partitions by now.
-    pub(super) fn is_acknowledged(&self, shared: &Shared) -> bool {
+    pub(super) fn is_acknowledged(&self, cluster: &Cluster) -> bool {
         self.waits.iter().all(|wait| wait.when == AckWhen::Now)
-            && (self.waits.is_empty() || shared.cluster.lease.is_valid())
+            && (self.waits.is_empty() || cluster.lease.is_valid())
     }
 
-    pub(super) async fn await_acknowledgements(&mut self, shared: &Shared, deadline: Instant) {
+    pub(super) async fn await_acknowledgements(&mut self, cluster: &Cluster, deadline: Instant) {
         let waits = std::mem::take(&mut self.waits);
-        for (position, error) in acknowledged(&shared.cluster, waits, deadline).await {
+        for (position, error) in acknowledged(cluster, waits, deadline).await {
             self.set(position, Err(ProduceError::Unacknowledged(error)));
         }
     }

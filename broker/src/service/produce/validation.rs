@@ -38,6 +38,7 @@ use super::postponed::on_own_thread;
 use super::preconditions::batch_bytes_max;
 use crate::service::api_error;
 use crate::service::produce::decompression::Decompression;
+use crate::shared::Resources;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
@@ -112,11 +113,11 @@ pub(super) struct Validation {
 }
 
 impl Validation {
-    pub(super) fn of(record_bytes: usize, shared: &Shared) -> Self {
+    pub(super) fn of(record_bytes: usize, resources: &Resources) -> Self {
         Self {
             arrived: Instant::now(),
             deadline: None,
-            decompression: Decompression::of_bytes(record_bytes, &shared.resources.limits.memory),
+            decompression: Decompression::of_bytes(record_bytes, &resources.limits.memory),
         }
     }
 
