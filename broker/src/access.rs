@@ -354,7 +354,7 @@ impl<'a> Permissions<'a> {
         checked.map_err(|error| match error.code {
             ErrorCode::NotAuthorized if !self.may_see(id) => {
                 let ground = self.ground(operation, (ResourceKind::Topic, name));
-                self.refusal(&format!("{operation:?} the topic with the id {id}"), ground)
+                self.rejection(&format!("{operation:?} the topic with the id {id}"), ground)
             }
             _ => error,
         })
@@ -409,11 +409,11 @@ impl<'a> Permissions<'a> {
     fn settle(
         &self,
         ground: Ground<'_>,
-        asked: Option<(AclOperation, Resource<'_>)>,
+        requested: Option<(AclOperation, Resource<'_>)>,
         detail: Option<&dyn fmt::Display>,
     ) -> Result<(), ApiError> {
         let (audit, is_allowed) = (&self.shared.security.audit, ground.allows());
-        let changes = asked.is_some_and(|(operation, _)| is_change(operation));
+        let changes = requested.is_some_and(|(operation, _)| is_change(operation));
         let is_routine = self.is_recheck || !changes && !audit.records_all();
         if self.applied.is_none() || is_allowed && is_routine {
             return Ok(());
@@ -425,8 +425,8 @@ impl<'a> Permissions<'a> {
         };
         let caller = &self.origin.caller;
         let event = Event {
-            operation: asked.map(|(operation, _)| format!("{operation:?}")),
-            resource: asked.map(|(_, resource)| named(resource)),
+            operation: requested.map(|(operation, _)| format!("{operation:?}")),
+            resource: requested.map(|(_, resource)| named(resource)),
             reason: Some(ground.to_string()),
             // A refused caller must not be able to write long lines.
             detail: detail
@@ -439,11 +439,11 @@ impl<'a> Permissions<'a> {
             Outcome::Refused => {
                 metrics.refused(self.api);
                 audit.count(event);
-                let what = asked.map_or_else(
+                let what = requested.map_or_else(
                     || format!("use {}", self.api),
                     |(operation, resource)| format!("{operation:?} {}", named(resource)),
                 );
-                return Err(self.refusal(&what, ground));
+                return Err(self.rejection(&what, ground));
             }
             Outcome::WouldRefuse => metrics.would_refuse(&caller.principal, self.api),
             Outcome::Allowed => {}
@@ -461,7 +461,7 @@ impl<'a> Permissions<'a> {
         Ok(())
     }
 
-    fn refusal(&self, what: &str, ground: Ground<'_>) -> ApiError {
+    fn rejection(&self, what: &str, ground: Ground<'_>) -> ApiError {
         let principal = match ground {
             Ground::NotLoggedIn => &Principal::Anonymous,
             _ => &self.origin.caller.principal,

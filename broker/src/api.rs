@@ -105,9 +105,9 @@ use crate::shared::Shared;
 use crate::telemetry::metrics::Stalls;
 
 /// An API with its rule and its handler.
-pub(crate) trait Answered: Guarded + 'static {
+pub(crate) trait ServedApi: Guarded + 'static {
     /// Answers a request.
-    fn answer(self, call: Call<'_, Self>) -> Eventual<Response>;
+    fn serve(self, call: Call<'_, Self>) -> Eventual<Response>;
 }
 
 /// An API that every broker answers itself.
@@ -116,28 +116,28 @@ pub(crate) trait Handle: Request {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response>;
 }
 
-macro_rules! answer_each {
+macro_rules! dispatch_each {
     ($( $name:ident $request:ident $answered_by:ident; )*) => {
         /// Passes a request to its handler.
-        fn answer(incoming: Incoming<'_>) -> Eventual<Response> {
+        fn route(incoming: Incoming<'_>) -> Eventual<Response> {
             match incoming.api {
-                $( Api::$name => incoming.answer::<m::$request>(), )*
+                $( Api::$name => incoming.serve::<m::$request>(), )*
                 api => unreachable!("{api} has no row in the table from which it was made"),
             }
         }
 
-        $( impl Answered for m::$request {
-            fn answer(self, call: Call<'_, Self>) -> Eventual<Response> {
-                answer_each!(@$answered_by)(self, call)
+        $( impl ServedApi for m::$request {
+            fn serve(self, call: Call<'_, Self>) -> Eventual<Response> {
+                dispatch_each!(@$answered_by)(self, call)
             }
         } )*
     };
-    (@Controller) => { controlled::answer };
+    (@Controller) => { controlled::respond };
     (@AnyBroker) => { Handle::handle };
     (@Leader) => { Handle::handle };
     (@Coordinator) => { coordinated::CoordinatorRequest::coordinate };
 }
-highwater_protocol::for_each_api!(answer_each);
+highwater_protocol::for_each_api!(dispatch_each);
 
 /// Decodes a frame and hands it to its handler.
 pub(crate) fn dispatch(
@@ -196,8 +196,8 @@ pub(crate) fn dispatch(
             highest.0,
             version.0
         );
-        let answer = Response::error(ErrorCode::UnsupportedVersion, &message, correlation);
-        return Eventual::Ready(answer);
+        let response = Response::error(ErrorCode::UnsupportedVersion, &message, correlation);
+        return Eventual::Ready(response);
     }
     let sender = Sender {
         version,
@@ -207,11 +207,11 @@ pub(crate) fn dispatch(
     if let Err(error) =
         gate::check_login(&shared.clock, &shared.cluster, &shared.security, api, peer)
     {
-        peer.audit_refusal(&shared.security, api.name(), NOT_LOGGED_IN);
+        peer.audit_denial(&shared.security, api.name(), NOT_LOGGED_IN);
         return Eventual::Ready(sender.refuse(api, &shared.metrics, &error).and_close());
     }
     if let Err(error) = nodes::check_request(&shared.cluster, &shared.security, peer, api) {
-        peer.audit_refusal(&shared.security, api.name(), NOT_THIS_NODE);
+        peer.audit_denial(&shared.security, api.name(), NOT_THIS_NODE);
         return Eventual::Ready(sender.refuse(api, &shared.metrics, &error).and_close());
     }
     if let Err(error) = gate::check(&shared.readiness, api, peer.node_id()) {
@@ -219,7 +219,7 @@ pub(crate) fn dispatch(
     }
     let held = input.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
-        answer(Incoming {
+        route(Incoming {
             shared,
             peer,
             api,
@@ -229,7 +229,7 @@ pub(crate) fn dispatch(
     };
     if is_offloaded {
         let class = offload::class(api, peer);
-        offload::answer(shared, peer, class, held, handle)
+        offload::respond(shared, peer, class, held, handle)
     } else {
         handle(shared, peer)
     }
@@ -245,7 +245,7 @@ struct Incoming<'a> {
 }
 
 impl Incoming<'_> {
-    fn answer<R: Answered>(self) -> Eventual<Response> {
+    fn serve<R: ServedApi>(self) -> Eventual<Response> {
         let Self {
             shared,
             peer,
@@ -258,26 +258,26 @@ impl Incoming<'_> {
         let request: R = match decode_body(input, sender.version) {
             Ok(request) => request,
             Err(error) => {
-                let refusal = ApiError {
+                let rejection = ApiError {
                     code: ErrorCode::MalformedRequest,
                     message: format!("{}: {error}", api.name()),
                 };
-                return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
+                return Eventual::Ready(sender.refuse(api, &shared.metrics, &rejection));
             }
         };
         if let Some(named) = request.sender()
-            && let Err(refusal) = gate::check_sender(peer.node_id(), named)
+            && let Err(rejection) = gate::check_sender(peer.node_id(), named)
         {
-            return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
+            return Eventual::Ready(sender.refuse(api, &shared.metrics, &rejection));
         }
         // On a link between brokers, the rule of the API decides.
         if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
             && peer.origin().link.is_none()
-            && let Err(refusal) =
+            && let Err(rejection) =
                 nodes::check_claim(&shared.metrics, &shared.security, peer, joining.node_id)
         {
-            peer.audit_refusal(&shared.security, api.name(), NOT_THIS_NODE);
-            return Eventual::Ready(sender.refuse(api, &shared.metrics, &refusal));
+            peer.audit_denial(&shared.security, api.name(), NOT_THIS_NODE);
+            return Eventual::Ready(sender.refuse(api, &shared.metrics, &rejection));
         }
         let call = Call {
             shared,
@@ -285,7 +285,7 @@ impl Incoming<'_> {
             reply: Reply::to(sender),
             held,
         };
-        call.guarded(R::answer, request)
+        call.guarded(R::serve, request)
     }
 }
 
@@ -293,7 +293,7 @@ impl Incoming<'_> {
 pub(crate) type Handler<R> = fn(R, Call<'_, R>) -> Eventual<Response>;
 
 /// Answers a client with another protocol: `translate` makes the frame from the result, and holds so many bytes until then.
-pub(crate) fn translated<R: Answered>(
+pub(crate) fn translated<R: ServedApi>(
     shared: &Arc<Shared>,
     peer: &mut Peer,
     held: usize,
@@ -315,7 +315,7 @@ pub(crate) fn translated<R: Answered>(
 }
 
 /// Carries out a request on behalf of a client with another protocol.
-pub(crate) async fn carry_out<R: Answered>(
+pub(crate) async fn carry_out<R: ServedApi>(
     shared: &Arc<Shared>,
     peer: Peer,
     request: R,
@@ -323,11 +323,11 @@ pub(crate) async fn carry_out<R: Answered>(
 where
     R::Response: Send + 'static,
 {
-    carry_out_with(shared, peer, R::answer, request).await
+    carry_out_with(shared, peer, R::serve, request).await
 }
 
 /// The same with a variant of its handler.
-pub(crate) async fn carry_out_with<R: Answered>(
+pub(crate) async fn carry_out_with<R: ServedApi>(
     shared: &Arc<Shared>,
     mut peer: Peer,
     handler: Handler<R>,
@@ -337,12 +337,12 @@ where
     R::Response: Send + 'static,
 {
     let (done, outcome) = oneshot::channel();
-    let answer = translated(shared, &mut peer, 0, handler, request, move |_, result| {
+    let response = translated(shared, &mut peer, 0, handler, request, move |_, result| {
         // The receiver is gone if the client is.
         let _ = done.send(result);
         Response::none()
     });
-    answer.await;
+    response.await;
     outcome.await.unwrap_or_else(|_| {
         Err(api_error(
             ErrorCode::Internal,
@@ -360,7 +360,7 @@ pub(crate) struct Call<'a, R: Request> {
     held: usize,
 }
 
-impl<R: Answered> Call<'_, R> {
+impl<R: ServedApi> Call<'_, R> {
     /// Passes to the handler what the rule of the API leaves of the request. A caller's request has no other way there.
     fn guarded(mut self, handler: Handler<R>, mut request: R) -> Eventual<Response> {
         if self.shared.security.mode == SecurityMode::Off {
@@ -399,13 +399,13 @@ impl<R: Request + 'static> Call<'_, R> {
         R::Response: Send,
     {
         let (shared, reply) = (Arc::clone(self.shared), self.reply);
-        let answer = async move {
+        let eventual = async move {
             match work.await {
                 Ok(response) => reply.ok(&shared, response),
                 Err(error) => reply.refuse(&shared, error),
             }
         };
-        Eventual::pending(answer, self.held)
+        Eventual::pending(eventual, self.held)
     }
 
     /// Responds when the result is there.

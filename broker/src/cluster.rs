@@ -30,7 +30,7 @@ pub(crate) mod health;
 pub(crate) mod identity;
 pub(crate) mod lease;
 pub(crate) mod metadata;
+pub(crate) mod peer_lease;
 pub(crate) mod peers;
 pub(crate) mod producer_ids;
 pub(crate) mod queue_holds;
-pub(crate) mod witness;

@@ -86,7 +86,7 @@ pub(crate) enum ChangeError {
     )]
     MandateLapsed,
     #[error("not changed: the rule that allowed this request was removed while it waited")]
-    RightWithdrawn,
+    PermissionWithdrawn,
     /// Nothing was changed.
     #[error("this broker is not the active controller")]
     NotController,
@@ -114,7 +114,7 @@ impl ChangeError {
             Self::Refused(refused) => refused.code(),
             Self::Settings(_) => ErrorCode::InvalidConfig,
             Self::MandateLapsed => ErrorCode::AuthenticationRequired,
-            Self::RightWithdrawn => ErrorCode::NotAuthorized,
+            Self::PermissionWithdrawn => ErrorCode::NotAuthorized,
             Self::NotController => ErrorCode::NotController,
             Self::OrderedJobs(_) => ErrorCode::InvalidRequest,
             Self::QueuesUnknown(_) => ErrorCode::Busy,

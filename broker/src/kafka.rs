@@ -73,7 +73,8 @@ pub(crate) use self::connection::KafkaConnection;
 use self::rules::Guarded;
 use crate::access::Permissions;
 use crate::api::{
-    Answered, Client, Handler, Peer, Response, carry_out, carry_out_with, knows_leaders, translated,
+    Client, Handler, Peer, Response, ServedApi, carry_out, carry_out_with, knows_leaders,
+    translated,
 };
 use crate::auth::audit::NOT_LOGGED_IN;
 use crate::auth::caller::Origin;
@@ -86,9 +87,9 @@ use crate::telemetry::metrics::Stalls;
 const NAME_BYTES_MAX: usize = 256;
 
 /// A request of a Kafka client.
-trait Translate: Guarded {
+trait HandleKafka: Guarded {
     /// Answers the request.
-    fn answer(self, call: Call<'_>) -> Eventual<Response>;
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response>;
 }
 
 /// A request that is answered later, from any number of requests to this broker's handlers.
@@ -101,33 +102,33 @@ trait Deferred: Guarded + Send + 'static {
     fn respond(self, handlers: &Handlers) -> impl Future<Output = Self::Response> + Send;
 }
 
-impl<R: Deferred> Translate for R
+impl<R: Deferred> HandleKafka for R
 where
     R::Response: Send,
 {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
-        let answer = call.later::<Self>(async move { self.respond(&handlers).await });
+        let response = call.later::<Self>(async move { self.respond(&handlers).await });
         if Self::BEGINS_AT_DISPATCH {
-            answer.polled_once()
+            response.polled_once()
         } else {
-            answer
+            response
         }
     }
 }
 
-macro_rules! answer_each {
+macro_rules! dispatch_each {
     ($( $name:ident $module:ident $request:ident $response:ident; )*) => {
-        fn answer(api: ApiKey, body: Reader, call: Call<'_>) -> Eventual<Response> {
+        fn route(api: ApiKey, body: Reader, call: KafkaCall<'_>) -> Eventual<Response> {
             match api {
                 $( ApiKey::$name => decoded::<k::$module::$request>(body, call), )*
             }
         }
     };
 }
-highwater_kafka::for_each_kafka_api!(answer_each);
+highwater_kafka::for_each_kafka_api!(dispatch_each);
 
-fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Eventual<Response> {
+fn decoded<R: HandleKafka>(body: Reader, call: KafkaCall<'_>) -> Eventual<Response> {
     match read_body::<R>(body) {
         Ok(request) => guarded(request, call),
         Err(error) => {
@@ -138,14 +139,14 @@ fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Eventual<Response> {
 }
 
 /// Answers a request, unless the rule of its API refuses it.
-fn guarded<R: Translate>(request: R, call: Call<'_>) -> Eventual<Response> {
+fn guarded<R: HandleKafka>(request: R, call: KafkaCall<'_>) -> Eventual<Response> {
     if call.shared.security.mode == SecurityMode::Off {
-        return request.answer(call);
+        return request.handle(call);
     }
-    let error = request.refusal(&call.permissions());
+    let error = request.denial(&call.permissions());
     match error {
         Some(error) => call.now::<R>(&error),
-        None => request.answer(call),
+        None => request.handle(call),
     }
 }
 
@@ -167,9 +168,9 @@ pub(crate) fn dispatch(
         return CLOSE;
     };
     // No error code makes every client look for another broker, so that it goes on without this one.
-    if let Err(refusal) = shared.readiness.check_serves_clients() {
+    if let Err(denial) = shared.readiness.check_serves_clients() {
         debug!(
-            reason = refusal.message,
+            reason = denial.message,
             "a Kafka client has to ask another broker, because this one no longer serves"
         );
         return CLOSE;
@@ -200,7 +201,7 @@ pub(crate) fn dispatch(
     };
     Stalls::on_request(api.name(), received);
     if !sasl::allows(shared, peer, api) {
-        peer.audit_refusal(&shared.security, api.name(), NOT_LOGGED_IN);
+        peer.audit_denial(&shared.security, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
     let is_offloaded = offload::is_offloaded(&shared.cluster, api, start.version, &rest);
@@ -213,7 +214,7 @@ pub(crate) fn dispatch(
     };
     let held = body.remaining().saturating_mul(4);
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer, connection: &mut KafkaConnection| {
-        let call = Call {
+        let call = KafkaCall {
             shared,
             origin: peer.origin(),
             api,
@@ -223,15 +224,15 @@ pub(crate) fn dispatch(
             held,
         };
         match api {
-            ApiKey::Fetch => shared_polls::answer(body, call),
-            _ => answer(api, body, call),
+            ApiKey::Fetch => shared_polls::handle(body, call),
+            _ => route(api, body, call),
         }
     };
     if is_offloaded {
         let mut connection = connection.for_one_request();
         let handle =
             move |shared: &Arc<Shared>, peer: &mut Peer| handle(shared, peer, &mut connection);
-        crate::api::offload::answer(shared, peer, offload::class(api), held, handle)
+        crate::api::offload::respond(shared, peer, offload::class(api), held, handle)
     } else {
         handle(shared, peer, connection)
     }
@@ -317,7 +318,7 @@ impl Recipient {
 }
 
 /// The context of a request.
-struct Call<'a> {
+struct KafkaCall<'a> {
     shared: &'a Arc<Shared>,
     peer: &'a mut Peer,
     connection: &'a mut KafkaConnection,
@@ -328,7 +329,7 @@ struct Call<'a> {
     held: usize,
 }
 
-impl Call<'_> {
+impl KafkaCall<'_> {
     fn permissions(&self) -> Permissions<'_> {
         Permissions::of(self.shared, &self.origin, self.api.name())
     }
@@ -337,8 +338,8 @@ impl Call<'_> {
         ClientListener::of(self.peer, self.connection)
     }
 
-    fn reader(&self) -> crate::service::fetch::Reader {
-        crate::service::fetch::Reader {
+    fn reader(&self) -> crate::service::fetch::FetchCaller {
+        crate::service::fetch::FetchCaller {
             needs: ConsumerNeeds::ALL,
             // The client would ask the leader again about a broker without its listener.
             listener: Some(Arc::clone(&self.connection.listener)),
@@ -359,13 +360,13 @@ impl Call<'_> {
     ) -> Eventual<Response>
     where
         R: Request,
-        N: Answered,
+        N: ServedApi,
     {
-        self.translated_with::<R, N>(N::answer, request, translate)
+        self.translated_with::<R, N>(N::serve, request, translate)
     }
 
     /// The same with a variant of the handler.
-    fn translated_with<R: Request, N: Answered>(
+    fn translated_with<R: Request, N: ServedApi>(
         self,
         handler: Handler<N>,
         request: N,
@@ -391,8 +392,8 @@ impl Call<'_> {
         R::Response: Send,
     {
         let (shared, to) = (Arc::clone(self.shared), self.to);
-        let answer = async move { to.respond::<R>(&shared.metrics, &work.await) };
-        Eventual::pending(answer, self.held)
+        let response = async move { to.respond::<R>(&shared.metrics, &work.await) };
+        Eventual::pending(response, self.held)
     }
 
     /// Makes requests to this broker's handlers after the call has returned.
@@ -423,7 +424,7 @@ impl Handlers {
         Permissions::of(&self.shared, &self.origin, self.api.name())
     }
 
-    async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, ApiError>
+    async fn ask<R: ServedApi>(&self, request: R) -> Result<R::Response, ApiError>
     where
         R::Response: Send + 'static,
     {
@@ -431,7 +432,7 @@ impl Handlers {
     }
 
     /// The same with a variant of the handler.
-    async fn ask_with<R: Answered>(
+    async fn ask_with<R: ServedApi>(
         &self,
         handler: Handler<R>,
         request: R,

@@ -160,8 +160,8 @@ async fn give_up_leaderships(shared: Arc<Shared>, reconcile: Arc<Reconcile>) {
             }
         };
         let me = (shared.cluster.node_id, shared.membership.broker_epoch());
-        let witness = &shared.membership.witness;
-        witness.on_image(me, &shared.cluster.lease, now.index, &now.image);
+        let peer_leases = &shared.membership.peer_leases;
+        peer_leases.on_image(me, &shared.cluster.lease, now.index, &now.image);
         shared.cluster.metadata.gave_up_leaderships(now.index);
         if applied.changed().await.is_err() {
             return;

@@ -464,7 +464,7 @@ impl Control {
         let secured = for_brokers.as_ref().map(ports::Bound::open).transpose()?;
         let for_clients = advertised(&config, address);
         others.extend(broker_address.map(|at| advertised_to_brokers(&config, at, &for_clients)));
-        let asked = NewcomerListeners {
+        let requested = NewcomerListeners {
             plain: plain.as_deref().filter(|_| takes_plain_text),
             secured: secured.as_deref().zip(certificates.as_ref()),
         };
@@ -484,7 +484,7 @@ impl Control {
             metrics,
             metadata_versions: launch.known,
         };
-        let joined = match node.join(asked, damage).await {
+        let joined = match node.join(requested, damage).await {
             Ok(joined) => joined,
             Err(error) => {
                 http::stop(admin, services).await;
@@ -621,7 +621,7 @@ impl Control {
 /// is impossible, so the broker stops at once if a majority of the voters has ended, and otherwise after the time of a
 /// few elections.
 async fn hand_over(config: &BrokerConfig, cluster: &Cluster, membership: &Membership) {
-    let nobody_answers = config.cluster.election_timeout * ELECTIONS_AWAITED;
+    let nobody_responds = config.cluster.election_timeout * ELECTIONS_AWAITED;
     membership.heartbeats.wish(Wish::Stop);
     let mut standing = membership.heartbeats.standing();
     let done = async {
@@ -630,7 +630,7 @@ async fn hand_over(config: &BrokerConfig, cluster: &Cluster, membership: &Member
             if now.may_shut_down || now.is_over {
                 return true;
             }
-            let changed = tokio::time::timeout(nobody_answers, standing.changed());
+            let changed = tokio::time::timeout(nobody_responds, standing.changed());
             if !matches!(changed.await, Ok(Ok(()))) {
                 return false;
             }

@@ -76,5 +76,5 @@ pub(crate) struct Telemetry {
     pub(crate) load: Arc<Load>,
     pub(crate) foreign: ForeignPeers,
     /// Allows one scan of the replicas at a time, for load reports and diagnostics.
-    pub(crate) inspection_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) inspection_lock: Arc<tokio::sync::Mutex<()>>,
 }

@@ -11,7 +11,7 @@ mod handovers;
 mod identities;
 mod load;
 mod log_level;
-mod lost_answers;
+mod lost_responses;
 mod offsets;
 mod peek;
 mod queues;
@@ -53,7 +53,7 @@ pub use highwater_protocol::views::{
 };
 pub use identities::UserChange;
 pub use load::{ClusterRates, LoadQuery, TopicTotals, sum_current, sum_history, sum_topics};
-pub(crate) use lost_answers::leaves_doubt;
+pub(crate) use lost_responses::leaves_doubt;
 pub use peek::{Peek, Peeked, QueuedJob};
 pub use queues::{NewQueue, QueueList};
 pub use settings::{ClusterSettings, ComparedSetting, SettingValue};
@@ -118,12 +118,12 @@ impl Admin {
         request: &R,
         code: impl Fn(&R::Response) -> Option<ErrorCode>,
     ) -> Result<R::Response, AdminError> {
-        let passing = |answer: &R::Response| {
-            let code = code(answer);
+        let passing = |response: &R::Response| {
+            let code = code(response);
             matches!(code, Some(ErrorCode::NotController | ErrorCode::Busy))
         };
-        let (_, answer) = self.core().ask_until(request, passing, Vec::new()).await?;
-        Ok(answer)
+        let (_, response) = self.core().ask_until(request, passing, Vec::new()).await?;
+        Ok(response)
     }
 }
 

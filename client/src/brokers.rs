@@ -156,7 +156,7 @@ impl Brokers {
     }
 
     /// Records a broker's response to a repeated metadata request.
-    pub(crate) fn note_answer(&self, from: NodeId, was_news: bool) {
+    pub(crate) fn note_response(&self, from: NodeId, was_news: bool) {
         self.asked_in_vain.lock().note(from, was_news);
     }
 
@@ -482,18 +482,18 @@ mod tests {
     #[test]
     fn metadata_refresh_tries_other_brokers_before_retrying_one_that_returned_nothing_new() {
         let [a, b, c] = [1, 2, 3].map(NodeId::new);
-        let mut asked = WithoutNews::default();
-        asked.note(a, false);
-        asked.note(b, false);
-        assert_eq!(asked.nodes, [a, b]);
-        asked.note(c, true);
-        assert_eq!(asked.nodes, []);
-        asked.note(c, false);
-        asked.note(b, false);
-        asked.note(a, false);
+        let mut requested = WithoutNews::default();
+        requested.note(a, false);
+        requested.note(b, false);
+        assert_eq!(requested.nodes, [a, b]);
+        requested.note(c, true);
+        assert_eq!(requested.nodes, []);
+        requested.note(c, false);
+        requested.note(b, false);
+        requested.note(a, false);
         // No other broker was reachable.
-        asked.note(c, false);
-        assert_eq!(asked.nodes, [c]);
+        requested.note(c, false);
+        assert_eq!(requested.nodes, [c]);
     }
 
     /// The only connection was open when `any` listed the addresses, so it listed none.

@@ -447,8 +447,8 @@ impl ClientCore {
         &self,
         request: &R,
     ) -> Result<R::Response, RequestError> {
-        let (_, answer) = self.ask_until(request, |_| false, Vec::new()).await?;
-        Ok(answer)
+        let (_, response) = self.ask_until(request, |_| false, Vec::new()).await?;
+        Ok(response)
     }
 
     /// Like [`Self::ask_any`], but also retries temporary refusals inside the response. Brokers in
@@ -460,24 +460,24 @@ impl ClientCore {
         last: Vec<NodeId>,
     ) -> Result<(NodeId, R::Response), RequestError> {
         need_runtime()?;
-        let mut turns = Turns::new(self, R::API, last);
+        let mut attempts = Attempts::new(self, R::API, last);
         loop {
-            let result = match turns.connection().await {
+            let result = match attempts.connection().await {
                 Ok(connection) => {
-                    let answer = connection.call(request, self.patience(R::API)).await;
-                    answer.map(|answer| (connection.node_id(), answer))
+                    let response = connection.call(request, self.wait_timeout(R::API)).await;
+                    response.map(|response| (connection.node_id(), response))
                 }
                 Err(error) => Err(error.into()),
             };
-            if !turns.goes_on(result.as_ref().map(|(_, answer)| refused(answer))) {
-                return result.map_err(|last| turns.failure(last));
+            if !attempts.goes_on(result.as_ref().map(|(_, response)| refused(response))) {
+                return result.map_err(|last| attempts.failure(last));
             }
         }
     }
 
     /// Time limit for one broker. A request that another broker can answer is not worth a long
     /// wait.
-    fn patience(&self, api: Api) -> Duration {
+    fn wait_timeout(&self, api: Api) -> Duration {
         if api.repeat() == Repeat::Freely && self.brokers.has_several() {
             self.request_timeout
                 .min(ANY_BROKER_TIMEOUT.max(self.request_timeout / 10))
@@ -522,7 +522,8 @@ impl ClientCore {
             need_runtime().map_err(RequestError::from)?;
             // During an outage each look-up takes a request timeout, which must not add up for those that wait in line.
             let asking = timeout(self.request_timeout, self.metadata.asking.lock()).await;
-            let asking = asking.map_err(|_| self.no_answer(Api::Metadata, self.request_timeout))?;
+            let asking =
+                asking.map_err(|_| self.no_response(Api::Metadata, self.request_timeout))?;
             if let Some(topic) = self.metadata.topic(name.as_str())
                 && seen.is_none_or(|seen| topic.generation > seen)
             {
@@ -534,14 +535,14 @@ impl ClientCore {
             let after = self.metadata.topic(name.as_str());
             let both = before.as_ref().zip(after.as_ref());
             let was_news = both.is_none_or(|(a, b)| a.id != b.id || a.partitions != b.partitions);
-            self.brokers.note_answer(node, was_news);
+            self.brokers.note_response(node, was_news);
             drop(asking);
             after.ok_or(LookupError::Unknown)
         })
     }
 
     /// The error of a caller that has waited this long for a request that it shares with others.
-    pub(crate) fn no_answer(&self, api: Api, after: Duration) -> RequestError {
+    pub(crate) fn no_response(&self, api: Api, after: Duration) -> RequestError {
         let timed_out =
             || RequestError::of_call(Arc::from("the cluster"), api, CallFault::TimedOut(after));
         self.brokers.outage().map_or_else(timed_out, Into::into)
@@ -550,8 +551,8 @@ impl ClientCore {
     /// Requests the topic's metadata and stores it. If a broker does not know the topic, the
     /// controller decides: other brokers may not know a new topic yet.
     pub(crate) async fn look_up(&self, name: &str) -> Result<MetadataResponse, RequestError> {
-        let (_, answer) = self.look_up_at(name, Vec::new()).await?;
-        Ok(answer)
+        let (_, response) = self.look_up_at(name, Vec::new()).await?;
+        Ok(response)
     }
 
     /// Like [`Self::look_up`]. Brokers in `last` are asked after the others. Also returns the
@@ -563,22 +564,22 @@ impl ClientCore {
     ) -> BoxFuture<'a, Result<(NodeId, MetadataResponse), RequestError>> {
         Box::pin(async move {
             let request = Metadata::request(name);
-            let (node, mut answer) = self.ask_for_metadata(&request, last).await?;
-            let unknown = |answer: &MetadataResponse| {
-                let mut topics = answer.topics.iter();
+            let (node, mut response) = self.ask_for_metadata(&request, last).await?;
+            let unknown = |response: &MetadataResponse| {
+                let mut topics = response.topics.iter();
                 topics.any(|topic| topic.error == ErrorCode::UnknownTopicOrPartition)
             };
-            self.take_over_addresses(&answer);
-            if let Some(controller) = answer.controller.filter(|controller| *controller != node)
-                && unknown(&answer)
+            self.take_over_addresses(&response);
+            if let Some(controller) = response.controller.filter(|controller| *controller != node)
+                && unknown(&response)
                 && let Ok(last_word) = self
-                    .ask_within(controller, &request, self.patience(Api::Metadata))
+                    .ask_within(controller, &request, self.wait_timeout(Api::Metadata))
                     .await
             {
-                answer = last_word;
+                response = last_word;
             }
-            self.take_over(&answer);
-            Ok((node, answer))
+            self.take_over(&response);
+            Ok((node, response))
         })
     }
 
@@ -589,27 +590,27 @@ impl ClientCore {
     ) -> BoxFuture<'_, Result<MetadataResponse, RequestError>> {
         Box::pin(async move {
             let request = MetadataRequest { topics };
-            let (_, answer) = self.ask_for_metadata(&request, Vec::new()).await?;
-            self.take_over(&answer);
-            Ok(answer)
+            let (_, response) = self.ask_for_metadata(&request, Vec::new()).await?;
+            self.take_over(&response);
+            Ok(response)
         })
     }
 
     /// Stores metadata from another request.
-    pub(crate) fn take_over(&self, answer: &MetadataResponse) {
-        self.take_over_addresses(answer);
-        self.metadata.apply(answer);
+    pub(crate) fn take_over(&self, response: &MetadataResponse) {
+        self.take_over_addresses(response);
+        self.metadata.apply(response);
     }
 
-    pub(crate) fn take_over_addresses(&self, answer: &MetadataResponse) {
-        let brokers = answer.brokers.iter();
+    pub(crate) fn take_over_addresses(&self, response: &MetadataResponse) {
+        let brokers = response.brokers.iter();
         self.brokers
             .set_addresses(brokers.map(|broker| (broker.node_id, address_of(broker))));
     }
 }
 
 /// The attempts of a request that any broker can answer: the part of [`ClientCore::ask_until`] that is not generic.
-struct Turns<'a> {
+struct Attempts<'a> {
     core: &'a ClientCore,
     api: Api,
     avoid: Vec<NodeId>,
@@ -620,7 +621,7 @@ struct Turns<'a> {
     doubt: Option<RequestError>,
 }
 
-impl<'a> Turns<'a> {
+impl<'a> Attempts<'a> {
     fn new(core: &'a ClientCore, api: Api, avoid: Vec<NodeId>) -> Self {
         Self {
             core,

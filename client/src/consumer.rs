@@ -207,7 +207,7 @@ impl Consumer {
         let mut progress = self.group.progress.subscribe();
         loop {
             let joined = progress.wait_for(|progress| *progress != Progress::Joining);
-            match timeout(self.group.patience(), joined).await {
+            match timeout(self.group.wait_timeout(), joined).await {
                 Ok(_) => return self.group.failure().map_or(Ok(()), Err),
                 // After a crash, the session of the earlier process has to end first. The heartbeats give up in time.
                 Err(_) if self.group.is_kept_out() => {}
@@ -329,14 +329,14 @@ impl Consumer {
             }
             Ok(Step::Hidden {
                 key,
-                tenure,
+                ownership_epoch,
                 era,
                 next: offset,
                 leader_epoch,
             }) => {
                 if self.commits_in_background() {
                     let mark = Mark {
-                        tenure,
+                        ownership_epoch,
                         era,
                         offset,
                         leader_epoch,
@@ -386,7 +386,7 @@ impl Consumer {
 
     fn may_use(&self, batch: &ReadBatch) -> bool {
         let mut member = self.group.member.lock();
-        member.decide_use(batch.key(), batch.tenure(), Instant::now())
+        member.decide_use(batch.key(), batch.ownership_epoch(), Instant::now())
     }
 
     /// The batch that is committed before it is handed out. `None` if its partition was lost meanwhile.
@@ -406,8 +406,9 @@ impl Consumer {
         *commit = None;
         committed?;
         let batch = self.committing.take().map(|(batch, _)| batch);
-        let batch = batch
-            .filter(|batch| !self.group.was_too_late(key, batch.tenure()) && self.may_use(batch));
+        let batch = batch.filter(|batch| {
+            !self.group.was_too_late(key, batch.ownership_epoch()) && self.may_use(batch)
+        });
         Poll::Ready(Ok(batch))
     }
 
@@ -431,7 +432,10 @@ impl Consumer {
             return Err(self.lost(batch));
         }
         self.group.commit().await?;
-        if self.group.was_too_late(batch.key(), batch.tenure()) {
+        if self
+            .group
+            .was_too_late(batch.key(), batch.ownership_epoch())
+        {
             return Err(self.lost(batch));
         }
         Ok(())

@@ -165,16 +165,16 @@ impl ClientCore {
         }
         let last = known.map_or_else(Vec::new, |_| self.brokers.asked_in_vain());
         let request = subject.find_request();
-        let is_refused = |answer: &FindCoordinatorResponse| {
-            let mut found = answer.coordinators.iter();
+        let is_refused = |response: &FindCoordinatorResponse| {
+            let mut found = response.coordinators.iter();
             found.any(|found| found.error.is_retriable())
         };
-        let (asked, answer) = self.ask_until(&request, is_refused, last).await?;
-        let found = answer.coordinators.into_iter().next();
+        let (requested, response) = self.ask_until(&request, is_refused, last).await?;
+        let found = response.coordinators.into_iter().next();
         let (node, epoch) = self.take_over_coordinator(subject, found)?;
         let is_news = self.coordinators.learn(subject, node, epoch);
         if known.is_some() {
-            self.brokers.note_answer(asked, is_news);
+            self.brokers.note_response(requested, is_news);
         }
         Ok(self.coordinators.node(subject).unwrap_or(node))
     }
@@ -272,12 +272,12 @@ impl ClientCore {
         let holds = &self.brokers.holds;
         let mark = holds.mark();
         // A lost response leaves time for further attempts.
-        let patience = self.request_timeout / ATTEMPTS_WITHOUT_RESPONSE;
+        let wait_timeout = self.request_timeout / ATTEMPTS_WITHOUT_RESPONSE;
         let mut failures = 0;
         let mut last_error = None;
         loop {
             let request = request();
-            let attempt = pin!(self.ask_coordinator_once(subject, &request, patience));
+            let attempt = pin!(self.ask_coordinator_once(subject, &request, wait_timeout));
             let Ok(result) = holds.timeout_at(deadline, mark, attempt).await else {
                 let timed_out = || subject.timed_out(R::API, self.request_timeout);
                 return Err(last_error.unwrap_or_else(timed_out));
@@ -286,13 +286,13 @@ impl ClientCore {
             let pause = self.backoff.wait(failures);
             let is_over = Instant::now() + pause >= deadline + holds.since(mark);
             match result {
-                Ok(answer) => match refused(&answer).filter(|code| code.is_retriable()) {
+                Ok(response) => match refused(&response).filter(|code| code.is_retriable()) {
                     Some(code) if !is_over => {
                         if code.remedy() == Remedy::RefreshMetadata {
                             self.coordinators.doubt(subject);
                         }
                     }
-                    _ => return Ok(answer),
+                    _ => return Ok(response),
                 },
                 Err(error) if is_over || !error.is_retriable() => return Err(error),
                 Err(error) => last_error = Some(error),
@@ -305,12 +305,12 @@ impl ClientCore {
     pub(crate) async fn ask_for_successor(
         &self,
         subject: &Coordinated,
-        asked: &Connection,
+        requested: &Connection,
         within: Duration,
     ) {
         let request = subject.find_request();
-        if let Ok(answer) = asked.call(&request, within).await
-            && let Some(found) = answer.coordinators.into_iter().next()
+        if let Ok(response) = requested.call(&request, within).await
+            && let Some(found) = response.coordinators.into_iter().next()
             && let Ok((node, epoch)) = self.take_over_coordinator(subject, Some(found))
         {
             self.coordinators.learn(subject, node, epoch);

@@ -12,17 +12,17 @@ use crate::client::ClientCore;
 use crate::error::RequestError;
 
 /// Time limit of a request; then another broker is asked.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const RESPONSE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Time limit for asking the others. Without a quorum no broker knows the leaders, and tools still need their answer.
 const DETOUR_MAX: Duration = Duration::from_secs(1);
 
 /// Whether another broker may know more: this one says so, or misses a topic and has no controller to refer to.
-fn is_in_doubt(answer: &MetadataResponse) -> bool {
-    answer.topics.iter().any(|topic| {
+fn is_in_doubt(response: &MetadataResponse) -> bool {
+    response.topics.iter().any(|topic| {
         let is_missing = topic.error == ErrorCode::UnknownTopicOrPartition;
         let mut partitions = topic.partitions.iter();
-        (is_missing && answer.controller.is_none())
+        (is_missing && response.controller.is_none())
             || partitions.any(PartitionMetadata::is_leader_unknown)
     })
 }
@@ -35,11 +35,11 @@ impl ClientCore {
         request: &MetadataRequest,
         last: Vec<NodeId>,
     ) -> Result<(NodeId, MetadataResponse), RequestError> {
-        let (node, answer) = self.ask_until(request, |_| false, last).await?;
-        if !is_in_doubt(&answer) {
-            return Ok((node, answer));
+        let (node, response) = self.ask_until(request, |_| false, last).await?;
+        if !is_in_doubt(&response) {
+            return Ok((node, response));
         }
-        self.take_over_addresses(&answer);
+        self.take_over_addresses(&response);
         let detour = timeout(DETOUR_MAX, self.ask_the_others(request, node));
         if let Ok(Some(better)) = detour.await {
             return Ok(better);
@@ -48,7 +48,7 @@ impl ClientCore {
         if let Some(connection) = self.brokers.live(node) {
             self.brokers.prefer(connection);
         }
-        Ok((node, answer))
+        Ok((node, response))
     }
 
     /// Asks each other broker once, until one is not in doubt.
@@ -57,18 +57,18 @@ impl ClientCore {
         request: &MetadataRequest,
         first: NodeId,
     ) -> Option<(NodeId, MetadataResponse)> {
-        let mut asked = vec![first];
+        let mut requested = vec![first];
         loop {
-            let other = self.brokers.any(&asked).await.ok()?;
+            let other = self.brokers.any(&requested).await.ok()?;
             let node = other.node_id();
-            if asked.contains(&node) {
+            if requested.contains(&node) {
                 return None;
             }
-            asked.push(node);
-            if let Ok(answer) = other.call(request, ANSWER_WITHIN).await
-                && !is_in_doubt(&answer)
+            requested.push(node);
+            if let Ok(response) = other.call(request, RESPONSE_WITHIN).await
+                && !is_in_doubt(&response)
             {
-                return Some((node, answer));
+                return Some((node, response));
             }
         }
     }
@@ -80,10 +80,10 @@ impl ClientCore {
         }
         let topics = Some(Vec::new());
         let request = MetadataRequest { topics };
-        let Ok(answer) = connection.call(&request, ANSWER_WITHIN).await else {
+        let Ok(response) = connection.call(&request, RESPONSE_WITHIN).await else {
             return false;
         };
-        self.take_over(&answer);
+        self.take_over(&response);
         true
     }
 }

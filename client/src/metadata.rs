@@ -90,10 +90,10 @@ impl Metadata {
     }
 
     /// Stores a response.
-    pub(crate) fn apply(&self, answer: &MetadataResponse) {
+    pub(crate) fn apply(&self, response: &MetadataResponse) {
         let mut topics = self.topics.write();
         let generation = self.generation.load(Ordering::Relaxed) + 1;
-        for topic in &answer.topics {
+        for topic in &response.topics {
             let Ok(name) = TopicName::new(&topic.name) else {
                 continue;
             };

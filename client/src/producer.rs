@@ -230,8 +230,8 @@ impl Producer {
         core.check_open()?;
         let Some(topic) = core.known_topic(&record.topic) else {
             let topic = TopicName::new(&record.topic)?;
-            let refusal = core.look_up_meanwhile(&topic);
-            return Err(refusal.unwrap_or(SendError::MetadataPending { topic }));
+            let rejection = core.look_up_meanwhile(&topic);
+            return Err(rejection.unwrap_or(SendError::MetadataPending { topic }));
         };
         let key = record.key.as_deref();
         let partition = match topic.choose(record.partition, key, &*core.partitioner) {

@@ -408,14 +408,10 @@ mod tests {
 
     #[test]
     fn a_duration_without_its_minus_sign_is_refused_wherever_it_counts_from_now() {
-        let refusal = RangeError::Time(MomentError::Future("7d".to_owned()));
-        assert_eq!(Place::parse("@7d", NOW), Err(refusal.clone()));
+        let error = RangeError::Time(MomentError::Future("7d".to_owned()));
+        assert_eq!(Place::parse("@7d", NOW), Err(error.clone()));
         for text in ["@7d", "@7d:end", "@:7d", "@-9d:7d"] {
-            assert_eq!(
-                OffsetRange::parse(text, NOW),
-                Err(refusal.clone()),
-                "{text}"
-            );
+            assert_eq!(OffsetRange::parse(text, NOW), Err(error.clone()), "{text}");
         }
     }
 

@@ -19,7 +19,7 @@ use crate::coordinators::Coordinated;
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// Time limit of a request; then another broker is asked.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Searches for the successors of brokers that no longer respond.
 pub(crate) fn search(core: Weak<ClientCore>) -> OnSilence {
@@ -29,9 +29,9 @@ pub(crate) fn search(core: Weak<ClientCore>) -> OnSilence {
 }
 
 async fn leave(core: Weak<ClientCore>, silent: NodeId) {
-    let mut asked = vec![silent];
+    let mut requested = vec![silent];
     while let Some(core) = core.upgrade() {
-        if !core.has_to_wait(silent, &mut asked).await {
+        if !core.has_to_wait(silent, &mut requested).await {
             return;
         }
         drop(core);
@@ -42,7 +42,7 @@ async fn leave(core: Weak<ClientCore>, silent: NodeId) {
 impl ClientCore {
     /// Asks one more broker; returns `false` when the search is over. Brokers in `asked` are the
     /// last choice.
-    async fn has_to_wait(&self, silent: NodeId, asked: &mut Vec<NodeId>) -> bool {
+    async fn has_to_wait(&self, silent: NodeId, requested: &mut Vec<NodeId>) -> bool {
         let connection = self.brokers.live(silent);
         let since = connection.as_ref().and_then(|c| c.silent_since());
         let (Some(connection), Some(since)) = (connection, since) else {
@@ -60,7 +60,7 @@ impl ClientCore {
                 // them.
                 return false;
             }
-            self.ask_others(topics, coordinated, asked).await;
+            self.ask_others(topics, coordinated, requested).await;
         }
         let is_over = was_succeeded();
         if is_over {
@@ -73,30 +73,33 @@ impl ClientCore {
         &self,
         topics: Vec<String>,
         coordinated: Option<Coordinated>,
-        asked: &mut Vec<NodeId>,
+        requested: &mut Vec<NodeId>,
     ) {
-        let Ok(other) = self.brokers.any(asked).await else {
+        let Ok(other) = self.brokers.any(requested).await else {
             return;
         };
         let node = other.node_id();
-        if asked.contains(&node) {
+        if requested.contains(&node) {
             // All brokers were asked. The first entry is the silent broker.
-            asked.truncate(1);
-            if asked.contains(&node) {
+            requested.truncate(1);
+            if requested.contains(&node) {
                 return;
             }
         }
-        asked.push(node);
+        requested.push(node);
         if let Some(subject) = coordinated {
-            self.ask_for_successor(&subject, &other, ANSWER_WITHIN)
+            self.ask_for_successor(&subject, &other, RESPONSE_WITHIN)
                 .await;
         }
         if topics.is_empty() {
             return;
         }
         let topics = Some(topics);
-        if let Ok(answer) = other.call(&MetadataRequest { topics }, ANSWER_WITHIN).await {
-            self.take_over(&answer);
+        if let Ok(response) = other
+            .call(&MetadataRequest { topics }, RESPONSE_WITHIN)
+            .await
+        {
+            self.take_over(&response);
         }
     }
 }

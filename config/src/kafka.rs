@@ -272,7 +272,7 @@ pub fn tiered_after(
     replaces: bool,
 ) -> Option<Tiered> {
     let is_true = |text: &String| text.eq_ignore_ascii_case("true");
-    let asked = |name: &str| {
+    let requested = |name: &str| {
         let key = format!("{KAFKA_TEXT_PREFIX}{name}");
         // Tools do not see a text that tiering does not follow.
         let is_shown = |_: &bool| name != REMOTE_STORAGE || now != Tiered::Off;
@@ -286,7 +286,7 @@ pub fn tiered_after(
     let was_disabled = own
         .get(&format!("{KAFKA_TEXT_PREFIX}{COPY_DISABLE}"))
         .is_some_and(is_true);
-    match (asked(REMOTE_STORAGE), asked(COPY_DISABLE), now) {
+    match (requested(REMOTE_STORAGE), requested(COPY_DISABLE), now) {
         (Some(false), ..) => Some(Tiered::Off),
         (None, _, Tiered::Off) | (None, None, _) | (_, None, Tiered::Paused) => None,
         (_, Some(true), _) => Some(Tiered::Paused),

@@ -133,7 +133,7 @@ impl<'a> Translation<'a> {
         self.contents.faults.push(Fault::Syntax { origin, problem });
     }
 
-    fn refusal(&self, key: &str, line: usize, reason: &'static str) -> Fault {
+    fn rejection(&self, key: &str, line: usize, reason: &'static str) -> Fault {
         let (origin, key) = (self.origin(line), key.to_owned());
         Fault::Refused {
             origin,
@@ -143,7 +143,7 @@ impl<'a> Translation<'a> {
     }
 
     fn refuse(&mut self, key: &str, line: usize, reason: &'static str) {
-        let fault = self.refusal(key, line, reason);
+        let fault = self.rejection(key, line, reason);
         self.contents.faults.push(fault);
     }
 
@@ -198,7 +198,7 @@ impl<'a> Translation<'a> {
             Rule::Take(key, value) => self.take(key, value, *line),
             Rule::Ignore => self.ignore(one),
             Rule::NeedsSeeds => {
-                let fault = self.refusal(key, *line, OF_A_CLUSTER);
+                let fault = self.rejection(key, *line, OF_A_CLUSTER);
                 self.contents.without_seeds.get_or_insert(fault);
                 self.ignore(one);
             }

@@ -106,9 +106,9 @@ impl BatchBuilder {
             headers_bytes(headers)
         };
         // Reserved at once: the appends below then never grow the buffer.
-        let room = FIELDS_BYTES_MAX + key_bytes + value_bytes + headers_bytes;
-        if self.count == 0 || self.buffer.capacity() - self.buffer.len() < room {
-            self.make_room(room);
+        let capacity = FIELDS_BYTES_MAX + key_bytes + value_bytes + headers_bytes;
+        if self.count == 0 || self.buffer.capacity() - self.buffer.len() < capacity {
+            self.make_space(capacity);
         }
         if self.count == 0 {
             self.base_timestamp = timestamp;
@@ -126,7 +126,7 @@ impl BatchBuilder {
             value_length: nullable_length(value),
             behind_bytes: value_bytes + headers_bytes,
         };
-        if room < SHORT_MAX as usize
+        if capacity < SHORT_MAX as usize
             && relative_offset < SHORT_MAX
             && zigzag(timestamp_delta) < 1 << 28
         {
@@ -236,14 +236,14 @@ impl BatchBuilder {
     }
 
     #[cold]
-    fn make_room(&mut self, room: usize) {
+    fn make_space(&mut self, capacity: usize) {
         let header = if self.count == 0 {
             BATCH_HEADER_BYTES
         } else {
             0
         };
         assert!(
-            self.buffer.len() + header + room <= FRAME_BYTES_MAX_LIMIT as usize,
+            self.buffer.len() + header + capacity <= FRAME_BYTES_MAX_LIMIT as usize,
             "a record batch stays below the largest frame"
         );
         // The whole chunk again, if every batch that was cut from it is gone. If not, what is left
@@ -252,10 +252,10 @@ impl BatchBuilder {
             let _ = self.buffer.try_reclaim(self.chunk_bytes);
         }
         let length = self.buffer.len();
-        if self.buffer.capacity() - length < header + room {
+        if self.buffer.capacity() - length < header + capacity {
             let chunk_left = self.chunk_bytes.saturating_sub(length);
             self.buffer
-                .reserve((header + room).max(chunk_left).max(length));
+                .reserve((header + capacity).max(chunk_left).max(length));
         }
         self.buffer.put_bytes(0, header);
     }

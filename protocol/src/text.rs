@@ -62,8 +62,8 @@ pub fn is_utf16(start: &[u8]) -> bool {
 /// UTF-16 without a mark, can be valid in the encoding for which they are taken, but then they have such characters.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let mut decoder = UTF_8.new_decoder();
-    let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-    let mut text = String::with_capacity(room.expect("the bytes fit into the memory"));
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = String::with_capacity(capacity.expect("the bytes fit into the memory"));
     let (result, _) = decoder.decode_to_string_without_replacement(bytes, &mut text, true);
     let text = with_plain_lines(text);
     let (before, problem) = match text.bytes().position(|byte| byte < b'\t') {

@@ -229,7 +229,7 @@ impl ApiVisitor for Decodes {
 }
 
 /// What a broker answers to something that it refuses.
-fn refusal(name: &str, bytes: &Bytes) -> ErrorCode {
+fn rejection(name: &str, bytes: &Bytes) -> ErrorCode {
     if name.starts_with("batch_") {
         return verify_producer_batch(bytes, 2 << 20).unwrap_err().code();
     }
@@ -265,7 +265,7 @@ fn vectors_json_matches_the_decoded_test_vectors() {
     let refused = vectors("vectors/refused").into_iter();
     let refused = refused.map(|(name, comment, bytes)| {
         let (about, expected) = comment.rsplit_once("\nerror: ").unwrap();
-        let code = refusal(&name, &bytes);
+        let code = rejection(&name, &bytes);
         assert_eq!(code.name(), expected, "{name}");
         let is_batch = name.starts_with("batch_");
         let kind = if is_batch { "batch" } else { "frame" };

@@ -69,9 +69,9 @@ impl Failures {
         let key = self.key(&state, address, user);
         if state.forgiven.len() >= ENTRIES_MAX {
             // An attacker with this many addresses gains little if half of them are forgotten.
-            let mut room = 0..ENTRIES_MAX / 2;
+            let mut capacity = 0..ENTRIES_MAX / 2;
             let forgiven = &mut state.forgiven;
-            forgiven.retain(|_, at| *at > now && room.next().is_some());
+            forgiven.retain(|_, at| *at > now && capacity.next().is_some());
         }
         let at = state.forgiven.entry(key).or_insert(now);
         *at = now.max(*at) + self.interval;
@@ -117,8 +117,10 @@ mod tests {
     /// The number of guesses that are judged at one moment.
     fn guesses(failures: &Failures, address: &str, user: &str, now: Instant) -> usize {
         let address = address.parse().unwrap();
-        let judged = (0..100).take_while(|_| failures.allows(address, user, now));
-        judged.map(|_| failures.failed(address, user, now)).count()
+        let evaluated = (0..100).take_while(|_| failures.allows(address, user, now));
+        evaluated
+            .map(|_| failures.failed(address, user, now))
+            .count()
     }
 
     #[test]

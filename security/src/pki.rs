@@ -304,7 +304,7 @@ impl Pki {
     /// [`PkiError`]
     pub fn is_revoked(&self, holder: &Holder) -> Result<bool, PkiError> {
         for authority in self.authorities(holder.kind()) {
-            if authority.vouches_for(&holder.to_string())? {
+            if authority.has_issued(&holder.to_string())? {
                 return Ok(false);
             }
         }
@@ -343,7 +343,7 @@ impl Pki {
             Rotation::Drop => {
                 for holder in self.holders()? {
                     let authority = self.authority(holder.kind(), "");
-                    let is_renewed = authority.vouches_for(&holder.to_string())?;
+                    let is_renewed = authority.has_issued(&holder.to_string())?;
                     if !is_renewed && !self.is_revoked(&holder)? {
                         return Err(PkiError::Refused(format!(
                             "{holder} has no certificate of the new authority; run `highwater security renew` first"

@@ -106,7 +106,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 #[cfg(feature = "x509")]
-fn refusal(reason: String) -> rustls::Error {
+fn rejection(reason: String) -> rustls::Error {
     let reason: Box<dyn std::error::Error + Send + Sync> = reason.into();
     rustls::CertificateError::Other(rustls::OtherError(reason.into())).into()
 }

@@ -582,13 +582,13 @@ fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
         return next;
     };
     let count = header.record_count as usize;
-    let has_room = rules.keys.has_room(count);
-    if !rules.keys.reaches(next) || !(has_room || rules.keys.is_empty()) {
+    let has_capacity = rules.keys.has_capacity(count);
+    if !rules.keys.reaches(next) || !(has_capacity || rules.keys.is_empty()) {
         rules.keys.turn_away(count);
         rules.end = header.base_offset;
         return rules.end;
     }
-    if !has_room {
+    if !has_capacity {
         rules.keys.grow_for(count);
     }
     let mut group = Vec::with_capacity(GROUP_KEYS);

@@ -174,7 +174,7 @@ impl Journal {
     }
 
     /// Why a log must not be opened: its entries could not be replayed.
-    pub(crate) fn refusal(&self, log: &LogKey) -> Option<String> {
+    pub(crate) fn rejection(&self, log: &LogKey) -> Option<String> {
         self.ring.lock().as_ref()?.refused.get(log).cloned()
     }
 
@@ -266,7 +266,7 @@ impl Drop for Gathering<'_> {
             if HAS_LED.take() {
                 let followers = &self.shared.journal.followers;
                 if self.may_linger.get() && GATHERED.get().is_some() {
-                    followers.on_patient(Instant::now());
+                    followers.on_deferrable(Instant::now());
                 } else {
                     followers.on_urgent();
                 }
@@ -274,7 +274,7 @@ impl Drop for Gathering<'_> {
             let requests = &self.shared.journal.requests;
             match GATHERED.take() {
                 Some(gathered) if self.may_linger.get() => {
-                    requests.announce_patient(gathered.bytes);
+                    requests.announce_deferrable(gathered.bytes);
                 }
                 Some(_) => requests.announce_urgent(),
                 None => {}
@@ -406,14 +406,15 @@ impl Log {
     /// are not durable, so no entry follows a hole.
     fn journal_range(&self, writer: &Writer) -> Option<Range<u64>> {
         let active = writer.active.as_ref()?;
-        let room = active.tail.synced_room.load(Ordering::Acquire);
+        let space = active.tail.synced_space.load(Ordering::Acquire);
         let range = mutate!(
             active.undurable(),
             JournalSkipsGap => wrong::last_append(writer, &active.undurable())
         );
-        let has_room = mutate!(room > 0 && range.end <= room, JournalBeyondSyncedRoom => true);
+        let has_capacity =
+            mutate!(space > 0 && range.end <= space, JournalBeyondSyncedSpace => true);
         let is_online = self.health.is_online();
-        (is_online && has_room && self.shared.journal.fits_entry(&range)).then_some(range)
+        (is_online && has_capacity && self.shared.journal.fits_entry(&range)).then_some(range)
     }
 }
 

@@ -458,19 +458,19 @@ impl Harness {
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {
-        let answer = self.log().flush();
-        self.on_synced(answer)
+        let response = self.log().flush();
+        self.on_synced(response)
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        let answer = self.log().sync();
-        self.on_synced(answer)
+        let response = self.log().sync();
+        self.on_synced(response)
     }
 
-    fn on_synced(&mut self, answer: Result<Offset, StorageError>) -> Result<(), StorageError> {
+    fn on_synced(&mut self, response: Result<Offset, StorageError>) -> Result<(), StorageError> {
         // Holds after a failure too: the durable end is true.
         self.note_durable();
-        let end = answer?;
+        let end = response?;
         assert_eq!(end.get(), self.model.end());
         Ok(())
     }

@@ -86,7 +86,7 @@ highwater_protocol::mutants! {
     /// Replay takes the blocks after a torn one, whose entries follow a hole: a whole log is marked as incomplete.
     BlockAfterTornCounts,
     /// The journal takes bytes for space that was given back after its sync.
-    SyncedRoomOutlastsCut,
+    SyncedSpaceOutlastsCut,
     /// A log is created without a fence: replay writes the entries of its predecessor into it.
     NewLogNotFenced,
     /// The journal drops the entries of a deleted log before the deletion is durable: a crash brings the log back shorter.
@@ -94,9 +94,9 @@ highwater_protocol::mutants! {
     /// The journal takes the last append although earlier bytes are not durable: recovery ends the log at the hole.
     JournalSkipsGap,
     /// The journal takes bytes whose file or disk space is not durable: replay has no place for them.
-    JournalBeyondSyncedRoom,
+    JournalBeyondSyncedSpace,
     /// A block overwrites space that only its own tail frees: if it is torn, the journal is damaged.
-    RoomFromUnsyncedTail,
+    SpaceFromUnsyncedTail,
     /// A header counts whatever its journal id: a record can imitate a block.
     JournalIdIgnored,
     /// The head of the journal advances only after a successful write: a later fence does not cover the block that failed.

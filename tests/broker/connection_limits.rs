@@ -69,7 +69,7 @@ async fn a_half_closed_connection_still_gets_its_pending_response() {
     // The topic is `synced`, so the responses wait for the disk.
     client.send(&produce_request(topic, Acks::All, 1, b"a"));
     client.stream().shutdown(Shutdown::Write).unwrap();
-    let response = client.any_answer::<ProduceRequest>().unwrap();
+    let response = client.any_response::<ProduceRequest>().unwrap();
     let result = &response.topics[0].partitions[0];
     assert_eq!(result.base_offset, Some(Offset::ZERO), "{result:?}");
     assert!(client.until_closed().is_empty());
@@ -94,8 +94,8 @@ async fn a_topic_repeated_in_a_metadata_request_appears_once_in_the_response() {
 async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
     let (broker, mut client) = connected().await;
     let topics = Some(vec![String::new(); REQUEST_ELEMENTS_MAX + 1]);
-    let answer = client.call(&MetadataRequest { topics });
-    let message = assert_refused(answer, ErrorCode::MalformedRequest);
+    let response = client.call(&MetadataRequest { topics });
+    let message = assert_refused(response, ErrorCode::MalformedRequest);
     let limit = format!("{REQUEST_ELEMENTS_MAX} array elements");
     assert!(message.contains(&limit), "{message}");
     client.assert_served();
@@ -266,8 +266,8 @@ async fn appends_are_acknowledged_while_partial_frames_hold_the_memory_budget() 
         let mut holder = RawClient::hello(broker.address());
         let stream = holder.stream();
         stream.write_all(&(FRAME as u32).to_be_bytes()).unwrap();
-        let patience = Some(Duration::from_millis(300));
-        stream.set_write_timeout(patience).unwrap();
+        let wait_timeout = Some(Duration::from_millis(300));
+        stream.set_write_timeout(wait_timeout).unwrap();
         // The broker does not read the last frames, because they wait for memory.
         let _ = stream.write_all(&half);
         holders.push(holder);
@@ -277,7 +277,7 @@ async fn appends_are_acknowledged_while_partial_frames_hold_the_memory_budget() 
         client.send(&request);
     }
     for _ in 0..PIPELINED {
-        let response = client.any_answer::<ProduceRequest>().unwrap();
+        let response = client.any_response::<ProduceRequest>().unwrap();
         let results = &response.topics[0].partitions;
         assert_eq!(results.len(), 300);
         assert!(results.iter().all(|result| result.error == ErrorCode::None));

@@ -297,8 +297,11 @@ async fn every_stored_batch_can_be_fetched() {
             let mut client = RawClient::hello(cluster.broker(broker).address());
             let outcomes = [0, 1].map(|partition| {
                 let partition = PartitionId::new(partition);
-                let answer = client.produce(topic, partition, Acks::All, batch.clone());
-                answer.unwrap().map(|_| ()).map_err(|refused| refused.code)
+                let response = client.produce(topic, partition, Acks::All, batch.clone());
+                response
+                    .unwrap()
+                    .map(|_| ())
+                    .map_err(|refused| refused.code)
             });
             if outcomes.contains(&wanted) {
                 return;

@@ -69,10 +69,10 @@ impl Producer {
     /// return a retriable error. Sequence numbers make the retry safe.
     fn send_bytes(&self, client: &mut RawClient, batch: &Bytes) -> Result<Offset, Refused> {
         retry("a final result", || {
-            let answer = client.produce(self.topic, ZERO, Acks::All, batch.clone());
-            match answer.unwrap() {
+            let response = client.produce(self.topic, ZERO, Acks::All, batch.clone());
+            match response.unwrap() {
                 Err(refused) if FOR_NOW.contains(&refused.code) => Err(refused),
-                answer => Ok(answer),
+                response => Ok(response),
             }
         })
     }
@@ -95,8 +95,8 @@ fn init(client: &mut RawClient) -> InitProducerIdResponse {
     client.call(&request).unwrap()
 }
 
-fn code(answer: Result<Offset, Refused>) -> ErrorCode {
-    answer.unwrap_err().code
+fn code(response: Result<Offset, Refused>) -> ErrorCode {
+    response.unwrap_err().code
 }
 
 /// A broker with a topic of small segments, and a producer for it.
@@ -138,8 +138,8 @@ async fn a_retried_idempotent_batch_gets_its_original_offset_and_is_not_appended
         producer.assert_refused(&mut client, number, ErrorCode::DuplicateSequence);
     }
     let part = producer.batch_at(7 * RECORDS + 1, 1);
-    let answer = producer.send_bytes(&mut client, &part);
-    assert_eq!(code(answer), ErrorCode::DuplicateSequence);
+    let response = producer.send_bytes(&mut client, &part);
+    assert_eq!(code(response), ErrorCode::DuplicateSequence);
     assert_records(&mut client, producer.topic, 8);
     producer.send_all(&mut client, 8..9);
     for acks in [Acks::Leader, Acks::All] {
@@ -157,20 +157,20 @@ async fn sequence_gaps_and_stale_producer_epochs_are_refused() {
     producer.assert_refused(&mut client, 3, ErrorCode::OutOfOrderSequence);
     // A batch that overlaps the end of the known sequence.
     let overlap = producer.batch_at(2 * RECORDS - 1, 2);
-    let answer = producer.send_bytes(&mut client, &overlap);
-    assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+    let response = producer.send_bytes(&mut client, &overlap);
+    assert_eq!(code(response), ErrorCode::OutOfOrderSequence);
     // All batches of one request are checked together: the second one does not follow the first.
     let gap = [producer.batch(2), producer.batch(4)].concat().into();
-    let answer = producer.send_bytes(&mut client, &gap);
-    assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+    let response = producer.send_bytes(&mut client, &gap);
+    assert_eq!(code(response), ErrorCode::OutOfOrderSequence);
     let mixed = [producer.batch(1), producer.batch(2)].concat().into();
-    let answer = producer.send_bytes(&mut client, &mixed);
-    assert_eq!(code(answer), ErrorCode::InvalidBatch);
+    let response = producer.send_bytes(&mut client, &mixed);
+    assert_eq!(code(response), ErrorCode::InvalidBatch);
     assert_records(&mut client, producer.topic, 2);
     let pair: Bytes = [producer.batch(2), producer.batch(3)].concat().into();
     for _ in 0..2 {
-        let answer = producer.send_bytes(&mut client, &pair);
-        assert_eq!(answer, Ok(Offset::new(u64::from(2 * RECORDS))));
+        let response = producer.send_bytes(&mut client, &pair);
+        assert_eq!(response, Ok(Offset::new(u64::from(2 * RECORDS))));
     }
     assert_records(&mut client, producer.topic, 4);
 
@@ -196,8 +196,8 @@ async fn a_batch_with_a_producer_id_but_no_sequence_is_refused() {
         base_sequence: None,
     }));
     builder.push(Timestamp::from_millis(1), None, None, &[]);
-    let answer = producer.send_bytes(&mut client, &builder.build());
-    assert_eq!(code(answer), ErrorCode::InvalidBatch);
+    let response = producer.send_bytes(&mut client, &builder.build());
+    assert_eq!(code(response), ErrorCode::InvalidBatch);
     assert_records(&mut client, producer.topic, 0);
     broker.shutdown().await.unwrap();
 }

@@ -452,13 +452,17 @@ async fn a_too_new_api_versions_request_gets_the_supported_version_range() {
 
     let mut client = KafkaConnection::open(broker.kafka_address());
     for version in ApiKey::ApiVersions.versions() {
-        let answer = client.ask(&ApiVersionsRequest::default(), version);
-        assert_eq!(answer.error_code, NONE);
-        let produce = answer.api_keys.iter().find(|api| api.api_key == 0).unwrap();
+        let response = client.ask(&ApiVersionsRequest::default(), version);
+        assert_eq!(response.error_code, NONE);
+        let produce = response
+            .api_keys
+            .iter()
+            .find(|api| api.api_key == 0)
+            .unwrap();
         // librdkafka before 2.11.1 does not compress unless version 0 is announced.
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         // Java's clients with version 3 fail at features whose lowest level is 0.
-        let features = answer.supported_features.iter();
+        let features = response.supported_features.iter();
         let lowest = features.map(|feature| feature.min_version);
         assert!(version >= 4 || lowest.min().is_none());
     }

@@ -102,8 +102,8 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack_which_wakes_it_at_each_c
         follower.send(&request);
         follower.assert_served();
         leader.append_value(id, &[7; 1000]);
-        let answer = follower.any_answer::<m::FetchRequest>().unwrap();
-        assert_eq!(outline(&answer), served);
+        let response = follower.any_response::<m::FetchRequest>().unwrap();
+        assert_eq!(outline(&response), served);
         assert!(began.elapsed() < WAIT);
     }
 
@@ -121,8 +121,8 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack_which_wakes_it_at_each_c
 
     let mut without_setting = RawClient::hello(cluster.broker(2).address());
     let other = create(&mut without_setting, "other", [3, 2, 1]);
-    let answer = without_setting.call(&fetch(other, NEAR, 0)).unwrap();
-    assert_eq!(outline(&answer), served);
+    let response = without_setting.call(&fetch(other, NEAR, 0)).unwrap();
+    assert_eq!(outline(&response), served);
     cluster.shutdown().await.unwrap();
 }
 
@@ -171,7 +171,7 @@ fn kafka_outline(response: &k::FetchResponse) -> (i16, bool, i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kafka_consumer_is_redirected_within_its_session_and_a_refusal_names_the_leader() {
+async fn a_kafka_consumer_is_redirected_within_its_session_and_an_error_names_the_leader() {
     let (cluster, mut producer, id) = start().await;
     let [mut leader, mut follower] =
         [0, 1].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));

@@ -34,7 +34,7 @@ fn record(number: i32) -> ProducerRecord {
 }
 
 #[tokio::test]
-async fn a_producer_reports_a_refusal_and_goes_on() {
+async fn a_producer_reports_an_error_and_goes_on() {
     let (broker, ..) = with_topic().await;
     let client = client_of(&broker).await;
     let producer = client.producer().build();
@@ -49,7 +49,7 @@ async fn a_producer_reports_a_refusal_and_goes_on() {
 }
 
 #[tokio::test]
-async fn a_refusal_fails_its_transaction_and_the_next_one_commits() {
+async fn an_error_fails_its_transaction_and_the_next_one_commits() {
     let (broker, ..) = with_topic().await;
     let client = client_of(&broker).await;
     let mut producer = client.transactional("billing").build().await.unwrap();

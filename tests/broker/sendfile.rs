@@ -67,7 +67,7 @@ fn pending_fetch_responses_reach_a_slow_consumer_after_the_topic_is_deleted() {
     assert!(!last.unwrap().topics[0].partitions[0].records.is_empty());
     client.call(&delete_request(TOPIC)).unwrap();
     for _ in 0..FETCHES {
-        let response = slow.any_answer::<FetchRequest>().unwrap();
+        let response = slow.any_response::<FetchRequest>().unwrap();
         let records = &response.topics[0].partitions[0].records;
         assert!(ends_with_batch(records, &large));
     }

@@ -64,8 +64,8 @@ fn wait_for_end(brokers: &Brokers, transactional_id: &str, result: TransactionRe
 fn open(brokers: &Brokers, topic: &str, topic_id: TopicId) -> Vec<OpenTransaction> {
     let topics = first_partition(topic_id);
     let request = OpenTransactionsRequest { topics };
-    let answer = brokers.ask_leader(topic, PartitionId::ZERO, &request);
-    let partition = answer.unwrap().topics[0].partitions.remove(0);
+    let response = brokers.ask_leader(topic, PartitionId::ZERO, &request);
+    let partition = response.unwrap().topics[0].partitions.remove(0);
     assert_eq!(partition.error, ErrorCode::None);
     partition.transactions
 }
@@ -195,8 +195,11 @@ async fn ending_a_transaction_takes_effect_in_all_of_its_partitions() {
     set_producer(&mut invented, Some(stamp));
     let appended = client.produce(orders, PartitionId::ZERO, Acks::All, invented.into());
     // A closed cluster knows the owner of the id.
-    let refusal = highwater_tests::secured::switched_on().map(|_| ErrorCode::NotAuthorized);
-    assert_eq!(appended.unwrap().err().map(|refused| refused.code), refusal);
+    let rejection = highwater_tests::secured::switched_on().map(|_| ErrorCode::NotAuthorized);
+    assert_eq!(
+        appended.unwrap().err().map(|refused| refused.code),
+        rejection
+    );
 
     // An administrator cannot end a part of a transaction that has a coordinator.
     producer.send("orders", orders, 0, "open").unwrap();
@@ -222,8 +225,8 @@ async fn transactional_offsets_become_visible_only_when_the_transaction_commits(
             producer_id: producer.identity.producer_id,
             producer_epoch: producer.identity.producer_epoch,
         });
-        let answer = brokers.ask_coordinator(group, "readers", &request);
-        let error = answer.map(|answer| answer.topics[0].partitions[0].error);
+        let response = brokers.ask_coordinator(group, "readers", &request);
+        let error = response.map(|response| response.topics[0].partitions[0].error);
         error.map_err(|refused| refused.code)
     };
     let fetch = || -> OffsetFetchPartition {
@@ -234,8 +237,8 @@ async fn transactional_offsets_become_visible_only_when_the_transaction_commits(
             }],
             stable_only: true,
         };
-        let mut answer = brokers.ask_coordinator(group, "readers", &request).unwrap();
-        answer.groups[0].topics[0].partitions.remove(0)
+        let mut response = brokers.ask_coordinator(group, "readers", &request).unwrap();
+        response.groups[0].topics[0].partitions.remove(0)
     };
     let committed = || fetch().committed.map(|committed| committed.offset.get());
 

@@ -103,8 +103,8 @@ fn main() -> ExitCode {
             assert_eq!(browser.complaints(), [""; 0], "the browser's log");
             assert!(!IS_TOO_SLOW.load(Ordering::Relaxed), "a limit is missed");
         }));
-        let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
-        println!("    {verdict} after {:.1?}", began.elapsed());
+        let result = if outcome.is_ok() { "ok" } else { "FAILED" };
+        println!("    {result} after {:.1?}", began.elapsed());
         if outcome.is_err() {
             failed.push(name);
             browser.screenshot(&pictures().join(format!("failed-{}.png", name.replace("::", "-"))));

@@ -515,6 +515,6 @@ fn bench_beside_measures_a_producer_until_each_kind_of_background_work_is_done()
             "/kinds/0/seconds",
         );
     }
-    let refusal = run("bench beside --size 1MiB").fails(1);
-    assert!(refusal.contains("at least 24MiB"), "{refusal}");
+    let error = run("bench beside --size 1MiB").fails(1);
+    assert!(error.contains("at least 24MiB"), "{error}");
 }

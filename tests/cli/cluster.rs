@@ -3,7 +3,7 @@
 use highwater_tests::command_line::{Broker, launches, run, start_cluster};
 
 use crate::output::{Outcome as _, len};
-use crate::shell::{Cli as _, PATIENT_WITH_DISK, with_topic};
+use crate::shell::{Cli as _, SESSION_FOR_SLOW_DISK, with_topic};
 
 #[test]
 fn a_new_cluster_is_healthy_only_with_all_its_brokers_and_voters() {
@@ -29,7 +29,7 @@ fn a_new_cluster_is_healthy_only_with_all_its_brokers_and_voters() {
 #[test]
 fn cluster_health_reports_a_single_broker_cluster_as_healthy() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
+    let broker = Broker::start_in(dir.path(), &["--set", SESSION_FOR_SLOW_DISK]);
     broker.ok("topic create orders -p 3");
     let health = broker.json("cluster health -o json");
     assert_eq!(health["state"], "healthy", "{health}");

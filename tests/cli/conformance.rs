@@ -15,7 +15,7 @@ use crate::output::Outcome as _;
 use crate::{group_client, naive_client, transaction_client};
 
 /// Longer than any scenario takes, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 const TASKS: [&str; 5] = ["connect", "produce", "consume", "group", "transact"];
 
@@ -30,7 +30,7 @@ fn scenarios() -> Vec<(String, String)> {
 }
 
 /// Runs a client in a scenario. Returns the exit status and the verdict.
-fn judge(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> (i32, Value) {
+fn evaluate(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> (i32, Value) {
     let line = format!("conformance run {scenario} -o json --timeout {timeout}");
     let mut brokers = command(&line);
     brokers.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -49,7 +49,7 @@ fn judge(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> (i3
 }
 
 /// Runs a client in all scenarios with these tasks at once. Returns the verdicts without the expected exit status.
-fn judge_all(
+fn evaluate_all(
     tasks: &[&str],
     expected: i32,
     timeout: &'static str,
@@ -58,7 +58,7 @@ fn judge_all(
     let scenarios = scenarios().into_iter();
     let scenarios = scenarios.filter(|(_, task)| tasks.contains(&task.as_str()));
     let trials = scenarios.map(|(name, task)| {
-        std::thread::spawn(move || judge(&name, timeout, |addresses| client(&task, addresses)))
+        std::thread::spawn(move || evaluate(&name, timeout, |addresses| client(&task, addresses)))
     });
     let trials: Vec<_> = trials.collect();
     let verdicts = trials.into_iter().map(|trial| trial.join().unwrap());
@@ -68,7 +68,7 @@ fn judge_all(
 
 #[test]
 fn the_native_client_passes_every_conformance_scenario() {
-    let failed = judge_all(&TASKS, 0, "50s", |task, addresses| {
+    let failed = evaluate_all(&TASKS, 0, "50s", |task, addresses| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
         runtime.block_on(async {
@@ -91,7 +91,7 @@ fn the_native_client_passes_every_conformance_scenario() {
 #[test]
 fn an_incorrectly_implemented_client_fails_every_conformance_scenario() {
     let tasks = ["connect", "produce", "consume"];
-    let passed = judge_all(&tasks, 2, "8s", |task, addresses| match task {
+    let passed = evaluate_all(&tasks, 2, "8s", |task, addresses| match task {
         "connect" => naive_client::connect(&addresses),
         "produce" => naive_client::produce(&addresses),
         "consume" => naive_client::consume(&addresses),
@@ -154,17 +154,17 @@ fn the_conformance_suite_detects_bugs_injected_into_group_and_transaction_client
     let failed = trials.into_iter().filter_map(|trial| trial.join().err());
     assert_eq!(failed.count(), 0);
 
-    let judged = groups.map(|(scenario, _, _)| scenario).into_iter();
-    let judged = judged.chain(transactions.map(|(scenario, _, _)| scenario));
-    let judged: BTreeSet<_> = judged.map(str::to_owned).collect();
+    let evaluated = groups.map(|(scenario, _, _)| scenario).into_iter();
+    let evaluated = evaluated.chain(transactions.map(|(scenario, _, _)| scenario));
+    let evaluated: BTreeSet<_> = evaluated.map(str::to_owned).collect();
     let scenarios = scenarios().into_iter();
     let all = scenarios.filter(|(_, task)| ["group", "transact"].contains(&task.as_str()));
-    assert_eq!(judged, all.map(|(name, _)| name).collect());
+    assert_eq!(evaluated, all.map(|(name, _)| name).collect());
 }
 
 /// Requires that a client passes, or that the verdict names its fault.
 fn check(scenario: &str, fault: &str, found: Option<&str>, client: impl FnOnce(Vec<String>)) {
-    let (status, verdict) = judge(scenario, "50s", client);
+    let (status, verdict) = evaluate(scenario, "50s", client);
     let expected = if found.is_some() { 2 } else { 0 };
     assert_eq!(status, expected, "{fault}: {verdict:#}");
     let (faults, found) = (verdict["faults"].to_string(), found.unwrap_or_default());
@@ -173,15 +173,15 @@ fn check(scenario: &str, fault: &str, found: Option<&str>, client: impl FnOnce(V
 
 #[test]
 fn the_conformance_suite_fails_a_client_that_follows_stale_metadata_to_the_old_leader() {
-    let judge = |compares_epochs| {
-        judge("moved-leader", "50s", |addresses| {
+    let evaluate = |compares_epochs| {
+        evaluate("moved-leader", "50s", |addresses| {
             naive_client::produce_in_rotation(&addresses, compares_epochs);
         })
     };
-    let (status, verdict) = judge(true);
+    let (status, verdict) = evaluate(true);
     assert_eq!(status, 0, "{verdict:#}");
     assert_eq!(verdict["notes"], serde_json::json!([]), "{verdict:#}");
-    let (status, verdict) = judge(false);
+    let (status, verdict) = evaluate(false);
     assert_eq!(status, 2, "{verdict:#}");
     let faults = verdict["faults"].as_array().unwrap();
     assert_eq!(faults.len(), 1, "{verdict:#}");
@@ -242,7 +242,7 @@ async fn finish(producer: Producer, failed: Vec<u32>) {
 
 async fn produce(client: &Client) {
     let producer = client.producer().batch_records(5);
-    let producer = producer.delivery_timeout(PATIENCE).build();
+    let producer = producer.delivery_timeout(WAIT_TIMEOUT).build();
     let mut pending = Vec::new();
     for number in 0..50_u32 {
         let record = ProducerRecord::new("numbers", number.to_string());
@@ -263,7 +263,7 @@ async fn produce(client: &Client) {
 }
 
 async fn consume(client: &Client) {
-    let producer = client.producer().delivery_timeout(PATIENCE).build();
+    let producer = client.producer().delivery_timeout(WAIT_TIMEOUT).build();
     let reader = client.reader("numbers").partitions([PartitionId::new(0)]);
     let reader = reader.start(Start::Offset(Offset::new(2)));
     let mut reader = reader.build().await.unwrap();
@@ -284,7 +284,7 @@ async fn consume(client: &Client) {
 }
 
 async fn consume_in_group(client: &Client) {
-    let producer = client.producer().delivery_timeout(PATIENCE).build();
+    let producer = client.producer().delivery_timeout(WAIT_TIMEOUT).build();
     let timeout = Duration::from_secs(6);
     let mut consumer = loop {
         let consumer = client.consumer("readers").topics(["numbers"]);
@@ -350,6 +350,6 @@ async fn transact(client: &Client) {
             failed.extend(numbers);
         }
     }
-    let producer = client.producer().delivery_timeout(PATIENCE).build();
+    let producer = client.producer().delivery_timeout(WAIT_TIMEOUT).build();
     finish(producer, failed).await;
 }

@@ -15,7 +15,7 @@ use highwater_tests::waiting::retry;
 use serde_json::Value;
 
 use crate::output::{Outcome as _, Text as _, len};
-use crate::shell::PATIENT_WITH_DISK;
+use crate::shell::SESSION_FOR_SLOW_DISK;
 
 /// Repeats a run of `doctor -o json` until it has a finding with this code. Returns the finding and the report.
 #[track_caller]
@@ -37,7 +37,7 @@ fn doctor_reports_a_low_open_file_limit_and_how_to_raise_it() {
     let dir = tempfile::tempdir().unwrap();
     let limited = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""].map(str::to_owned);
     let launch = Launch::new(binary(), "127.0.0.1:0", dir.path())
-        .settings(["log.level=error", PATIENT_WITH_DISK])
+        .settings(["log.level=error", SESSION_FOR_SLOW_DISK])
         .behind(&limited);
     let broker = BrokerProcess::start(&launch, &Cleanup::default()).unwrap();
     let address = broker.address().to_string();
@@ -66,7 +66,7 @@ fn doctor_reports_a_low_open_file_limit_and_how_to_raise_it() {
 fn the_doctor_command_reports_failed_audit_log_writes_to_an_administrator() {
     let dir = tempfile::tempdir().unwrap();
     let audit = "audit.file=/dev/full";
-    let flags = ["--secure", "--set", audit, "--set", PATIENT_WITH_DISK];
+    let flags = ["--secure", "--set", audit, "--set", SESSION_FOR_SLOW_DISK];
     let broker = Broker::start_in(dir.path(), &flags);
     let pki = dir.path().join("security");
     let (admin, pki_text) = (pki.join("user-admin"), pki.to_str().unwrap());

@@ -111,8 +111,8 @@ fn man_pages_preserve_line_breaks_in_examples() {
 fn shell_completion_scripts_include_the_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
         let script = run(&format!("completion {shell}")).ok();
-        for verb in ["produce", "consume", "add-partitions"] {
-            assert!(script.contains(verb), "{shell} lacks {verb}");
+        for subcommand in ["produce", "consume", "add-partitions"] {
+            assert!(script.contains(subcommand), "{shell} lacks {subcommand}");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::wire::{
 const GROUP: &str = "readers";
 const SESSION: Duration = Duration::from_secs(6);
 /// Time limit for everything.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The broken rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) fn read(addresses: &[String], fault: Fault) {
         answered: begun,
     };
     let mut is_at_end = false;
-    while begun.elapsed() < PATIENCE && !(is_at_end && member.handled.is_none()) {
+    while begun.elapsed() < WAIT_TIMEOUT && !(is_at_end && member.handled.is_none()) {
         member.stay();
         member.commit();
         if member.is_revoked && member.handled.is_none() {
@@ -187,8 +187,8 @@ impl Member {
             }],
             stable_only: self.fault != Fault::StartsAtUnstableOffset,
         };
-        let answer = self.coordinator.ask(&request).ok()?;
-        let partition = &answer.groups[0].topics[0].partitions[0];
+        let response = self.coordinator.ask(&request).ok()?;
+        let partition = &response.groups[0].topics[0].partitions[0];
         let committed = partition.committed.as_ref();
         let committed = committed.map_or(0, |committed| committed.offset.get());
         match self.fault {
@@ -216,8 +216,8 @@ impl Member {
             ..commit_request(GROUP, self.topic_id, offset)
         };
         match self.coordinator.ask(&request) {
-            Ok(answer) => {
-                let is_lost = answer.topics[0].partitions[0].error != ErrorCode::None;
+            Ok(response) => {
+                let is_lost = response.topics[0].partitions[0].error != ErrorCode::None;
                 if is_lost {
                     self.position = None;
                 }
@@ -234,11 +234,11 @@ impl Member {
             std::thread::sleep(Duration::from_millis(50));
             return Vec::new();
         };
-        let answer = self.leader.call(&fetch_request(self.topic_id, position));
-        let Ok(answer) = answer else {
+        let response = self.leader.call(&fetch_request(self.topic_id, position));
+        let Ok(response) = response else {
             return Vec::new();
         };
-        let values = values_from(position, &answer.topics[0].partitions[0].records);
+        let values = values_from(position, &response.topics[0].partitions[0].records);
         if !values.is_empty() {
             let next = position + values.len() as u64;
             self.position = Some(next);

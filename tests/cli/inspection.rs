@@ -13,7 +13,7 @@ use highwater_tests::command_line::{Broker, launches, run, run_command, start_cl
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::output::{Outcome as _, Text as _};
-use crate::shell::{Cli as _, PATIENT_WITH_DISK};
+use crate::shell::{Cli as _, SESSION_FOR_SLOW_DISK};
 
 /// The files of a bundle, without its folder.
 fn unpacked(path: &Path) -> BTreeMap<String, String> {
@@ -31,7 +31,7 @@ fn unpacked(path: &Path) -> BTreeMap<String, String> {
 #[test]
 fn the_top_command_prints_once_and_exits_if_stdout_is_not_a_terminal() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = Broker::start_in(dir.path(), &["--set", PATIENT_WITH_DISK]);
+    let broker = Broker::start_in(dir.path(), &["--set", SESSION_FOR_SLOW_DISK]);
     broker.ok("topic create idle orders -p 1");
     broker.feed("produce orders", "a\nb\nc\n");
     broker.ok("consume orders -g billing -o start -n 1");
@@ -131,7 +131,13 @@ fn a_support_bundle_contains_no_secrets_and_no_record_data() {
     let data = dir.path().join("data");
     // The most talkative log is the most likely to leak.
     let talkative = "log.level=warn,highwater=trace";
-    let flags = ["--secure", "--set", talkative, "--set", PATIENT_WITH_DISK];
+    let flags = [
+        "--secure",
+        "--set",
+        talkative,
+        "--set",
+        SESSION_FOR_SLOW_DISK,
+    ];
     let broker = Broker::start_in(&data, &flags);
     let config = data.join("security/user-admin/client.toml");
     let as_admin = |line: &str, input: &str| {

@@ -10,7 +10,7 @@ use crate::shell::Cli as _;
 fn the_journal_file_survives_a_kill_and_is_removed_by_a_clean_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (root, file) = (dir.path().to_str().unwrap(), dir.path().join("journal"));
-    let log = |verb: &str| run_args(&["log", verb, root]);
+    let log = |subcommand: &str| run_args(&["log", subcommand, root]);
     let settings = ["--set", "storage.journal.bytes=64KiB"];
     let broker = Broker::start_in(dir.path(), &settings);
     broker.ok("topic create t -p 1");
@@ -28,9 +28,9 @@ fn the_journal_file_survives_a_kill_and_is_removed_by_a_clean_shutdown() {
 
     drop(broker);
     assert_eq!(file.metadata().unwrap().len(), 64 << 10);
-    for verb in ["dump", "verify"] {
+    for subcommand in ["dump", "verify"] {
         let advice = format!("`highwater log replay {root}`");
-        log(verb).stderr.assert_has(&advice);
+        log(subcommand).stderr.assert_has(&advice);
     }
     let replayed = run_args(&["log", "replay", root, "-o", "json"]).json();
     assert_eq!(replayed["has_journal"], true);

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
 use highwater_tests::broker_process::binary;
-use highwater_tests::cluster_process::{PATIENT_QUORUM, free_addresses};
+use highwater_tests::cluster_process::{LONG_ELECTION_TIMEOUT, free_addresses};
 use highwater_tests::command_line::clean;
 use highwater_tests::waiting::{retry, until};
 use highwater_tests::{read, workspace_root};
@@ -64,7 +64,7 @@ const DEFAULT_ADDRESSES: &[&str] = &[
 
 /// Little load, no dependence on the free space of the disk, and no election when a busy disk stalls.
 const SETTINGS: &[&str] = &[
-    PATIENT_QUORUM,
+    LONG_ELECTION_TIMEOUT,
     "storage.min.free.bytes=0",
     "storage.journal.bytes=1MiB",
     "heal.disk.max.percent=100",

@@ -19,13 +19,13 @@ use crate::wire::{
 const ATTEMPTS: usize = 300;
 /// The repetitions that it sends at once to a busy broker.
 const BURST: usize = 60;
-const PATIENCE: Duration = Duration::from_secs(6);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time limit for each response.
 const IMPATIENCE: Duration = Duration::from_millis(300);
 /// Retries without a pause until an attempt succeeds.
 fn insist<T>(mut attempt: impl FnMut() -> Result<T, Failed>) -> Option<T> {
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < WAIT_TIMEOUT {
         if let Ok(done) = attempt() {
             return Some(done);
         }
@@ -83,9 +83,9 @@ pub(crate) fn produce(addresses: &[String]) {
             .try_for_each(|request| connection.send(request));
         let (mut failed, mut is_busy) = (Vec::new(), false);
         for batch in waiting {
-            let answer = connection.receive::<m::ProduceRequest>();
-            is_busy |= matches!(answer, Err(Failed(Some(ErrorCode::Busy))));
-            if !answer.is_ok_and(|response| is_success(&response)) {
+            let reply = connection.receive::<m::ProduceRequest>();
+            is_busy |= matches!(reply, Err(Failed(Some(ErrorCode::Busy))));
+            if !reply.is_ok_and(|response| is_success(&response)) {
                 failed.push(batch);
             }
         }
@@ -126,8 +126,8 @@ pub(crate) fn produce_in_rotation(addresses: &[String], compares_epochs: bool) {
         while !is_success(&brokers[known.1].call(&request).unwrap()) {
             std::thread::sleep(Duration::from_millis(50));
             let topics = Some(vec!["numbers".to_owned()]);
-            let asked = &mut brokers[turns.next().unwrap()];
-            let metadata = asked.call(&m::MetadataRequest { topics }).unwrap();
+            let requested = &mut brokers[turns.next().unwrap()];
+            let metadata = requested.call(&m::MetadataRequest { topics }).unwrap();
             let partition = &metadata.topics[0].partitions[0];
             let leader = partition.leader.unwrap().get() as usize - 1;
             if partition.leader_epoch >= known.0 || !compares_epochs {

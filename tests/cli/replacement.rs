@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
+use highwater_tests::cluster_process::{ClusterProcess, LONG_ELECTION_TIMEOUT, QUICK, quick_but};
 use highwater_tests::command_line::{command_at, run, run_command};
 use highwater_tests::waiting::{retry, until};
 
@@ -172,7 +172,7 @@ fn a_broker_that_has_no_controller_when_old_volumes_come_back_names_the_cause_an
 
 /// The patient quorum usually lets the third broker stay the controller until it has told the old volumes that they were replaced.
 fn assert_third_broker_explains(while_the_others_are_down: fn(&ClusterProcess)) {
-    let mut cluster = ClusterProcess::start(3, &quick_but(&[PATIENT_QUORUM]));
+    let mut cluster = ClusterProcess::start(3, &quick_but(&[LONG_ELECTION_TIMEOUT]));
     until_healthy(&cluster);
     let dirs = [0, 1].map(|index| cluster.data_dir(index).to_owned());
     for (index, dir) in dirs.iter().enumerate() {

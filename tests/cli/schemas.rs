@@ -81,8 +81,8 @@ fn a_subject_is_registered_evolved_configured_and_deleted() {
     shell.prints("schema diff s", "\n+      \"name\": \"tip\"");
     shell.prints("schema diff s 2 1", "\n-      \"name\": \"tip\"");
     shell.ok("schema config s --compatibility none --dry-run");
-    for verb in ["config", "add", "show", "diff", "delete"] {
-        run_args(&["schema", verb, "", "-b", &broker.address])
+    for subcommand in ["config", "add", "show", "diff", "delete"] {
+        run_args(&["schema", subcommand, "", "-b", &broker.address])
             .fails_with(64, "a value is required");
     }
     assert_eq!(shell.ok("schema config s"), "BACKWARD\n");
@@ -111,8 +111,8 @@ fn avro_protobuf_and_json_schema_records_round_trip_through_produce_and_consume(
     shell.ok("schema add p order.proto --reference customer.proto=pc");
     shell.ok("schema add j order.json");
     let input = format!("{ORDERS}\n{}", ORDERS.replace("\"Ada\"", "7"));
-    let refusal = shell.run_with("produce t --schema latest", input).fails(1);
-    refusal.assert_has_all(&["line 4", "name", "2 records stored"]);
+    let error = shell.run_with("produce t --schema latest", input).fails(1);
+    error.assert_has_all(&["line 4", "name", "2 records stored"]);
     shell.feed("produce t --schema 1 --subject p --message Order", ORDERS);
     let objects = shell.ok("consume t -n 2 --decode --output json");
     shell.feed("produce t --schema 1 --subject j --from-json", objects);

@@ -236,16 +236,16 @@ fn the_certificate_of_a_deleted_user_is_refused_by_a_new_cluster_that_has_the_ex
 fn a_broker_refuses_to_start_with_a_security_setting_that_would_have_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let refusal = |args: &[&str]| {
+    let rejection = |args: &[&str]| {
         let start = ["broker", "--listen", "127.0.0.1:0", "--data-dir"];
         let refused = run_args(&[&start[..], &[data.to_str().unwrap()], args].concat());
         assert!(refused.status != 0 && !data.exists(), "{refused:?}");
         refused.stderr
     };
     let listener = "listeners=SASL_SSL://127.0.0.1:0";
-    let error = refusal(&["--set", listener]);
+    let error = rejection(&["--set", listener]);
     error.assert_has("SASL_SSL would serve plain");
-    let error = refusal(&["--secure", "--set", "tls.crl.file=lists.pem"]);
+    let error = rejection(&["--secure", "--set", "tls.crl.file=lists.pem"]);
     error.assert_has("would ignore tls.crl.file");
     Broker::start_in(&data, &["--secure", "--set", listener]).stop();
 }

@@ -10,7 +10,7 @@ use crate::output::Outcome as _;
 
 /// For a single broker whose health is asserted. By default its disk is down after a sync of 2 seconds, which a shared disk may
 /// need. With this setting that takes 40 seconds.
-pub(crate) const PATIENT_WITH_DISK: &str = "cluster.session.timeout=2m";
+pub(crate) const SESSION_FOR_SLOW_DISK: &str = "cluster.session.timeout=2m";
 
 /// Something that command lines are run against.
 pub(crate) trait Cli {

@@ -231,7 +231,7 @@ fn lists_print_as_csv_in_which_names_stay_text() {
 }
 
 #[test]
-fn a_verb_of_rpk_or_a_script_of_kafka_gets_our_verb_as_a_hint() {
+fn a_subcommand_of_rpk_or_a_script_of_kafka_gets_our_subcommand_as_a_hint() {
     for (line, hint) in [
         ("group seek billing --to start", "`highwater group reset`"),
         ("kafka-topics.sh --list", "`highwater topic list`"),

@@ -95,8 +95,8 @@ fn the_tier_drop_command_discards_remote_records_and_keeps_local_ones() {
     broker.ok("topic create plain");
     broker.refuses("tier status plain", 1, "tiered=on");
     broker.refuses("tier check plain", 1, "does not use tiered storage");
-    for verb in ["status", "check", "repair", "drop"] {
-        broker.refuses(&format!("tier {verb} absent"), 5, "does not exist");
+    for subcommand in ["status", "check", "repair", "drop"] {
+        broker.refuses(&format!("tier {subcommand} absent"), 5, "does not exist");
     }
     broker.ok(EVICT);
     reaches(&broker, "local_start", 10);

@@ -85,7 +85,9 @@ fn start(coordinator: &mut Coordinator) -> Result<m::ProducerIdentity, Failed> {
     };
     let mut attempts = (0..ATTEMPTS).map(|_| coordinator.ask(&request));
     let started = attempts.find_map(Result::ok);
-    started.map(|answer| answer.identity).ok_or(Failed(None))
+    started
+        .map(|response| response.identity)
+        .ok_or(Failed(None))
 }
 
 impl Producer {
@@ -97,14 +99,14 @@ impl Producer {
             false => TransactionResult::Abort,
         };
         for _ in 0..ATTEMPTS {
-            let answer = self.coordinator.ask(&m::EndTransactionRequest {
+            let response = self.coordinator.ask(&m::EndTransactionRequest {
                 transactional_id: ID.to_owned(),
                 identity: self.identity.clone(),
                 result,
             });
-            match answer {
-                Ok(answer) => {
-                    self.identity = answer.identity;
+            match response {
+                Ok(response) => {
+                    self.identity = response.identity;
                     let is_committed = result == TransactionResult::Commit
                         || (self.fault == Fault::IgnoresResult && !is_aborted);
                     return match is_committed {
@@ -132,8 +134,8 @@ impl Producer {
         for _ in 0..ATTEMPTS {
             let records = self.records(sequence, numbers);
             let request = produce_request(self.topic_id, Some(ID), records);
-            let answer = self.leader.call(&request).unwrap();
-            let error = answer.topics[0].partitions[0].error;
+            let response = self.leader.call(&request).unwrap();
+            let error = response.topics[0].partitions[0].error;
             if error == ErrorCode::None {
                 return true;
             }

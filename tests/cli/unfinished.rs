@@ -139,7 +139,7 @@ async fn commands_exit_nonzero_if_a_dead_broker_makes_their_results_incomplete()
     at.ok("topic create t -p 4 -r 1");
     at.feed("produce t --transaction bank", "a\n");
     at.ok("group reset billing --topic t --to start -y");
-    let verbs = [
+    let subcommands = [
         ("group list", 2),
         ("txn list", 2),
         ("txn hanging", 6),
@@ -147,7 +147,7 @@ async fn commands_exit_nonzero_if_a_dead_broker_makes_their_results_incomplete()
         ("top -o json", 2),
     ];
     at.ok("group describe billing");
-    for (line, _) in verbs {
+    for (line, _) in subcommands {
         at.ok(line);
     }
 
@@ -160,7 +160,7 @@ async fn commands_exit_nonzero_if_a_dead_broker_makes_their_results_incomplete()
     cluster.kill(1).await.unwrap();
     at.until("topic list", "3 offline");
     std::thread::scope(|scope| {
-        for (line, status) in verbs {
+        for (line, status) in subcommands {
             let at = &at;
             scope.spawn(move || assert_eq!(at.run(line).status, status, "{line}"));
         }

@@ -130,12 +130,12 @@ impl Coordinator {
     fn find(&mut self) -> Result<Connection, Failed> {
         let address = &self.addresses[self.turn];
         self.turn = (self.turn + 1) % self.addresses.len();
-        let mut asked = Connection::open(address, COORDINATOR_RESPONSE_MAX)?;
-        let answer = asked.call(&m::FindCoordinatorRequest {
+        let mut requested = Connection::open(address, COORDINATOR_RESPONSE_MAX)?;
+        let response = requested.call(&m::FindCoordinatorRequest {
             kind: self.kind,
             ids: vec![self.id.to_owned()],
         })?;
-        let found = &answer.coordinators[0];
+        let found = &response.coordinators[0];
         if found.epoch >= self.known.0 || self.believes_all {
             let node = found.broker.as_ref().unwrap().node_id;
             self.known = (found.epoch, node.get() as usize - 1);

@@ -163,13 +163,13 @@ fn the_data_directory_kept_by_the_single_broker_demo_passes_log_verify() {
 #[test]
 fn the_demo_refuses_invalid_arguments() {
     for nodes in ["0", "2", "4", "11"] {
-        let refusal = run(&format!("demo --nodes {nodes}")).fails(64);
-        refusal.assert_has(&format!("--nodes {nodes}"));
-        refusal.assert_has("1, 3, 5, 7 or 9");
+        let error = run(&format!("demo --nodes {nodes}")).fails(64);
+        error.assert_has(&format!("--nodes {nodes}"));
+        error.assert_has("1, 3, 5, 7 or 9");
     }
     for rate in ["0", "99", "fast"] {
-        let refusal = run(&format!("demo --rate {rate}")).fails(64);
-        refusal.assert_has(&format!("'{rate}' for '--rate"));
+        let error = run(&format!("demo --rate {rate}")).fails(64);
+        error.assert_has(&format!("'{rate}' for '--rate"));
     }
     run("demo --duration 1s").fails(64);
     run("demo --files /nowhere").fails(1);

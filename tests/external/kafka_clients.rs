@@ -10,7 +10,7 @@ use highwater_client::{Client, Offset, OffsetSpec, Until};
 use highwater_config::BrokerConfig;
 use highwater_tests::{embedded, http, workspace_root};
 
-mod avro_judge;
+mod avro_validator;
 mod cut_off;
 mod examples;
 mod exchange;

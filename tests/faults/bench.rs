@@ -7,7 +7,7 @@ use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{clean, command, run_command_within};
 
 /// Longer than each wait of the benchmark, whose error says what it has waited for.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const SETTINGS: [&str; 4] = [
     "heal.disk.max.percent=100",
@@ -40,7 +40,7 @@ fn assert_downtime_is_reported(fault: &str) {
     bench.arg("--data-dir").arg(dir.path());
     bench.args(SETTINGS.map(|setting| format!("--set={setting}")));
     // The command fails if the topic lacks an acknowledged record.
-    let report = run_command_within(&mut bench, b"", PATIENCE).json();
+    let report = run_command_within(&mut bench, b"", WAIT_TIMEOUT).json();
     assert!(report["acknowledged"].as_u64() > Some(0), "{report}");
 
     let rows = report["faults"].as_array().unwrap();
@@ -69,7 +69,7 @@ fn a_benchmark_on_an_imitated_cloud_waits_for_its_volumes_and_its_link() {
         cloud.args(["--latency-ms", "5", "--round-trip-ms", "20"]);
         cloud.arg(binary());
         cloud.args("bench suite lone-r3 --duration 1s --warm=false -o json".split(' '));
-        let report = run_command_within(&mut cloud, b"", PATIENCE).json();
+        let report = run_command_within(&mut cloud, b"", WAIT_TIMEOUT).json();
 
         let row = &report["workloads"][0];
         let bare_sync = row["limit_latency_us"]["p50"].as_f64();

@@ -63,9 +63,9 @@ fn serves_kafka(address: SocketAddr) -> bool {
 
 fn knows_no_leaders(broker: &mut RawClient) -> bool {
     let topics = Some(vec![TOPIC.to_owned()]);
-    let answer = broker.call(&MetadataRequest { topics }).unwrap();
+    let response = broker.call(&MetadataRequest { topics }).unwrap();
     let is_unknown = |one: &PartitionDescription| one.is_leader_unknown() && one.leader.is_none();
-    answer.topics[0].partitions.iter().all(is_unknown)
+    response.topics[0].partitions.iter().all(is_unknown)
 }
 
 /// For each of many groups, the index of the broker that coordinates it, or the error.

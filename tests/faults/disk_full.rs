@@ -53,8 +53,8 @@ fn assert_holds(client: &mut RawClient, topic: TopicId, count: u64) {
 /// Produces until a request succeeds again.
 fn goes_on(client: &mut RawClient, topic: TopicId, number: u64) {
     let offset = retry("appends go on after space returned", || {
-        let answer = client.offer(topic, PartitionId::ZERO, &value(number));
-        answer.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::DiskFull, "{refused:?}"))
+        let response = client.offer(topic, PartitionId::ZERO, &value(number));
+        response.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::DiskFull, "{refused:?}"))
     });
     assert_eq!(offset, Offset::new(number));
 }
@@ -159,8 +159,8 @@ fn produce_is_refused_when_free_disk_space_is_below_the_configured_minimum() {
     let (_dir, broker, mut client) = start_connected(&["storage.min.free.bytes=1000TiB"]);
     let topic = client.create_topic("t", 1);
     let Refused { code, message } = retry("the check of free space runs", || {
-        let answer = client.offer(topic, PartitionId::ZERO, b"x");
-        answer.err().ok_or("it is accepted")
+        let response = client.offer(topic, PartitionId::ZERO, b"x");
+        response.err().ok_or("it is accepted")
     });
     assert_eq!(code, ErrorCode::DiskFull);
     assert!(message.contains("storage.min.free.bytes"), "{message}");

@@ -9,7 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::record::records_ref;
 use highwater_protocol::record_batch::Batches;
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::cluster_process::{ClusterProcess, LONG_ELECTION_TIMEOUT, quick_but};
 use highwater_tests::embedded::new_topic;
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::raw::{RawClient, Refused};
@@ -82,12 +82,12 @@ impl Writer {
         ask: impl Fn(&mut RawClient, PartitionId) -> Result<T, Refused>,
     ) -> T {
         retry("a leader answers", || {
-            let answer = ask(&mut clients[self.leader], self.partition);
-            if let Err(refused) = &answer {
+            let response = ask(&mut clients[self.leader], self.partition);
+            if let Err(refused) = &response {
                 assert_ne!(refused.code, ErrorCode::DiskFull, "{refused:?}");
                 self.leader = (self.leader + 1) % clients.len();
             }
-            answer
+            response
         })
     }
 
@@ -127,7 +127,7 @@ async fn six_small_disks_with_uneven_partitions_fill_to_70_percent_without_disk_
     let settings = [
         "storage.min.free.bytes=4MiB",
         "cluster.session.timeout=3s",
-        PATIENT_QUORUM,
+        LONG_ELECTION_TIMEOUT,
     ];
     let site = Site::start(6, &settings).await;
     let admin = site.health.client().admin();
@@ -247,7 +247,7 @@ async fn healing_takes_little_more_disk_space_than_the_records_that_it_copies() 
         "cluster.session.timeout=3s",
         "heal.after=4s",
         "heal.disk.max.percent=85",
-        PATIENT_QUORUM,
+        LONG_ELECTION_TIMEOUT,
     ];
     let mut site = Site::start(4, &settings).await;
     let admin = site.health.client().admin();

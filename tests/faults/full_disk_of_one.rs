@@ -48,7 +48,7 @@ fn fill(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
     }
 }
 
-fn make_room(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
+fn make_space(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
     if disks[broker].is_none() {
         limit_file_size(cluster.broker(broker), None);
     } else {
@@ -151,10 +151,10 @@ async fn a_full_disk_on_one_broker_does_not_block_partitions_led_by_other_broker
             }
             scene.load.progress_in(&others, 30, DEADLINE).await;
             scene.lifted("full disk", full);
-            make_room(&scene.cluster, full, &disks);
-            let room = Instant::now();
+            make_space(&scene.cluster, full, &disks);
+            let capacity = Instant::now();
             scene.health.whole(TOPIC).await;
-            println!("in sync {:?} after there was room", room.elapsed());
+            println!("in sync {:?} after there was room", capacity.elapsed());
             scene.progress(30).await;
         }
     }

@@ -80,7 +80,7 @@ impl Target {
         retry("the controller answers", || {
             match self.peer(self.controller(), node).call(request) {
                 Err(refused) if refused.code == ErrorCode::NotController => Err(refused),
-                answer => Ok(answer),
+                response => Ok(response),
             }
         })
     }
@@ -160,8 +160,8 @@ async fn a_peer_with_a_wrong_cluster_id_or_another_nodes_id_is_refused() {
     // A new cluster without topics would take the call of another cluster for a sign of a missing volume.
     let (topic, leader, ..) = target.topic("t", 3);
     for cluster in [None, Some(ClusterId::random())] {
-        let answer = RawClient::hello_as(address, two, cluster);
-        assert_refused(answer, ErrorCode::WrongCluster);
+        let response = RawClient::hello_as(address, two, cluster);
+        assert_refused(response, ErrorCode::WrongCluster);
     }
     let epoch = target.epochs[&three];
     let beat = heartbeat(three, epoch);
@@ -248,8 +248,8 @@ async fn a_stale_or_duplicate_alter_partition_request_does_not_change_the_isr() 
                 partitions: vec![proposal],
             }],
         };
-        let answer = target.ask_as(of, &request)?;
-        Ok::<IsrDecision, Refused>(answer.topics[0].partitions[0].clone())
+        let response = target.ask_as(of, &request)?;
+        Ok::<IsrDecision, Refused>(response.topics[0].partitions[0].clone())
     };
     let own = target.epochs[&leader];
     let earlier = BrokerEpoch::new(own.get() - 1);
@@ -317,10 +317,10 @@ async fn invalid_replica_fetches_are_refused_and_do_not_move_the_high_watermark(
         let mut request = fetch_request(topic, ZERO, Offset::ZERO, 0);
         request.replica = as_replica(node);
         request.bytes_max = 1 << 20;
-        let asked = &mut request.topics[0].partitions[0];
-        asked.leader_epoch = Some(leader_epoch);
-        asked.durable_end = Some(Offset::ZERO);
-        asked.bytes_max = 1 << 20;
+        let requested = &mut request.topics[0].partitions[0];
+        requested.leader_epoch = Some(leader_epoch);
+        requested.durable_end = Some(Offset::ZERO);
+        requested.bytes_max = 1 << 20;
         change(&mut request);
         let mut peer = target.peer(leader, node);
         peer.call(&request).unwrap().topics[0].partitions.remove(0)
@@ -338,9 +338,9 @@ async fn invalid_replica_fetches_are_refused_and_do_not_move_the_high_watermark(
     });
     assert_eq!(of_future.error, ErrorCode::EpochAhead);
     let beyond = fetch(follower, &|request| {
-        let asked = &mut request.topics[0].partitions[0];
-        asked.offset = Offset::new(1 << 40);
-        asked.durable_end = Some(Offset::MAX);
+        let requested = &mut request.topics[0].partitions[0];
+        requested.offset = Offset::new(1 << 40);
+        requested.durable_end = Some(Offset::MAX);
     });
     assert_eq!(beyond.error, ErrorCode::OffsetOutOfRange);
     // As a client, which has not identified itself as a broker.

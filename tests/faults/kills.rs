@@ -7,7 +7,7 @@ use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::waiting::DEADLINE;
 use highwater_tests::workload::Workload;
 
-use crate::witnesses::{SETTINGS, early_fencings, until_fenced_early, until_pinged};
+use crate::peer_leases::{SETTINGS, early_fencings, until_fenced_early, until_pinged};
 
 /// Time limit for the failover and for the clients to follow, with a wide margin for busy machines.
 const TAKE_OVER_MS_MAX: u64 = 15_000;

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use highwater_client::{PartitionDescription, TopicDescription};
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::cluster_process::{ClusterProcess, LONG_ELECTION_TIMEOUT, quick_but};
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::namespaces::Link;
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
@@ -27,7 +27,7 @@ const PLAN: Plan<'_> = Plan {
 const SESSION: Duration = Duration::from_millis(1500);
 
 /// For tests in which no broker may be fenced, either.
-const PATIENT_SESSION: &str = "cluster.session.timeout=10s";
+const LONG_SESSION: &str = "cluster.session.timeout=10s";
 
 /// Three brokers under load, with the quick settings except for these.
 async fn set_up(settings: &[&'static str]) -> Scene {
@@ -91,7 +91,7 @@ async fn term(scene: &Scene, broker: usize) -> u64 {
 async fn a_cut_link_between_leader_and_follower_shrinks_the_isr_without_an_election() {
     for _ in 0..rounds() {
         // Each cut doubles the time for which the link is distrusted, so each round needs a new cluster.
-        let scene = set_up(&[PATIENT_QUORUM, PATIENT_SESSION]).await;
+        let scene = set_up(&[LONG_ELECTION_TIMEOUT, LONG_SESSION]).await;
         let (controller, leader, follower) = roles(&scene).await;
         let before = term(&scene, controller).await;
         for (there, back) in [(true, false), (false, true), (true, true)] {
@@ -128,7 +128,7 @@ async fn a_cut_link_between_leader_and_follower_shrinks_the_isr_without_an_elect
 /// brokers take over its partitions. The controller stays the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_reaches_a_follower_but_not_the_controller_is_fenced() {
-    let scene = set_up(&[PATIENT_QUORUM]).await;
+    let scene = set_up(&[LONG_ELECTION_TIMEOUT]).await;
     for _ in 0..rounds() {
         let (controller, leader, _) = roles(&scene).await;
         let before = term(&scene, controller).await;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use highwater_client::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
+use highwater_tests::cluster_process::{ClusterProcess, LONG_ELECTION_TIMEOUT, QUICK, quick_but};
 use highwater_tests::health::Health;
 use highwater_tests::namespaces::Link;
 use highwater_tests::raw::{RawClient, assert_refused, batch_of};
@@ -142,8 +142,8 @@ async fn a_leader_isolated_from_other_brokers_refuses_produce_and_fetch_requests
         scene.load.progress(300, DEADLINE).await;
         // The other brokers only take over after the lease of the old leader has ended.
         for acks in [Acks::All, Acks::Leader] {
-            let answer = raw.produce(scene.topic_id, at, acks, batch_of([value]));
-            let refused = answer.unwrap().unwrap_err();
+            let response = raw.produce(scene.topic_id, at, acks, batch_of([value]));
+            let refused = response.unwrap().unwrap_err();
             assert_eq!(refused.code, ErrorCode::NotLeader, "{acks:?}: {refused:?}");
         }
         let fetched = raw.fetch(scene.topic_id, at, Offset::ZERO);
@@ -166,7 +166,7 @@ async fn a_leader_that_nobody_reaches_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_follower_neither_blocks_producers_nor_causes_a_controller_election() {
-    let scene = set_up(&quick_but(&[PATIENT_QUORUM])).await;
+    let scene = set_up(&quick_but(&[LONG_ELECTION_TIMEOUT])).await;
     for _ in 0..2 {
         let controller = scene.health.controller().await;
         let victim = (0..3).find(|broker| *broker != controller).unwrap();

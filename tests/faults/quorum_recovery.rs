@@ -191,11 +191,11 @@ async fn a_node_that_abandoned_its_own_quorum_recovery_joins_the_quorum_recovere
     recover(cluster.broker(1).data_dir());
     cluster.restart(1).await.unwrap();
     cluster.restart(0).await.unwrap();
-    for asked in &cluster.addresses()[..2] {
-        let client = client_at(std::slice::from_ref(asked)).await;
+    for requested in &cluster.addresses()[..2] {
+        let client = client_at(std::slice::from_ref(requested)).await;
         let described = client.admin().describe_cluster().await.unwrap();
         let controller = described.controller_id.map(NodeId::get);
-        assert_eq!(controller, Some(2), "{asked}: {described:?}");
+        assert_eq!(controller, Some(2), "{requested}: {described:?}");
     }
     assert_two_nodes_have_everything(&cluster).await;
 }
@@ -247,10 +247,10 @@ async fn forcing_quorum_recovery_on_a_healthy_cluster_permanently_stops_the_old_
     cluster.stop(0).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();
     let refused = lost.check_lost(&config_of_tool(1)).await.unwrap_err();
-    let QuorumRecoveryError::NotLost { answering, voters } = refused else {
+    let QuorumRecoveryError::NotLost { responding, voters } = refused else {
         panic!("{refused}");
     };
-    assert_eq!((answering, voters), (3, 3));
+    assert_eq!((responding, voters), (3, 3));
 
     lost.recover().unwrap();
     cluster.restart(0).await.unwrap();

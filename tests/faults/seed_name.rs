@@ -55,9 +55,9 @@ fn three_brokers_seeded_with_a_single_dns_name_form_one_healthy_cluster() {
     };
     let launches = addresses.iter().enumerate().map(|(index, address)| {
         // Its own address comes first, so a broker that asked only that one would take itself for the first seed.
-        let mut answer = addresses.clone();
-        answer.rotate_left(index);
-        let prefix = resolving_to(&answer, &dir.path().join(format!("hosts-{index}")));
+        let mut response = addresses.clone();
+        response.rotate_left(index);
+        let prefix = resolving_to(&response, &dir.path().join(format!("hosts-{index}")));
         let launch = plan.launch(node_of(index).get(), &address.to_string());
         launch.behind(&prefix)
     });

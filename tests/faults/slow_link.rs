@@ -40,7 +40,7 @@ struct Changes {
 }
 
 impl Changes {
-    fn judge(&self) {
+    fn evaluate(&self) {
         assert!(self.isr.values().all(|n| *n <= ISR_CHANGES_MAX), "{self:?}");
         let mut elections = self.leader_epochs.values();
         assert!(elections.all(|n| *n <= ELECTIONS_MAX), "{self:?}");
@@ -141,7 +141,7 @@ async fn slow_down(settings: &[&str], cases: &[(bool, bool)]) {
             );
             scene.lifted("slow link", slow);
             network.set_brokers_rate(slow, None);
-            changes.judge();
+            changes.evaluate();
             scene.health.whole(TOPIC).await;
             scene.progress(10).await;
         }

@@ -20,7 +20,7 @@ use highwater_tests::workload::Workload;
 const SECONDS: u64 = 20;
 
 /// Time limit of an admin request, after which the run continues with another action.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One more than the replication factor, so that replicas can be moved.
 const BROKERS: usize = 4;
@@ -120,29 +120,29 @@ impl Swarm {
             }
             Act::Create(name) => {
                 let topic = NewTopic::new(name).partitions(4).replicas(3);
-                asked(admin.create_topic(topic)).await;
+                requested(admin.create_topic(topic)).await;
             }
-            Act::Delete(name) => asked(admin.delete_topic(name)).await,
+            Act::Delete(name) => requested(admin.delete_topic(name)).await,
             Act::Move(topic, partition, to) => {
                 let wanted = ReplicaMove {
                     topic: (*topic).to_owned(),
                     partition: PartitionId::new(*partition),
                     replicas: Some(to.iter().copied().map(node).collect()),
                 };
-                asked(admin.move_replicas(vec![wanted])).await;
+                requested(admin.move_replicas(vec![wanted])).await;
             }
             Act::Elect(topic, partition, to) => {
                 let name = PartitionName::new(*topic, PartitionId::new(*partition));
-                asked(admin.elect_leaders(Election::Node(node(*to)), Some(&[name]))).await;
+                requested(admin.elect_leaders(Election::Node(node(*to)), Some(&[name]))).await;
             }
-            Act::ElectPreferred => asked(admin.elect_leaders(Election::Preferred, None)).await,
+            Act::ElectPreferred => requested(admin.elect_leaders(Election::Preferred, None)).await,
             Act::SetMinIsr(topic, count) => {
                 let value = count.to_string();
                 let change = [("min.insync.replicas", Some(value.as_str()))];
-                asked(admin.alter_configs(topic, change)).await;
+                requested(admin.alter_configs(topic, change)).await;
             }
             Act::SetDurability(topic, durability) => {
-                asked(admin.alter_configs(topic, [("durability", Some(*durability))])).await;
+                requested(admin.alter_configs(topic, [("durability", Some(*durability))])).await;
             }
             Act::Wait => {}
         }
@@ -150,8 +150,8 @@ impl Swarm {
 }
 
 /// Ignores the failure or timeout of an admin request, because both are possible during faults.
-async fn asked<T: fmt::Debug, E: fmt::Display>(request: impl Future<Output = Result<T, E>>) {
-    match tokio::time::timeout(PATIENCE, request).await {
+async fn requested<T: fmt::Debug, E: fmt::Display>(request: impl Future<Output = Result<T, E>>) {
+    match tokio::time::timeout(WAIT_TIMEOUT, request).await {
         Ok(Ok(done)) => println!("      {done:?}"),
         Ok(Err(error)) => println!("      {error}"),
         Err(_) => println!("      no answer"),

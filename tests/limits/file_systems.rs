@@ -284,7 +284,7 @@ fn appends_wait_for_space(disk: &DiskImage, data: &Path, share: impl Fn()) {
             assert!(began.elapsed() < DEADLINE, "no append is refused");
         };
         assert!(matches!(refused, AppendError::DiskFull { .. }), "{refused}");
-        disk.make_room();
+        disk.make_space();
         retry("an append is accepted", || {
             append(&log).inspect_err(|error| assert!(error.is_retriable(), "{error}"))
         });
@@ -398,7 +398,7 @@ fn a_broker_on_a_full_btrfs_accepts_records_again_once_space_is_freed() {
     while produce() {
         assert!(began.elapsed() < DEADLINE, "no record is refused");
     }
-    disk.make_room();
+    disk.make_space();
     until("a record is accepted", produce);
     client.create_topic("another", 1);
     let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);

@@ -153,8 +153,8 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
     let (_dir, broker, mut deaf) = start_connected(&[]);
     deaf.create_topic("many", 2000);
     let before = broker.anonymous_bytes();
-    let patience = Some(Duration::from_millis(500));
-    deaf.stream().set_write_timeout(patience).unwrap();
+    let wait_timeout = Some(Duration::from_millis(500));
+    deaf.stream().set_write_timeout(wait_timeout).unwrap();
     let request = MetadataRequest { topics: None };
     let frame = encode_request(&request, ApiVersion(1), CorrelationId::new(9)).concat();
     // Each response has about 60 KB. The broker must stop reading long before all of them are requested.
@@ -225,8 +225,8 @@ fn malformed_batches_with_a_valid_checksum_are_refused() {
         bad
     };
     let mut produce = |topic, batches: Vec<u8>| {
-        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, batches.into());
-        answer.unwrap().map_err(|refused| refused.code)
+        let response = client.produce(topic, PartitionId::ZERO, Acks::All, batches.into());
+        response.unwrap().map_err(|refused| refused.code)
     };
     let refused = Err(ErrorCode::CorruptBatch);
     for codec in 0..5 {
@@ -268,8 +268,8 @@ fn spoofed_producer_ids_cause_no_lost_or_duplicated_records() {
         builder.build()
     };
     let mut produce = |records: Bytes| {
-        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, records);
-        answer.unwrap().map_err(|refused| refused.code)
+        let response = client.produce(topic, PartitionId::ZERO, Acks::All, records);
+        response.unwrap().map_err(|refused| refused.code)
     };
     assert_eq!(produce(batch(own, 0, b"own")), Ok(Offset::ZERO));
     assert_eq!(produce(batch(own, 1, b"foreign")), Ok(Offset::new(1)));
@@ -285,11 +285,11 @@ fn spoofed_producer_ids_cause_no_lost_or_duplicated_records() {
     let mut invented = 0;
     for count in [8192, 512, 32, 2] {
         while invented <= PRODUCERS_MAX as u64 {
-            let answer = produce(invent(invented, count));
-            if answer == Err(ErrorCode::Busy) {
+            let response = produce(invent(invented, count));
+            if response == Err(ErrorCode::Busy) {
                 break;
             }
-            assert_eq!(answer, Ok(Offset::new(2 + invented)));
+            assert_eq!(response, Ok(Offset::new(2 + invented)));
             invented += count;
         }
     }

@@ -123,8 +123,8 @@ async fn fake_nodes_that_request_to_join_do_not_become_voters_or_get_replicas() 
     // The first of them had to make room. Its id is free for a node that is configured with it.
     let claim = || join_request(DirectoryId::random(), Some(invented[0].node), 1);
     retry("its id is free", || {
-        let answer = RawClient::hello(address).call(&claim());
-        answer.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}"))
+        let response = RawClient::hello(address).call(&claim());
+        response.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}"))
     });
     cluster.shutdown().await.unwrap();
 }

@@ -60,8 +60,8 @@ fn produce(mut client: RawClient, topic: TopicId, producer: u32) -> BTreeSet<Off
     }
     let mut acknowledged = BTreeSet::new();
     for _ in 0..RECORDS_EACH {
-        let answer = client.any_answer::<ProduceRequest>();
-        match answer.map(|mut response| response.topics[0].partitions.remove(0)) {
+        let reply = client.any_response::<ProduceRequest>();
+        match reply.map(|mut response| response.topics[0].partitions.remove(0)) {
             Ok(result) if result.error == ErrorCode::None => {
                 let is_new = acknowledged.insert(result.base_offset.unwrap());
                 assert!(is_new, "two records have the same offset");
@@ -77,8 +77,8 @@ fn produce(mut client: RawClient, topic: TopicId, producer: u32) -> BTreeSet<Off
 fn follow(mut client: RawClient, topic: TopicId, reader: u32, is_over: &AtomicBool) -> Offset {
     let mut position = Offset::ZERO;
     while !is_over.load(Relaxed) {
-        let answer = client.call(&fetch_request(topic, partition_of(reader), position, 500));
-        match answer.map(|mut response| response.topics[0].partitions.remove(0)) {
+        let reply = client.call(&fetch_request(topic, partition_of(reader), position, 500));
+        match reply.map(|mut response| response.topics[0].partitions.remove(0)) {
             Ok(result) if result.error == ErrorCode::None => {
                 for batch in Batches::new(&result.records) {
                     let (header, _) = batch.unwrap();

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::cluster_process::{ClusterProcess, LONG_ELECTION_TIMEOUT, quick_but};
 use highwater_tests::rot::dir_of_topic;
 use highwater_tests::scene::{Plan, Scene};
 
@@ -49,7 +49,7 @@ fn registrations(scene: &Scene) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_leader_is_replaced_before_its_log_recovery_finishes() {
-    let settings = quick_but(&["cluster.session.timeout=10m", PATIENT_QUORUM]);
+    let settings = quick_but(&["cluster.session.timeout=10m", LONG_ELECTION_TIMEOUT]);
     let plan = Plan::new(3, &[("durability", "replicated")]);
     let mut scene = Scene::set_up(ClusterProcess::start(3, &settings), plan).await;
     scene.health.voters(3).await;

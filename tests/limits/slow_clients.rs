@@ -41,8 +41,8 @@ fn begin_frame(number: u8, broker: &BrokerProcess) -> RawClient {
     let mut part = vec![0; FRAME / 4];
     part[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
     let mut client = connect_attacker(number, broker.address());
-    let patience = Some(Duration::from_millis(50));
-    client.stream().set_write_timeout(patience).unwrap();
+    let wait_timeout = Some(Duration::from_millis(50));
+    client.stream().set_write_timeout(wait_timeout).unwrap();
     // When the budget is used up, the broker does not read the rest.
     let _ = client.write_all(&part);
     client
@@ -156,7 +156,7 @@ fn clients_that_send_byte_by_byte_do_not_starve_others_of_request_memory() {
 fn long_polls_are_answered_early_when_others_need_their_memory() {
     /// A poll of so many partitions holds 1 MiB, so 16 polls are the share of an address, and 32 the whole budget.
     const PARTITIONS: u32 = 2048;
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
     let (_dir, broker, mut client) = start_connected(&LITTLE_MEMORY);
     let idle = client.create_topic("idle", PARTITIONS);
     let poll = fetch_all_request(idle, PARTITIONS, 300_000);
@@ -179,7 +179,7 @@ fn long_polls_are_answered_early_when_others_need_their_memory() {
             if let Err(refused) = response {
                 assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
             }
-            let is_in_time = began.elapsed() < PATIENCE;
+            let is_in_time = began.elapsed() < WAIT_TIMEOUT;
             assert!(is_in_time, "not in time: served {is_served}");
             std::thread::sleep(Duration::from_millis(10));
         }

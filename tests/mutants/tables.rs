@@ -40,8 +40,8 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> Option<&'static str> {
         JournalNotSynced | JournalNotReplayed => {
             "a_block_that_wraps_around_the_journal_end_is_replayed_fully_or_not_at_all"
         }
-        RoomFromUnsyncedTail => "a_crash_while_the_journal_wraps_around_loses_no_durable_records",
-        JournalSkipsGap | JournalBeyondSyncedRoom => {
+        SpaceFromUnsyncedTail => "a_crash_while_the_journal_wraps_around_loses_no_durable_records",
+        JournalSkipsGap | JournalBeyondSyncedSpace => {
             "records_synced_through_the_journal_survive_a_crash_at_any_step_of_a_mixed_workload"
         }
         TruncationNotFenced => "journal_replay_does_not_restore_truncated_records",
@@ -60,7 +60,7 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> Option<&'static str> {
         FlightsNotNamed | BlockAfterTornCounts => {
             "a_power_loss_may_leave_any_pages_of_the_journal_blocks_in_flight"
         }
-        SyncedRoomOutlastsCut => "the_journal_does_not_rely_on_space_that_was_given_back",
+        SyncedSpaceOutlastsCut => "the_journal_does_not_rely_on_space_that_was_given_back",
         FailedCommitRepeated => {
             "partition_logs_stay_online_after_an_fsync_of_the_write_ahead_journal_fails"
         }

@@ -39,21 +39,21 @@ const UNWRITTEN_KIB_MAX: u32 = 128 << 10;
 
 /// Called with the result of a request: the encoded body of its response, or an error. Runs in the
 /// read task, so it must be short and must not block.
-pub type Completion = Box<dyn FnOnce(Result<Answer, RequestError>) + Send>;
+pub type Completion = Box<dyn FnOnce(Result<ResponseBody, RequestError>) + Send>;
 
 /// Called with the result of writing a request without a response. Runs in the task that writes.
 pub type Written = Box<dyn FnOnce(Result<(), RequestError>) + Send>;
 
 /// The encoded body of a response, and the version for decoding it.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ResponseBody {
     body: Decoder,
     version: ApiVersion,
     api: Api,
     address: Arc<str>,
 }
 
-impl Answer {
+impl ResponseBody {
     /// The body of a response, or its error.
     pub(crate) fn new(
         header: ResponseHeader,
@@ -316,8 +316,8 @@ impl Connection {
     ) -> Result<R::Response, RequestError> {
         let deadline = Instant::now() + timeout;
         let encoded = self.inner.encode(request)?;
-        let answer = self.exchange(encoded, timeout, deadline).await?;
-        answer.decode::<R>()
+        let response = self.exchange(encoded, timeout, deadline).await?;
+        response.decode::<R>()
     }
 
     /// The part of [`Self::call`] that is the same for all APIs.
@@ -326,18 +326,19 @@ impl Connection {
         encoded: Encoded,
         timeout: Duration,
         deadline: Instant,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<ResponseBody, RequestError> {
         let (inner, api, after) = (&*self.inner, encoded.api, timeout);
         let holds = &inner.pending.holds;
         let mark = holds.mark();
-        let room = pin!(inner.room(encoded.bytes));
-        let room = holds.timeout_at(deadline, mark, room).await;
-        let (place, memory) = room.map_err(|_| inner.failed(api, CallFault::NotSent(after)))??;
+        let capacity = pin!(inner.capacity(encoded.bytes));
+        let capacity = holds.timeout_at(deadline, mark, capacity).await;
+        let (place, memory) =
+            capacity.map_err(|_| inner.failed(api, CallFault::NotSent(after)))??;
         let (sender, receiver) = oneshot::channel();
-        let completion: Completion = Box::new(move |answer| {
+        let completion: Completion = Box::new(move |response| {
             // The request was in flight until now, even if its caller is gone.
             drop(place);
-            let _ = sender.send(answer);
+            let _ = sender.send(response);
         });
         let entry = Entry {
             api,
@@ -353,7 +354,7 @@ impl Connection {
         sent.map_err(|turned_away| turned_away.error)?;
         let receiver = pin!(receiver);
         match holds.timeout_at(deadline, mark, receiver).await {
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(response)) => response,
             // The completion was dropped without a call, because the runtime of its task was shut
             // down.
             Ok(Err(_)) => Err(inner.lost("its runtime was shut down", true)),
@@ -423,7 +424,7 @@ impl Inner {
 
     /// Waits until one more request of this size may be sent. The first permit is held until the
     /// response, the second one until the request is written.
-    async fn room(
+    async fn capacity(
         &self,
         bytes: usize,
     ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), RequestError> {

@@ -18,7 +18,7 @@ use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::connection::{Answer, Connection};
+use crate::connection::{Connection, ResponseBody};
 use crate::encryption::tls_failure;
 use crate::error::{CallFault, ConnectError, RequestError};
 use crate::holds::Holds;
@@ -190,7 +190,7 @@ impl Dialer {
             }
             ReceiveError::TooLarge { .. } => foreign(error.to_string()),
         })?;
-        let hello = read_answer::<HelloRequest>(address, frame).map_err(|error| match error {
+        let hello = read_response::<HelloRequest>(address, frame).map_err(|error| match error {
             RequestError::Refused { code, message } => match self.cluster_id {
                 Some(expected) if code == ErrorCode::WrongCluster => ConnectError::WrongCluster {
                     address: Arc::clone(address),
@@ -280,7 +280,7 @@ pub async fn ask<R: Request>(
     };
     let race = Race::<RequestError>::new(time);
     match race.run(&NAMES, address, exchange).await {
-        Ok((frame, chain)) => Ok((read_answer::<R>(address, frame)?, chain)),
+        Ok((frame, chain)) => Ok((read_response::<R>(address, frame)?, chain)),
         Err(Miss::Greeting(error)) => Err(error),
         Err(Miss::Io(source)) => Err(failed(address, source).into()),
         Err(Miss::TimedOut) => Err(RequestError::of_call(
@@ -349,12 +349,15 @@ impl Line {
 }
 
 /// Reads the response to [`Line::exchange`].
-fn read_answer<R: Request>(address: &Arc<str>, frame: Bytes) -> Result<R::Response, RequestError> {
+fn read_response<R: Request>(
+    address: &Arc<str>,
+    frame: Bytes,
+) -> Result<R::Response, RequestError> {
     let mut body = Decoder::new(frame);
     let api = R::API;
     let header =
         decode_response_header(&mut body).map_err(|source| malformed(address, api, source))?;
-    Answer::new(header, body, (api, api.versions().1), address)?.decode::<R>()
+    ResponseBody::new(header, body, (api, api.versions().1), address)?.decode::<R>()
 }
 
 pub(crate) fn malformed(address: &Arc<str>, api: Api, source: DecodeError) -> RequestError {

@@ -93,11 +93,11 @@ impl Encryption {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let room = buffer.remaining();
+        let capacity = buffer.remaining();
         self.0.lock().decrypt(&[], buffer)?;
-        while buffer.remaining() == room && room > 0 && !self.0.lock().has_ended {
+        while buffer.remaining() == capacity && capacity > 0 && !self.0.lock().has_ended {
             ready!(RECEIVED.with_borrow_mut(|received| {
-                let wanted = room.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+                let wanted = capacity.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
                 let mut received = ReadBuf::new(&mut received[LEAD_BYTES..][..wanted]);
                 ready!(Pin::new(&mut *socket).poll_read(context, &mut received))?;
                 let mut state = self.0.lock();

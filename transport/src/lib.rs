@@ -53,7 +53,7 @@ mod timed_stream;
 mod write_queue;
 
 pub use accepted::{Pending, PendingConnections};
-pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
+pub use connection::{Completion, Connection, ResponseBody, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{CallFault, ConnectError, RequestError};

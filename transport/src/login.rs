@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tracing::debug;
 
-use crate::connection::{Answer, Inner};
+use crate::connection::{Inner, ResponseBody};
 use crate::error::{ConnectError, RequestError};
 
 /// Time limit of a step. That of the dialer applies, too.
@@ -154,15 +154,15 @@ async fn step(
         bytes,
     };
     let (sender, receiver) = oneshot::channel();
-    let completion = Box::new(move |answer| drop(sender.send(answer)));
+    let completion = Box::new(move |reply| drop(sender.send(reply)));
     let limit = STEP_TIMEOUT.max(connection.silence_max);
     let timed_out = |_| Err(connection.timed_out(Api::Authenticate, limit));
-    let answer = match connection.submit(&request, limit, completion) {
+    let reply = match connection.submit(&request, limit, completion) {
         Ok(()) => receiver.await.unwrap_or_else(timed_out),
         Err(turned_away) => Err(turned_away.error),
     };
     let address = Arc::clone(connection.address());
-    let response = answer.and_then(Answer::decode::<AuthenticateRequest>);
+    let response = reply.and_then(ResponseBody::decode::<AuthenticateRequest>);
     response.map_err(|error| match error {
         RequestError::Refused { code, message } => ConnectError::Refused {
             address,

@@ -85,7 +85,7 @@ pub(crate) struct Names {
 #[derive(Debug, Default)]
 struct Name {
     /// The last good answer.
-    answer: Vec<SocketAddr>,
+    response: Vec<SocketAddr>,
     answered: Option<Instant>,
     /// Where the peer was last found.
     worked: Option<SocketAddr>,
@@ -116,7 +116,7 @@ impl Name {
         self.error = match found {
             Ok(found) if found.is_empty() => Some("it has no address".to_owned()),
             Ok(found) => {
-                (self.answer, self.answered) = (found, Some(now));
+                (self.response, self.answered) = (found, Some(now));
                 None
             }
             Err(error) => Some(error.to_string()),
@@ -146,7 +146,7 @@ impl Names {
         let (host, now) = (host.trim_matches(['[', ']']), Instant::now());
         let name = match host.parse() {
             Ok(ip) => watch::Sender::new(Name {
-                answer: vec![SocketAddr::new(ip, port)],
+                response: vec![SocketAddr::new(ip, port)],
                 answered: Some(now),
                 ..Name::default()
             }),
@@ -218,7 +218,7 @@ fn finish(host: &str, name: &watch::Sender<Name>, found: io::Result<Vec<SocketAd
     let mut warning = None;
     name.send_modify(|name| warning = name.on_outcome(found, Instant::now()));
     if let Some(reason) = warning {
-        let known_addresses = name.borrow().answer.len();
+        let known_addresses = name.borrow().response.len();
         warn!(%host, %reason, known_addresses, "DNS is slow or fails for a host name");
     }
 }
@@ -276,7 +276,7 @@ impl Query {
     /// The last good answer.
     fn addresses(&self) -> Vec<SocketAddr> {
         let name = self.name.borrow();
-        name.answer.iter().map(|at| self.with_port(*at)).collect()
+        name.response.iter().map(|at| self.with_port(*at)).collect()
     }
 
     /// Why [`Self::addresses`] may be out of date.

@@ -57,7 +57,7 @@ struct Table {
     entries: HashMap<CorrelationId, Entry>,
     /// The reason why no more requests are accepted.
     closed: Option<Arc<str>>,
-    close_asked: bool,
+    close_requested: bool,
     /// Since when `entries` has not been empty.
     pending_since: Option<Instant>,
     /// When the read task checks the deadlines next; `None` while it does not check them.
@@ -148,7 +148,7 @@ impl PendingRequests {
 
     pub(crate) fn is_open(&self) -> bool {
         let table = self.table.lock();
-        table.closed.is_none() && !table.close_asked
+        table.closed.is_none() && !table.close_requested
     }
 
     /// The reason why no more requests are accepted.
@@ -158,11 +158,11 @@ impl PendingRequests {
 
     /// Called when the last handle is dropped: the tasks then close the connection.
     pub(crate) fn ask_to_close(&self) {
-        self.table.lock().close_asked = true;
+        self.table.lock().close_requested = true;
     }
 
-    pub(crate) fn close_is_asked(&self) -> bool {
-        self.table.lock().close_asked
+    pub(crate) fn is_close_requested(&self) -> bool {
+        self.table.lock().close_requested
     }
 
     /// Rejects further requests and returns the pending ones in the order of sending. Only the

@@ -15,14 +15,14 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
-use crate::connection::{Answer, Completion, Inner};
+use crate::connection::{Completion, Inner, ResponseBody};
 use crate::receiver::Receiver;
 use crate::silence::{ASK_AFTER, Seen, Silence, SilenceAction};
 use crate::spin::Activity;
 use crate::stream::Incoming;
 
 /// A busy connection checks its deadlines after this number of responses.
-const ANSWERS_PER_LOOK: u32 = 256;
+const RESPONSES_PER_LOOK: u32 = 256;
 
 /// How long the thread waits awake for the next response: about one round trip over loopback.
 const SPIN: Duration = Duration::from_micros(100);
@@ -76,7 +76,7 @@ async fn run(
     let sleep = sleep_until(Instant::now());
     tokio::pin!(sleep);
     let mut watches = false;
-    let mut answers = 0_u32;
+    let mut responses = 0_u32;
     let mut silence = Silence::new(inner.silence_max, Instant::now());
     loop {
         let note = |_| *inner.received.lock() = Instant::now();
@@ -91,8 +91,8 @@ async fn run(
                 if let Some(activity) = activity.filter(|_| inner.pending.is_empty()) {
                     activity.note();
                 }
-                answers = answers.wrapping_add(1);
-                if !answers.is_multiple_of(ANSWERS_PER_LOOK) {
+                responses = responses.wrapping_add(1);
+                if !responses.is_multiple_of(RESPONSES_PER_LOOK) {
                     continue;
                 }
             }
@@ -100,7 +100,7 @@ async fn run(
                 if let Some(kind) = inner.writes.failure() {
                     return format!("writing failed: {kind}");
                 }
-                if inner.pending.close_is_asked() {
+                if inner.pending.is_close_requested() {
                     return "closed by this side".to_owned();
                 }
             }
@@ -146,8 +146,8 @@ fn on_frame(inner: &Inner, frame: Bytes) -> Result<(), String> {
         debug!(correlation = %header.correlation, error = %header.error, "response to an expired request");
         return Ok(());
     };
-    let asked = (entry.api, entry.version);
-    (entry.completion)(Answer::new(header, body, asked, inner.address()));
+    let requested = (entry.api, entry.version);
+    (entry.completion)(ResponseBody::new(header, body, requested, inner.address()));
     Ok(())
 }
 
@@ -168,13 +168,13 @@ fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<(), String
         pending_since: expired.pending_since,
         has_expired: expired.entries.iter().any(|one| one.deadline > last_sign),
     };
-    let verdict = silence.look(seen, now);
+    let result = silence.look(seen, now);
     inner.pending.plan_look(now, silence.next_look());
     for entry in expired.entries {
         let error = inner.timed_out(entry.api, entry.timeout);
         (entry.completion)(Err(error));
     }
-    match verdict {
+    match result {
         SilenceAction::Wait => {}
         SilenceAction::Alive => *inner.silent_since.lock() = None,
         SilenceAction::Ask => ask_for_a_sign_of_life(inner),

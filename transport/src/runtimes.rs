@@ -17,14 +17,14 @@ const KEEP_THREADS: Duration = Duration::from_hours(10 * 365 * 24);
 /// # Errors
 /// The process may not have that many more threads or file descriptors.
 pub fn build_runtime(builder: &mut Builder, workers: usize) -> io::Result<Runtime> {
-    check_room_for(workers + 1)?;
+    check_capacity_for(workers + 1)?;
     let runtime = builder.thread_keep_alive(KEEP_THREADS).build()?;
     drop(runtime.spawn_blocking(|| ()));
     Ok(runtime)
 }
 
 /// Tries out whether so many threads can run at once, because tokio would panic instead of returning the error.
-fn check_room_for(threads: usize) -> io::Result<()> {
+fn check_capacity_for(threads: usize) -> io::Result<()> {
     let gate = Mutex::new(());
     std::thread::scope(|scope| {
         let closed = gate.lock();

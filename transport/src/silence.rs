@@ -159,16 +159,16 @@ mod tests {
 
         /// Looks whenever that is due; returns what there was to do, and when.
         fn look_until(&mut self, end: u64, expires_at: Option<u64>) -> Vec<(u64, SilenceAction)> {
-            let mut verdicts = Vec::new();
+            let mut results = Vec::new();
             loop {
                 let due = (self.silence.next_look() - self.start).as_millis() as u64;
                 let due = due.max(self.now + 100);
-                if due > end || verdicts.last() == Some(&(self.now, SilenceAction::GiveUp)) {
-                    return verdicts;
+                if due > end || results.last() == Some(&(self.now, SilenceAction::GiveUp)) {
+                    return results;
                 }
                 match self.look(due, expires_at == Some(due)) {
                     SilenceAction::Wait => {}
-                    verdict => verdicts.push((due, verdict)),
+                    result => results.push((due, result)),
                 }
             }
         }
@@ -190,9 +190,9 @@ mod tests {
         let mut watched = Watched::new();
         watched.look_until(4_000, Some(3_000));
         watched.last_sign = 4_050;
-        let verdicts = watched.look_until(5_100, None);
+        let results = watched.look_until(5_100, None);
         assert_eq!(
-            verdicts,
+            results,
             [(4_100, SilenceAction::Alive), (5_050, SilenceAction::Ask)]
         );
         // The question is answered: the other requests may wait for records, however long.

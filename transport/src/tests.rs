@@ -26,7 +26,7 @@ use crate::receiver::Receiver;
 use crate::{Connection, Dialer, RequestError};
 
 /// Time limit of all waits.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 const BROKER: NodeId = NodeId::new(7);
 /// Requests in flight that the broker allows.
@@ -57,7 +57,7 @@ impl Broker {
         }
     }
 
-    async fn answer<B: Wire>(&mut self, header: RequestHeader, body: &B) {
+    async fn respond<B: Wire>(&mut self, header: RequestHeader, body: &B) {
         let frame = encode_response(body, header.version, header.correlation);
         self.send(frame).await;
     }
@@ -69,7 +69,7 @@ fn dialer() -> Dialer {
         name: "test".into(),
         node_id: None,
         cluster_id: None,
-        connect_timeout: PATIENCE,
+        connect_timeout: WAIT_TIMEOUT,
         frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
         silence_max: SILENCE_MAX,
         on_silence: None,
@@ -107,7 +107,7 @@ async fn connect_offering(dialer: &Dialer, apis: &[Api]) -> (Arc<Connection>, Br
             in_flight_requests_max: REQUESTS_MAX,
             auth_mechanisms: Vec::new(),
         };
-        broker.answer(header, &hello).await;
+        broker.respond(header, &hello).await;
         broker
     };
     let (connection, broker) = tokio::join!(dialer.open(&address), accepting);
@@ -116,7 +116,7 @@ async fn connect_offering(dialer: &Dialer, apis: &[Api]) -> (Arc<Connection>, Br
 
 fn ask(connection: &Arc<Connection>) -> JoinHandle<Result<RaftProbeResponse, RequestError>> {
     let connection = Arc::clone(connection);
-    tokio::spawn(async move { connection.call(&QUESTION, PATIENCE).await })
+    tokio::spawn(async move { connection.call(&QUESTION, WAIT_TIMEOUT).await })
 }
 
 #[tokio::test]
@@ -152,11 +152,11 @@ async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
         unproven_ms: None,
         required: None,
     };
-    broker.answer(first, &response).await;
+    broker.respond(first, &response).await;
     let (next, _) = broker.request().await;
-    broker.answer(next, &response).await;
-    let answer = waiting.await.expect("no panic");
-    assert_eq!(answer.expect("an answer").term, term);
+    broker.respond(next, &response).await;
+    let reply = waiting.await.expect("no panic");
+    assert_eq!(reply.expect("an answer").term, term);
 }
 
 #[tokio::test]
@@ -172,10 +172,10 @@ async fn a_connection_closes_if_the_broker_responds_to_neither_a_request_nor_a_l
     tokio::time::pause();
     let began = Instant::now();
     let call = ask(&connection);
-    let (asked, _) = broker.request().await;
-    assert_eq!(asked.api, Api::RaftProbe.code());
-    let (asked, _) = broker.request().await;
-    assert_eq!(asked.api, Api::Metadata.code());
+    let (requested, _) = broker.request().await;
+    assert_eq!(requested.api, Api::RaftProbe.code());
+    let (requested, _) = broker.request().await;
+    assert_eq!(requested.api, Api::Metadata.code());
     assert_eq!(connection.silent_since(), None);
 
     let error = call.await.expect("no panic").expect_err("nobody answers");
@@ -206,7 +206,7 @@ async fn a_connection_counts_as_alive_while_sending_a_large_request_makes_progre
         }],
     };
     let before = connection.last_sign_of_life();
-    let sent = connection.submit(&large, PATIENCE, Box::new(|_| {}));
+    let sent = connection.submit(&large, WAIT_TIMEOUT, Box::new(|_| {}));
     assert!(sent.is_ok());
     assert_eq!(connection.last_sign_of_life(), before, "the socket is full");
     broker.request().await;
@@ -224,7 +224,7 @@ async fn an_error_response_with_correlation_id_zero_fails_pending_and_later_requ
     let error = call.await.expect("no panic").expect_err("no answer");
     assert!(error.may_have_committed());
     assert!(error.to_string().contains("too long"), "{error}");
-    let error = connection.call(&QUESTION, PATIENCE).await;
+    let error = connection.call(&QUESTION, WAIT_TIMEOUT).await;
     let error = error.expect_err("it has ended");
     assert!(!error.may_have_committed());
     assert!(error.to_string().contains("too long"), "{error}");

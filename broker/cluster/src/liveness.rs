@@ -4,5 +4,5 @@
 
 pub mod health;
 pub mod lease;
+pub mod peer_lease;
 pub mod timers;
-pub mod witness;

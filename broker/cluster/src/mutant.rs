@@ -28,7 +28,7 @@ highwater_protocol::mutants! {
     /// An eligible replica leads at once, without waiting for another log to compare with.
     CandidateLeadsUnseen,
     /// The controller renews the lease of a broker while it makes the fencing of that broker durable.
-    AnsweredWhileFencing,
+    RespondedWhileFencing,
     /// A late report of a death fences the incarnation that has registered since.
     DeathOfAnyIncarnation,
     /// A move takes the leadership from a running broker and removes it from the ISR in one change: it answers clients from
@@ -43,11 +43,11 @@ highwater_protocol::mutants! {
     /// A broker deletes and releases by its own wall clock.
     ExpiresByOwnClock,
     /// A broker that no other vouches for keeps its lease until its session ends.
-    LeaseOutlastsVouch,
+    LeaseOutlastsGrant,
     /// A witness vouches for a broker that it has given up.
-    VouchedAfterGivingUp,
+    GrantedAfterGivingUp,
     /// A broker is fenced early although only some witnesses have given it up.
-    OneWitnessSuffices,
+    OneGrantorSuffices,
     /// A witness counts the time in which it stood still itself as the silence of others.
     OwnPauseCounts,
     /// A former leader may move the pointer to the tier.

@@ -96,7 +96,7 @@ pub use cuts::{Cuts, UncleanElection};
 use deletion::{Deletions, Rounds};
 use departures::Departures;
 pub use describe::{GroupGauges, GroupUse};
-use effects::{Effects, GroupId, refusal};
+use effects::{Effects, GroupId, rejection};
 use heartbeat::Client;
 pub use highwater_protocol::group_record::GroupRecord;
 pub use highwater_protocol::queue_record::OffsetsRecord;
@@ -245,7 +245,7 @@ impl Groups {
         if self.creates_group(&request)
             && request.group_id().is_some_and(|id| self.queues.exists(id))
         {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InconsistentGroupProtocol,
                 "a queue has this name",
             ));
@@ -379,7 +379,7 @@ impl Groups {
                 let group = self.groups.get(request.group_id.as_str());
                 if group.is_some_and(|group| group.stored.engine() == Some(GroupEngine::Consumer)) {
                     let message = "the member may not describe a topic of its subscription";
-                    return Err(refusal(ErrorCode::NotAuthorized, message));
+                    return Err(rejection(ErrorCode::NotAuthorized, message));
                 }
                 return self.carry_out(ticket, GroupRequest::JoinClassic(request), effects);
             }
@@ -562,8 +562,8 @@ impl Machine for Groups {
         };
         if self.weight >= groups_max && self.creates_group(&request) {
             let message = "the coordinator has too many groups; delete those that are not used";
-            let refused = GroupReply::Refused(refusal(ErrorCode::Busy, message));
-            effects.answer(ticket, refused);
+            let refused = GroupReply::Refused(rejection(ErrorCode::Busy, message));
+            effects.respond(ticket, refused);
             return self.conclude(effects, None);
         }
         let timestamp = match &request {
@@ -571,9 +571,9 @@ impl Machine for Groups {
             _ => None,
         };
         match self.carry_out(ticket, request, &mut effects) {
-            Ok(Some(reply)) => effects.answer(ticket, reply),
+            Ok(Some(reply)) => effects.respond(ticket, reply),
             Ok(None) => {}
-            Err(error) => effects.answer(ticket, GroupReply::Refused(error)),
+            Err(error) => effects.respond(ticket, GroupReply::Refused(error)),
         }
         self.last_decided = group_id.iter().map(|id| Arc::from(id.as_str())).collect();
         Decision {
@@ -645,10 +645,10 @@ impl Machine for Groups {
             self.set_alarm(&group_id, at.now);
         }
         let size = (self.weight, self.stored_bytes);
-        self.rounds.make_room(&self.groups, size, &mut effects);
+        self.rounds.make_space(&self.groups, size, &mut effects);
         self.producers.forget_old(at.now);
         for ticket in std::mem::take(&mut self.failed) {
-            effects.answer(ticket, GroupReply::Refused(not_written()));
+            effects.respond(ticket, GroupReply::Refused(not_written()));
         }
 
         let later = (Moment::from_millis(at.now.millis() + 1), Arc::from(""));
@@ -747,7 +747,7 @@ impl Machine for Groups {
 }
 
 fn not_written() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::CoordinatorUnavailable,
         "the coordinator cannot write at the moment",
     )

@@ -49,7 +49,7 @@ pub use coordinator::{Holds, PARTITIONS_MAX, QueueReply, QueueRequest, Queues, T
 pub use entries::Holder;
 pub use partition::{Dead, Grant, Loss, QueuePartition, Seen, Serial, Time, check_settlements};
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> ShardError {
+fn rejection(code: ErrorCode, message: impl Into<String>) -> ShardError {
     let message = message.into();
     ShardError { code, message }
 }

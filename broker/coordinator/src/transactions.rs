@@ -217,7 +217,7 @@ impl Transactions {
         self.map.get(id).map(|entry| &entry.transaction)
     }
 
-    fn has_room_for(&self, id: &str) -> bool {
+    fn has_capacity_for(&self, id: &str) -> bool {
         self.weight + long_ids::weight(id) <= self.settings.ids_max
     }
 
@@ -246,9 +246,9 @@ impl Transactions {
             return Some(refused(ErrorCode::InvalidTransactionTimeout, message));
         }
         let displaced = self.idle.dispensable(at.expiry);
-        let has_room = self.has_room_for(id)
+        let has_capacity = self.has_capacity_for(id)
             || displaced.is_some_and(|other| long_ids::weight(other) >= long_ids::weight(id));
-        if !has_room && !self.map.contains_key(id) {
+        if !has_capacity && !self.map.contains_key(id) {
             let message = format!(
                 "the coordinator has {} transactional ids (long ones count as several), and none can be displaced yet",
                 self.settings.ids_max
@@ -270,7 +270,7 @@ impl Transactions {
             round.reply(ticket, reply);
         } else {
             let known = self.map.get_key_value(transactional_id.as_str());
-            let is_full = known.is_none() && !self.has_room_for(&transactional_id);
+            let is_full = known.is_none() && !self.has_capacity_for(&transactional_id);
             let id = known.map_or_else(|| transactional_id.into(), |(id, _)| Arc::clone(id));
             self.decide_on(&id, vec![(ticket, request)], false, round);
             let is_added = !round.decision.records.is_empty();

@@ -65,7 +65,7 @@ impl CheckQuorum {
     }
 
     /// Records that a voter has answered a probe.
-    pub(super) fn note_answer(&mut self, voter: u64, now: Instant) {
+    pub(super) fn note_response(&mut self, voter: u64, now: Instant) {
         self.answered.insert(voter, now);
     }
 
@@ -144,7 +144,7 @@ mod tests {
         fn answered_by(&mut self, time: u32, voters: &[u64]) -> Conduct {
             let now = self.0.began + TIMEOUT * time;
             for voter in voters {
-                self.0.note_answer(*voter, now);
+                self.0.note_response(*voter, now);
             }
             self.0.review(&self.1, Fit, false, now)
         }

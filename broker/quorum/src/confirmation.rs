@@ -45,7 +45,7 @@ impl Quorum {
     /// `None` if this node does not lead, or no longer.
     pub(super) async fn confirm_by_next_round(&self) -> Option<()> {
         // Before the voters are read: a leader that was elected by now was elected by voters that are known here.
-        let asked = mutate!(
+        let requested = mutate!(
             Instant::now(),
             EarlierRoundConfirms => Instant::now() - self.election_timeout * 4
         );
@@ -62,7 +62,10 @@ impl Quorum {
             return None;
         }
         let confirms = |voter: &&u64| {
-            **voter == me || self.followers.has_followed(node_id(**voter), term, asked)
+            **voter == me
+                || self
+                    .followers
+                    .has_followed(node_id(**voter), term, requested)
         };
         let is_confirmed = || {
             let mut sets = voter_sets.iter();

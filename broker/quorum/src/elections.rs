@@ -230,11 +230,11 @@ impl Elections {
         let Some(later) = rejected.filter(|vote| vote.leader_id.term > term) else {
             return term;
         };
-        let answer = self
+        let response = self
             .raft
             .vote(VoteRequest::new(later, self.log.last_id()))
             .await;
-        answer.map_or(term, |answer| answer.vote.leader_id.term)
+        response.map_or(term, |response| response.vote.leader_id.term)
     }
 
     /// The time of the next election, randomized so that nodes do not stand at the same time.
@@ -258,18 +258,18 @@ impl Elections {
         let applied = Arc::clone(&self.applied.borrow());
         let mut behind = None;
         let (mut answered, mut silent) = (BTreeSet::new(), BTreeSet::new());
-        let mut answers: FuturesUnordered<_> = others.map(|id| self.recount.probe(*id)).collect();
+        let mut responses: FuturesUnordered<_> = others.map(|id| self.recount.probe(*id)).collect();
         // Do not wait for nodes that cannot change the result.
         while pre_vote_tally.is_open()
-            && let Some((voter, answer)) = answers.next().await
+            && let Some((voter, response)) = responses.next().await
         {
-            pre_vote_tally.count(voter, answer.as_ref(), term_max);
-            let Some(answer) = answer else {
+            pre_vote_tally.count(voter, response.as_ref(), term_max);
+            let Some(response) = response else {
                 silent.insert(voter);
                 continue;
             };
             answered.insert(voter);
-            let last_index = answer.last.as_ref().map(|last| last.index);
+            let last_index = response.last.as_ref().map(|last| last.index);
             if has_lost_entries(&applied, self.me, voter, last_index) {
                 behind = Some(voter);
             }
@@ -278,8 +278,10 @@ impl Elections {
             if let Some(voter) = behind {
                 self.proof.saw_loss(voter).await;
             }
-            if let Some(voter) = missing_witness(&applied.image, configs, me, &answered, &silent) {
-                self.proof.misses_witness(voter).await;
+            if let Some(voter) =
+                missing_confirmation(&applied.image, configs, me, &answered, &silent)
+            {
+                self.proof.misses_confirmation(voter).await;
             }
             pre_vote_tally.wait_at_least(me, self.proof.wait_left());
         }
@@ -323,7 +325,7 @@ pub(super) fn has_lost_entries(
 
 /// A `silent` voter that was active, if those that have `answered` would make a majority with this node and none of them was
 /// active. The last commits were then probably made without them, so their logs cannot show that this node has lost any.
-pub(super) fn missing_witness(
+pub(super) fn missing_confirmation(
     image: &ClusterImage,
     configs: &[BTreeSet<u64>],
     me: u64,

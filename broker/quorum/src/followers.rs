@@ -167,12 +167,12 @@ mod tests {
         let followers = Followers::new(SILENCE);
         let sent = Instant::now();
         tokio::time::advance(SILENCE).await;
-        let asked = Instant::now();
+        let requested = Instant::now();
         tokio::time::advance(SILENCE).await;
         followers.note(NODE, 1, sent, 10);
-        assert!(!followers.has_followed(NODE, 1, asked));
+        assert!(!followers.has_followed(NODE, 1, requested));
         followers.note(NODE, 1, Instant::now(), 10);
-        assert!(followers.has_followed(NODE, 1, asked));
-        assert!(!followers.has_followed(NODE, 2, asked), "another term");
+        assert!(followers.has_followed(NODE, 1, requested));
+        assert!(!followers.has_followed(NODE, 2, requested), "another term");
     }
 }

@@ -109,16 +109,16 @@ impl Quorum {
         };
         let timeout = timers::round_trip_max(self.election_timeout);
         match self.peers.call(ballot.node, &request, timeout).await {
-            Ok(answer)
-                if answer.term >= ballot.term
+            Ok(response)
+                if response.term >= ballot.term
                     && (ballot.term > known.vote.leader_id.term
-                        || answer.leader == Some(ballot.node)) =>
+                        || response.leader == Some(ballot.node)) =>
             {
                 Ok(())
             }
-            answer => {
-                warn!(node = %ballot.node, term = ballot.term, ?answer, "rejected a leader that does not confirm its term");
-                if answer.is_ok_and(|answer| answer.term < ballot.term) {
+            response => {
+                warn!(node = %ballot.node, term = ballot.term, ?response, "rejected a leader that does not confirm its term");
+                if response.is_ok_and(|response| response.term < ballot.term) {
                     self.impostors.note_denial(sender, self.election_timeout);
                 }
                 Err(unconfirmed(ballot))

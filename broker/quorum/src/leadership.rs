@@ -34,7 +34,7 @@ pub(super) struct Watcher {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) election_timeout: Duration,
-    pub(super) doubts: watch::Receiver<BTreeMap<u64, usize>>,
+    pub(super) in_doubt: watch::Receiver<BTreeMap<u64, usize>>,
     pub(super) leadership: watch::Sender<Option<u64>>,
     pub(super) failure: watch::Sender<Option<Arc<str>>>,
     pub(super) machine_error: FirstError,
@@ -66,9 +66,9 @@ impl Watcher {
                 return self.end(&error.to_string());
             }
             let is_retiring = is_retiring(&now, self.me);
-            let doubts = self.doubts.borrow_and_update().clone();
+            let in_doubt = self.in_doubt.borrow_and_update().clone();
             let is_silent = is_retiring || self.step_down.is_kept(&now.vote);
-            let may_lead = |term: &u64| !is_blocked && !is_silent && !doubts.contains_key(term);
+            let may_lead = |term: &u64| !is_blocked && !is_silent && !in_doubt.contains_key(term);
             self.lead(self.term_to_lead(&now).filter(may_lead));
             if snapshot.is_due(&now, self.log.size_bytes()) {
                 // Fails only if openraft has stopped, which the next iteration detects.
@@ -83,7 +83,7 @@ impl Watcher {
                     renewed = Instant::now();
                 }
                 // The senders exist as long as the quorum.
-                _ = self.doubts.changed() => {}
+                _ = self.in_doubt.changed() => {}
                 _ = silences.changed() => {}
                 () = tokio::time::sleep_until(renewed + blocked_max), if !is_blocked => {}
                 () = self.stop.cancelled() => return self.end("shutdown"),

@@ -200,7 +200,7 @@ pub struct Quorum {
     impostors: Impostors,
     followers: Arc<Followers>,
     peers: Arc<Peers>,
-    doubts: InDoubt,
+    in_doubt: InDoubt,
     /// Limits the requests that wait for the disk. A leader sends more of them in the meantime.
     appends: Arc<Semaphore>,
     snapshot_sink: SnapshotSink,
@@ -288,7 +288,7 @@ impl Quorum {
                 impostors: Impostors::default(),
                 followers,
                 peers: Arc::clone(&peers),
-                doubts: InDoubt::default(),
+                in_doubt: InDoubt::default(),
                 appends: Arc::new(Semaphore::new(APPENDS_MAX)),
                 snapshot_sink,
                 changing: tokio::sync::Mutex::default(),
@@ -303,7 +303,7 @@ impl Quorum {
                     raft: raft.clone(),
                     log,
                     election_timeout: options.election_timeout,
-                    doubts: quorum.doubts.watch(),
+                    in_doubt: quorum.in_doubt.watch(),
                     leadership,
                     failure,
                     machine_error,
@@ -479,17 +479,17 @@ impl Quorum {
             });
             let append = self.runtime.spawn(async move {
                 let _turn = turn;
-                let answer = raft.append_entries(request).await?;
-                if has_all && answer.is_ok() {
+                let reply = raft.append_entries(request).await?;
+                if has_all && reply.is_ok() {
                     proof.caught_up(matched);
                 }
-                let response = wire::append_answer_out(&answer);
+                let response = wire::append_response_out(&reply);
                 if response.outcome != RaftAppendOutcome::HigherBallot {
                     contact.note(leader);
                 }
                 Ok::<_, RaftError<TypeConfig>>(response)
             });
-            append.await.map_err(refusal)?.map_err(refusal)
+            append.await.map_err(rejection)?.map_err(rejection)
         })
     }
 
@@ -528,8 +528,8 @@ impl Quorum {
                     Some(known.vote).filter(|vote| vote.leader_id.node_id == raft_id(self.me));
                 candidacy.leadership_transfer_from = own;
             }
-            let answer = self.raft.vote(candidacy).await;
-            Ok(wire::vote_answer_out(&answer.map_err(refusal)?))
+            let response = self.raft.vote(candidacy).await;
+            Ok(wire::vote_response_out(&response.map_err(rejection)?))
         })
     }
 
@@ -572,7 +572,7 @@ impl Quorum {
                 Ok(Some(snapshot)) => {
                     let vote = wire::ballot_in(&leader);
                     let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-                    installed.map_err(refusal)?.vote
+                    installed.map_err(rejection)?.vote
                 }
                 Err(error @ PartError::Store(_)) => {
                     return Err(ApiError {
@@ -743,7 +743,7 @@ fn precondition(error: &impl fmt::Display) -> ApiError {
 }
 
 /// openraft has stopped on this node.
-fn refusal(error: impl fmt::Display) -> ApiError {
+fn rejection(error: impl fmt::Display) -> ApiError {
     ApiError {
         code: ErrorCode::ShuttingDown,
         message: format!("the metadata quorum is not running on this node: {error}"),

@@ -92,16 +92,16 @@ impl Connection {
         let (in_flight, sent) = (links.send(self.target), Instant::now());
         let call = peers.call(self.target, request, links.time_limit(bytes) + extra_time);
         // At a shutdown, openraft's task for replication would wait for the response, and hold the log meanwhile.
-        let answer = stop.run_until_cancelled(call).await;
-        let answer = answer.unwrap_or_else(|| Err(self.unsent("this broker is shutting down")));
-        if answer.is_ok() && bytes == 0 && in_flight.was_first() {
+        let response = stop.run_until_cancelled(call).await;
+        let response = response.unwrap_or_else(|| Err(self.unsent("this broker is shutting down")));
+        if response.is_ok() && bytes == 0 && in_flight.was_first() {
             links.note_round_trip(self.target, sent.elapsed());
         }
-        self.part_bytes = match answer {
+        self.part_bytes = match response {
             Ok(_) => links.next_part_bytes(bytes, sent.elapsed()),
             Err(_) => PART_BYTES_MIN,
         };
-        answer
+        response
     }
 
     /// An error after which openraft pauses, as for an unreachable node.
@@ -209,13 +209,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         if let Some(ballot) = &response.ballot {
             check_term(term, ballot.term).map_err(|error| invalid(&error))?;
         }
-        let answer = wire::append_answer_in(&message, &response);
-        let answer = answer.ok_or_else(|| invalid(&InvalidMessage::Unfitting))?;
-        if let Ok(Some(stored)) = &answer {
+        let reply = wire::append_response_in(&message, &response);
+        let reply = reply.ok_or_else(|| invalid(&InvalidMessage::Unfitting))?;
+        if let Ok(Some(stored)) = &reply {
             let followers = &self.network.followers;
             followers.note(self.target, term, sent, stored.index);
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     async fn full_snapshot(
@@ -243,17 +243,17 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .recount
             .admits(raft_id(self.target), request.last_log_id);
         let request = wire::vote_out(self.target, &request);
-        let answer = self
+        let reply = self
             .network
             .peers
             .call(self.target, &request, option.hard_ttl());
-        let (answer, is_admitted) = join(answer, is_admitted).await;
-        let response = answer.map_err(|error| call_failed(&error))?;
+        let (reply, is_admitted) = join(reply, is_admitted).await;
+        let response = reply.map_err(|error| call_failed(&error))?;
         if response.granted && !is_admitted {
             return Err(RPCError::Network(NetworkError::new(&Unproven(self.target))));
         }
         check_term(term, response.ballot.term).map_err(|error| invalid(&error))?;
-        Ok(wire::vote_answer_in(&response))
+        Ok(wire::vote_response_in(&response))
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -32,7 +32,7 @@ pub(super) struct PreVoteTally<'a> {
     /// The supporters, and the voters whose answer is outstanding.
     possible: BTreeSet<u64>,
     /// The voters that vouch, each with the rest of its wait if it has not caught up since its start.
-    vouching: BTreeMap<u64, Option<Duration>>,
+    confirming: BTreeMap<u64, Option<Duration>>,
     /// The voters that did not answer.
     silent: BTreeSet<u64>,
     /// The longest log that is longer than the candidate's.
@@ -53,29 +53,34 @@ impl<'a> PreVoteTally<'a> {
             last,
             supporters: BTreeSet::from([me]),
             possible: configs.iter().flatten().copied().collect(),
-            vouching: BTreeMap::from([(me, wait_left)]),
+            confirming: BTreeMap::from([(me, wait_left)]),
             silent: BTreeSet::new(),
             longer: None,
         }
     }
 
     /// Counts the answer of a voter, which supports nobody in a later term than `term_max`.
-    pub(super) fn count(&mut self, voter: u64, answer: Option<&RaftProbeResponse>, term_max: u64) {
-        let Some(answer) = answer else {
+    pub(super) fn count(
+        &mut self,
+        voter: u64,
+        response: Option<&RaftProbeResponse>,
+        term_max: u64,
+    ) {
+        let Some(response) = response else {
             self.possible.remove(&voter);
             self.silent.insert(voter);
             return;
         };
-        let last = answer.last.as_ref().map(log_id_in);
+        let last = response.last.as_ref().map(log_id_in);
         if last > self.last {
             self.longer = self.longer.max(last);
         }
-        let vouches = last.max(answer.required.as_ref().map(log_id_in)) <= self.last;
-        if vouches {
-            let wait_left = answer.unproven_ms.map(Duration::from_millis);
-            self.vouching.insert(voter, wait_left);
+        let confirms = last.max(response.required.as_ref().map(log_id_in)) <= self.last;
+        if confirms {
+            let wait_left = response.unproven_ms.map(Duration::from_millis);
+            self.confirming.insert(voter, wait_left);
         }
-        if vouches && answer.leader.is_none() && answer.term <= term_max {
+        if confirms && response.leader.is_none() && response.term <= term_max {
             self.supporters.insert(voter);
         } else {
             self.possible.remove(&voter);
@@ -84,7 +89,7 @@ impl<'a> PreVoteTally<'a> {
 
     /// The wait of a voter that vouches has become longer.
     pub(super) fn wait_at_least(&mut self, voter: u64, wait_left: Option<Duration>) {
-        if let Some(known) = self.vouching.get_mut(&voter) {
+        if let Some(known) = self.confirming.get_mut(&voter) {
             *known = wait_left.max(*known);
         }
     }
@@ -101,8 +106,8 @@ impl<'a> PreVoteTally<'a> {
 
     /// Whether the candidate has every committed entry, even if one disk is wrong.
     pub(super) fn is_complete(&self) -> bool {
-        let all: BTreeSet<u64> = self.vouching.keys().copied().collect();
-        let is_proven = |voter: &u64| self.vouching[voter].is_none();
+        let all: BTreeSet<u64> = self.confirming.keys().copied().collect();
+        let is_proven = |voter: &u64| self.confirming[voter].is_none();
         let proven: BTreeSet<u64> = all.iter().copied().filter(is_proven).collect();
         let is_enough = |voters: &BTreeSet<u64>| {
             let shares_two = (voters.len().div_ceil(2) + 1).min(voters.len());
@@ -112,13 +117,16 @@ impl<'a> PreVoteTally<'a> {
     }
 
     /// Whether this voter vouches, and has caught up or finished its wait.
-    pub(super) fn vouches_without_waiting(&self, voter: u64) -> bool {
-        matches!(self.vouching.get(&voter), Some(None | Some(Duration::ZERO)))
+    pub(super) fn confirms_without_waiting(&self, voter: u64) -> bool {
+        matches!(
+            self.confirming.get(&voter),
+            Some(None | Some(Duration::ZERO))
+        )
     }
 
     /// The longest rest of a wait among the voters that vouch; `None` if all of them are proven.
     pub(super) fn wait_left(&self) -> Option<Duration> {
-        self.vouching.values().copied().max().flatten()
+        self.confirming.values().copied().max().flatten()
     }
 
     /// The end of the longest log that is longer than the candidate's.
@@ -136,8 +144,8 @@ impl<'a> PreVoteTally<'a> {
             left if left >= ENDLESS => "without a limit, because heal.after is never".to_owned(),
             left => format!("for at most {} s more", left.as_secs() + 1),
         };
-        let waits = |voter: &&u64| self.vouching[*voter].is_some_and(|left| !left.is_zero());
-        let unproven = named(self.vouching.keys().filter(waits));
+        let waits = |voter: &&u64| self.confirming[*voter].is_some_and(|left| !left.is_zero());
+        let unproven = named(self.confirming.keys().filter(waits));
         let silent = named(self.silent.iter());
         Some(format!(
             "the election of a controller waits for {silent}, {time}: the metadata log of {unproven} may have lost \
@@ -168,7 +176,7 @@ mod tests {
         crate::types::log_id(3, 1, index)
     }
 
-    fn answer(last: u64, leader: Option<u32>, unproven_ms: Option<u64>) -> RaftProbeResponse {
+    fn respond(last: u64, leader: Option<u32>, unproven_ms: Option<u64>) -> RaftProbeResponse {
         RaftProbeResponse {
             term: 3,
             leader: leader.map(NodeId::new),
@@ -182,7 +190,7 @@ mod tests {
     fn a_pre_vote_succeeds_with_a_majority_of_voters_whose_logs_are_known_to_be_intact() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut pre_vote_tally = PreVoteTally::new(&configs, None, 1, Some(entry(7)), None);
-        pre_vote_tally.count(2, Some(&answer(7, None, None)), u64::MAX);
+        pre_vote_tally.count(2, Some(&respond(7, None, None)), u64::MAX);
         assert!(
             !pre_vote_tally.is_open()
                 && pre_vote_tally.is_supported()
@@ -195,9 +203,9 @@ mod tests {
     fn a_voter_still_following_the_old_leader_can_confirm_a_candidate_has_all_committed_entries() {
         let configs = [BTreeSet::from([1, 2, 3])];
         let mut pre_vote_tally = PreVoteTally::new(&configs, Some(3), 2, Some(entry(7)), None);
-        pre_vote_tally.count(3, Some(&answer(7, None, Some(2000))), 3);
+        pre_vote_tally.count(3, Some(&respond(7, None, Some(2000))), 3);
         assert!(pre_vote_tally.is_open() && pre_vote_tally.is_supported());
-        pre_vote_tally.count(1, Some(&answer(6, Some(3), None)), 3);
+        pre_vote_tally.count(1, Some(&respond(6, Some(3), None)), 3);
         assert!(pre_vote_tally.is_supported() && pre_vote_tally.is_complete());
     }
 
@@ -207,11 +215,11 @@ mod tests {
         let wait = Some(Duration::from_secs(1));
         let mut pre_vote_tally = PreVoteTally::new(&configs, None, 1, Some(entry(7)), wait);
         for (voter, last) in [(2, 7), (3, 5), (4, 8)] {
-            pre_vote_tally.count(voter, Some(&answer(last, None, Some(0))), u64::MAX);
+            pre_vote_tally.count(voter, Some(&respond(last, None, Some(0))), u64::MAX);
         }
         assert!(pre_vote_tally.is_supported() && !pre_vote_tally.is_complete());
         assert_eq!(pre_vote_tally.longer(), Some(entry(8)));
-        pre_vote_tally.count(5, Some(&answer(7, None, Some(0))), u64::MAX);
+        pre_vote_tally.count(5, Some(&respond(7, None, Some(0))), u64::MAX);
         assert!(pre_vote_tally.is_complete());
     }
 }

@@ -155,7 +155,7 @@ impl Proof {
 
     /// Only this `voter`, which does not answer, can show whether this node has lost its last entries. After an unproven start
     /// this node then waits as in [`Self::saw_loss`]. After a cut it does so already.
-    pub(super) async fn misses_witness(&self, voter: u64) {
+    pub(super) async fn misses_confirmation(&self, voter: u64) {
         let is_ended_by_operator = self.state.lock().wait == Some(Duration::ZERO);
         if self.trust == Trust::Unproven && !is_ended_by_operator && self.prolong() {
             warn!(
@@ -302,7 +302,7 @@ mod tests {
         for (trust, is_long) in [(Trust::Proven, false), (Trust::Unproven, true)] {
             let dir = tempfile::tempdir().unwrap();
             let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
-            proof.misses_witness(3).await;
+            proof.misses_confirmation(3).await;
             assert_eq!(proof.wait_left() > Some(CUT_WAIT_MIN), is_long);
             assert_eq!(dir.path().join("unproven-cut").exists(), is_long);
         }
@@ -316,10 +316,10 @@ mod tests {
             let proof = Proof::new(dir.path(), trust, None, TIMEOUT, None);
             trust.withdraw(dir.path()).unwrap();
             proof.review_files().await;
-            proof.misses_witness(3).await;
+            proof.misses_confirmation(3).await;
             assert_eq!(proof.wait_left(), Some(Duration::ZERO));
             proof.caught_up(Some(entry(1)));
-            proof.misses_witness(3).await;
+            proof.misses_confirmation(3).await;
             assert_eq!(proof.wait_left(), None);
             assert!(!dir.path().join("unproven-cut").exists());
         }

@@ -83,8 +83,8 @@ impl InDoubt {
 /// Waits for the outcome of a change. If it is dropped earlier, the outcome is unknown.
 struct Waiting {
     term: u64,
-    doubts: InDoubt,
-    answer: oneshot::Receiver<Written>,
+    in_doubt: InDoubt,
+    response: oneshot::Receiver<Written>,
     is_answered: bool,
 }
 
@@ -93,11 +93,11 @@ impl Drop for Waiting {
         if self.is_answered {
             return;
         }
-        self.doubts.add(self.term);
+        self.in_doubt.add(self.term);
         // After this, the sender sees that nobody waits, and removes the doubt.
-        self.answer.close();
-        if self.answer.try_recv().is_ok() {
-            self.doubts.remove(self.term);
+        self.response.close();
+        if self.response.try_recv().is_ok() {
+            self.in_doubt.remove(self.term);
         }
     }
 }
@@ -109,7 +109,7 @@ impl Quorum {
     /// that change.
     pub fn deciding_term(&self) -> Option<u64> {
         let term = *self.leadership.borrow();
-        term.filter(|term| !self.doubts.any_in(*term))
+        term.filter(|term| !self.in_doubt.any_in(*term))
     }
 
     /// Proposes records that were decided on the applied image in this term, and waits until this
@@ -148,26 +148,26 @@ impl Quorum {
 
     pub(super) async fn write(&self, entry: RaftRecords) -> Result<u64, ProposeError> {
         let term = entry.decided_in;
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let mut waiting = Waiting {
             term,
-            doubts: self.doubts.clone(),
-            answer,
+            in_doubt: self.in_doubt.clone(),
+            response,
             is_answered: false,
         };
-        let (raft, doubts) = (self.raft.clone(), self.doubts.clone());
+        let (raft, in_doubt) = (self.raft.clone(), self.in_doubt.clone());
         let timeout = self.election_timeout;
         self.runtime.spawn(async move {
             let write = || raft.client_write(entry.clone());
             let written = write_when_in_contact(timeout, || !sender.is_closed(), write).await;
             if sender.send(written).is_err() {
-                doubts.remove(term);
+                in_doubt.remove(term);
             }
         });
         let limit = timers::proposal_limit(self.election_timeout);
         let answered = tokio::select! {
             biased;
-            answered = tokio::time::timeout(limit, &mut waiting.answer) => answered
+            answered = tokio::time::timeout(limit, &mut waiting.response) => answered
                 .map_err(|_| ProposeError::Unknown("it was not committed in time".to_owned()))?,
             () = self.is_deposed(term) => {
                 let reason = "this node no longer leads the metadata quorum";

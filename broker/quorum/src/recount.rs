@@ -40,10 +40,10 @@ impl Recount {
             PreVoteTally::new(&configs, None, me, last, self.proof.wait_left());
         let mut others: BTreeSet<u64> = configs.iter().flatten().copied().chain([voter]).collect();
         others.remove(&me);
-        let mut answers: FuturesUnordered<_> = others.iter().map(|id| self.probe(*id)).collect();
-        while let Some((other, answer)) = answers.next().await {
-            pre_vote_tally.count(other, answer.as_ref(), u64::MAX);
-            if pre_vote_tally.is_complete() || pre_vote_tally.vouches_without_waiting(voter) {
+        let mut responses: FuturesUnordered<_> = others.iter().map(|id| self.probe(*id)).collect();
+        while let Some((other, response)) = responses.next().await {
+            pre_vote_tally.count(other, response.as_ref(), u64::MAX);
+            if pre_vote_tally.is_complete() || pre_vote_tally.confirms_without_waiting(voter) {
                 return true;
             }
         }

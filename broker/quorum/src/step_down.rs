@@ -116,15 +116,15 @@ impl Silencer {
     }
 
     async fn attend(&self) {
-        let mut verdicts = self.step_down.fitness.subscribe();
+        let mut results = self.step_down.fitness.subscribe();
         loop {
             if let Some(metrics) = self.leading() {
-                self.accompany(metrics.vote, &mut verdicts).await;
+                self.accompany(metrics.vote, &mut results).await;
                 publish(&self.step_down.kept, None);
             }
             let pause = timers::role_pause(self.timeout);
             // Either outcome is a reason to look again.
-            let _ = tokio::time::timeout(pause, verdicts.changed()).await;
+            let _ = tokio::time::timeout(pause, results.changed()).await;
         }
     }
 
@@ -136,13 +136,13 @@ impl Silencer {
     }
 
     /// Returns when this node no longer leads by `vote`.
-    async fn accompany(&self, vote: Vote, verdicts: &mut watch::Receiver<Fitness>) {
+    async fn accompany(&self, vote: Vote, results: &mut watch::Receiver<Fitness>) {
         let (me, term) = (raft_id(self.me), vote.leader_id.term);
         let last_resort = self.step_down.last_resort.load(Ordering::Acquire) == term;
         let mut check_quorum = CheckQuorum::new(me, self.timeout, last_resort, Instant::now());
         let mut before = Conduct::Leads;
         let mut probes = FuturesUnordered::new();
-        let mut asked: BTreeSet<u64> = BTreeSet::new();
+        let mut requested: BTreeSet<u64> = BTreeSet::new();
         let mut moved_on: BTreeSet<u64> = BTreeSet::new();
         let mut next_round = Instant::now();
         while let Some(metrics) = self.leading().filter(|metrics| metrics.vote == vote) {
@@ -164,7 +164,7 @@ impl Silencer {
             if now >= next_round {
                 next_round = now + timers::review_pause(self.timeout);
                 for voter in others {
-                    if conduct != Conduct::Leads && asked.insert(voter) {
+                    if conduct != Conduct::Leads && requested.insert(voter) {
                         probes.push(self.probe(voter));
                     }
                 }
@@ -173,13 +173,13 @@ impl Silencer {
                 biased;
                 () = tokio::time::sleep_until(next_round) => {}
                 // The sender exists as long as this task.
-                _ = verdicts.changed() => {}
-                Some((voter, answer)) = probes.next() => {
-                    asked.remove(&voter);
+                _ = results.changed() => {}
+                Some((voter, response)) = probes.next() => {
+                    requested.remove(&voter);
                     moved_on.remove(&voter);
-                    if let Some(answer) = answer {
-                        check_quorum.note_answer(voter, Instant::now());
-                        if names_successor(&answer, term, me) {
+                    if let Some(response) = response {
+                        check_quorum.note_response(voter, Instant::now());
+                        if names_successor(&response, term, me) {
                             moved_on.insert(voter);
                         }
                     }
@@ -223,8 +223,8 @@ impl Silencer {
             from: self.me,
         };
         let limit = timers::message_limit(self.timeout);
-        let answer = self.peers.call(target, &request, limit).await;
-        (voter, answer.ok())
+        let response = self.peers.call(target, &request, limit).await;
+        (voter, response.ok())
     }
 }
 
@@ -233,7 +233,7 @@ fn is_silent(conduct: Conduct) -> bool {
 }
 
 /// Whether a voter follows a later leader than `me` in `term`. openraft orders the leaders of one term by node.
-fn names_successor(answer: &RaftProbeResponse, term: u64, me: u64) -> bool {
-    let leader = answer.leader.map(raft_id);
-    leader.is_some_and(|leader| leader != me && (answer.term, leader) > (term, me))
+fn names_successor(response: &RaftProbeResponse, term: u64, me: u64) -> bool {
+    let leader = response.leader.map(raft_id);
+    leader.is_some_and(|leader| leader != me && (response.term, leader) > (term, me))
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod confirmation;
+mod confirmations;
 mod conformance;
 mod elections;
 mod full_disk;
@@ -15,6 +16,5 @@ mod snapshots;
 #[expect(dead_code, reason = "the tests of the broker use the rest")]
 #[path = "../../src/cluster/peers/test_broker.rs"]
 mod test_broker;
-mod witnesses;
 
 pub(crate) use cluster::{has_topic, topic};

@@ -154,8 +154,8 @@ pub(super) fn append_in(
     })
 }
 
-pub(super) fn append_answer_out(answer: &AppendResult<TypeConfig>) -> RaftAppendResponse {
-    let (outcome, ballot) = match answer {
+pub(super) fn append_response_out(response: &AppendResult<TypeConfig>) -> RaftAppendResponse {
+    let (outcome, ballot) = match response {
         Ok(_) => (RaftAppendOutcome::Success, None),
         Err(AppendError::Conflict { .. }) => (RaftAppendOutcome::Conflict, None),
         Err(AppendError::HigherVote(vote)) => {
@@ -170,7 +170,7 @@ pub(super) fn append_answer_out(answer: &AppendResult<TypeConfig>) -> RaftAppend
 }
 
 /// `None` if the response cannot be one to this request.
-pub(super) fn append_answer_in(
+pub(super) fn append_response_in(
     request: &RaftAppendRequest,
     response: &RaftAppendResponse,
 ) -> Option<AppendResult<TypeConfig>> {
@@ -208,15 +208,15 @@ pub(super) fn vote_in(request: &RaftVoteRequest) -> VoteRequest<TypeConfig> {
     VoteRequest::new(ballot_in(&request.ballot), last)
 }
 
-pub(super) fn vote_answer_out(answer: &VoteResponse<TypeConfig>) -> RaftVoteResponse {
+pub(super) fn vote_response_out(response: &VoteResponse<TypeConfig>) -> RaftVoteResponse {
     RaftVoteResponse {
-        ballot: ballot_out(&answer.vote),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.map(log_id_out),
+        ballot: ballot_out(&response.vote),
+        granted: response.vote_granted,
+        last: response.last_log_id.map(log_id_out),
     }
 }
 
-pub(super) fn vote_answer_in(response: &RaftVoteResponse) -> VoteResponse<TypeConfig> {
+pub(super) fn vote_response_in(response: &RaftVoteResponse) -> VoteResponse<TypeConfig> {
     VoteResponse {
         vote: ballot_in(&response.ballot),
         vote_granted: response.granted,
@@ -285,8 +285,8 @@ mod tests {
     #[test]
     fn a_response_acknowledges_only_the_entries_of_its_own_message() {
         let acknowledged = |indexes: &[u64], outcome, matched| {
-            let answer = append_answer_in(&request(Some(5), indexes), &response(outcome, matched));
-            answer.map(|answer| answer.unwrap().unwrap().index)
+            let reply = append_response_in(&request(Some(5), indexes), &response(outcome, matched));
+            reply.map(|reply| reply.unwrap().unwrap().index)
         };
         let (all, some) = (RaftAppendOutcome::Success, RaftAppendOutcome::Partial);
         assert_eq!(acknowledged(&[6, 7], all, Some(9)), Some(7));
@@ -315,7 +315,7 @@ mod tests {
         let is_valid = [1, 2, 3].map(|term| {
             let mut higher = response(RaftAppendOutcome::HigherBallot, None);
             higher.ballot = Some(ballot_out(&Vote::new_committed(term, 1)));
-            append_answer_in(&request(None, &[]), &higher).is_some()
+            append_response_in(&request(None, &[]), &higher).is_some()
         });
         assert_eq!(is_valid, [false, false, true]);
     }
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn a_conflict_with_the_beginning_of_the_log_is_no_valid_response() {
         let conflict = response(RaftAppendOutcome::Conflict, None);
-        assert!(append_answer_in(&request(None, &[]), &conflict).is_none());
-        assert!(append_answer_in(&request(Some(0), &[]), &conflict).is_some());
+        assert!(append_response_in(&request(None, &[]), &conflict).is_none());
+        assert!(append_response_in(&request(Some(0), &[]), &conflict).is_some());
     }
 }

@@ -117,7 +117,7 @@ pub struct Fetch {
 
 /// The results of a fetch, ready to be sent.
 #[derive(Debug)]
-pub struct Answer {
+pub struct FetchOutput {
     /// By topic, in the order of the request. Within a session, only the partitions with news.
     pub topics: Vec<FetchTopicResult>,
     /// Record bytes in all results.
@@ -148,15 +148,15 @@ impl Fetches<'_> {
     ///
     /// # Errors
     /// The request does not continue the follower's session, which is over.
-    pub fn answer(&self, request: FetchRequest, now: Moment) -> Result<Fetch, ApiError> {
-        self.answer_from(request, Locality::Unknown, now)
+    pub fn respond(&self, request: FetchRequest, now: Moment) -> Result<Fetch, ApiError> {
+        self.begin_from(request, Locality::Unknown, now)
     }
 
-    /// Like [`Self::answer`], with reads from followers. `locality` stands for the rack in the request.
+    /// Like [`Self::respond`], with reads from followers. `locality` stands for the rack in the request.
     ///
     /// # Errors
-    /// Those of [`Self::answer`].
-    pub fn answer_from(
+    /// Those of [`Self::respond`].
+    pub fn begin_from(
         &self,
         mut request: FetchRequest,
         locality: Locality,
@@ -169,17 +169,17 @@ impl Fetches<'_> {
         request.bytes_max = request.bytes_max.min(self.bytes_max);
         request.bytes_min = request.bytes_min.min(request.bytes_max);
         if let Some(replica) = &request.replica
-            && let Some(asked) = &replica.session
+            && let Some(requested) = &replica.session
             // Only brokers of the cluster may begin a session, because others could fill the memory with sessions.
             // A later request of a session lacks partitions, so it must not be answered as one without a session.
-            && (asked.round > 0
+            && (requested.round > 0
                 || self
                     .leaders
                     .is_registered(replica.node_id, replica.broker_epoch))
         {
-            let mut session = self.sessions.take(replica, asked, now)?;
+            let mut session = self.sessions.take(replica, requested, now)?;
             session.forget(&forgotten);
-            return session.answer(self, request, now);
+            return session.respond(self, request, now);
         }
         let found = self.look(&request, &locality, Some(now), Vec::new());
         if request.replica.is_some() {
@@ -245,18 +245,20 @@ impl Fetch {
             return false;
         }
         // Only a final look leaves out partitions, so both lists have the same order.
-        let asked = self
+        let requested = self
             .request
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions);
-        asked.zip(self.partitions()).all(|(asked, partition)| {
-            let is_expected =
-                |epoch: LeaderEpoch| asked.leader_epoch.is_none_or(|known| known == epoch);
-            asked.offset == partition.high_watermark()
-                && !partition.is_offline()
-                && partition.leads_in().is_some_and(is_expected)
-        })
+        requested
+            .zip(self.partitions())
+            .all(|(requested, partition)| {
+                let is_expected =
+                    |epoch: LeaderEpoch| requested.leader_epoch.is_none_or(|known| known == epoch);
+                requested.offset == partition.high_watermark()
+                    && !partition.is_offline()
+                    && partition.leads_in().is_some_and(is_expected)
+            })
     }
 
     /// Where the partitions of a session are marked when they progress; `None` without a session.
@@ -317,14 +319,14 @@ impl Fetch {
 
     /// The answer, which must be sent now. All records must be resident. A session expects the follower's
     /// next request from now on.
-    pub fn finish(mut self, sessions: &FetchSessions) -> Answer {
+    pub fn finish(mut self, sessions: &FetchSessions) -> FetchOutput {
         if let Some(mut session) = self.session.take() {
             let is_full = self.found.bytes >= self.request.bytes_max as usize;
             session.repeat_ends(&self.found.announced);
             session.keep_news(&mut self.found.topics, is_full);
             sessions.keep(session);
         }
-        Answer {
+        FetchOutput {
             topics: self.found.topics,
             bytes: self.found.bytes,
             follower_bytes: self.found.follower_bytes,

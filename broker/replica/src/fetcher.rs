@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_cluster::moment::Moment;
-use highwater_cluster::replication::backlog::Answered;
+use highwater_cluster::replication::backlog::Responded;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
@@ -70,7 +70,7 @@ pub struct Fetcher {
     pacing: Pacing,
     /// The most threads that append an answer.
     appenders: usize,
-    last_answer: Spread,
+    last_response: Spread,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -117,14 +117,14 @@ pub enum Next {
 /// A request that waits for its answer. Without an answer, its session is over.
 #[derive(Debug)]
 pub struct Sent {
-    asked: Vec<PartitionRequest>,
+    requested: Vec<PartitionRequest>,
     session: Option<Session>,
 }
 
 /// The leader's answer for one partition.
 #[derive(Debug)]
 pub struct Received {
-    asked: PartitionRequest,
+    requested: PartitionRequest,
     /// The result.
     pub result: FetchPartitionResult,
 }
@@ -136,7 +136,7 @@ pub struct Applied {
     pub key: Key,
     /// The standing of the replica at the time of the request.
     standing: Standing,
-    answer: Answered,
+    response: Responded,
     /// The replica is not in sync, and has reached the high watermark of the answer.
     pub is_caught_up: bool,
     /// The answer has moved the high watermark of the replica.
@@ -159,7 +159,7 @@ impl Fetcher {
             lacks_catchup: false,
             pacing: Pacing::default(),
             appenders: 1,
-            last_answer: Spread::default(),
+            last_response: Spread::default(),
         }
     }
 
@@ -197,7 +197,7 @@ impl Fetcher {
         let due = session.take_due(&self.source);
         let followed = self.source.partitions_among(self.fetcher_kind, &due);
         let each = self
-            .last_answer
+            .last_response
             .partition_bytes_max(bytes_max, self.appenders);
         let mut draft = Draft::new(now);
         self.fill(&followed, each, &mut draft, &mut Vec::new(), now);
@@ -242,8 +242,8 @@ impl Fetcher {
         {
             session.expect_amendments(&mut draft);
         }
-        let (request, asked) = draft.into_parts();
-        Next::Fetch(Box::new(request), Sent { asked, session })
+        let (request, requested) = draft.into_parts();
+        Next::Fetch(Box::new(request), Sent { requested, session })
     }
 
     /// Whether the last request left out partitions because replicas that are not in sync may get no more
@@ -307,19 +307,19 @@ impl Fetcher {
                 wait_for(pause.until.millis_since(now.now));
                 continue;
             }
-            let asked = PartitionRequest {
+            let requested = PartitionRequest {
                 partition: Arc::clone(partition),
                 ask,
                 standing,
             };
             match self.pacing.allowance(*key, standing, behind_count, now) {
                 Allowance::Bytes(bytes) => {
-                    draft.push(asked, durable_end, bytes.min(each_bytes_max));
+                    draft.push(requested, durable_end, bytes.min(each_bytes_max));
                 }
                 Allowance::Wait(millis) => {
                     self.lacks_catchup = true;
                     wait_for(millis);
-                    throttled.push((asked, durable_end));
+                    throttled.push((requested, durable_end));
                 }
             }
         }
@@ -330,11 +330,14 @@ impl Fetcher {
     }
 
     /// Matches an answer to its request. `None`: it does not fit, and counts as a failure.
-    pub fn on_answer(&mut self, sent: Sent, response: FetchResponse) -> Option<Vec<Received>> {
-        let Sent { asked, mut session } = sent;
+    pub fn on_response(&mut self, sent: Sent, response: FetchResponse) -> Option<Vec<Received>> {
+        let Sent {
+            requested,
+            mut session,
+        } = sent;
         let received = match &mut session {
             Some(session) => session.paired(response),
-            None => paired(asked, response),
+            None => paired(requested, response),
         };
         let Some(received) = received else {
             error!(leader = %self.source.leader(), "a leader answered what it was not asked");
@@ -342,12 +345,12 @@ impl Fetcher {
         };
         self.session = session;
         self.failures = 0;
-        self.last_answer = Spread::of(received.iter().map(|one| one.result.records.len()));
+        self.last_response = Spread::of(received.iter().map(|one| one.result.records.len()));
         // Partitions that got records move behind those that did not, in case the answer had no room for
         // them.
         let with_records = |one: &&Received| !one.result.records.is_empty();
         if let Some(last) = received.iter().rev().find(with_records) {
-            let (topic, partition) = last.asked.partition.key();
+            let (topic, partition) = last.requested.partition.key();
             let next = PartitionId::new(partition.get().saturating_add(1));
             self.first = Some((topic, next));
         }
@@ -361,12 +364,12 @@ impl Fetcher {
             self.note(one, now, random);
         }
         let has_changed =
-            |one: &Applied| one.answer.bytes > 0 || matches!(one.outcome, Followed::Cut);
+            |one: &Applied| one.response.bytes > 0 || matches!(one.outcome, Followed::Cut);
         self.pacing.is_looking() || applied.iter().any(has_changed)
     }
 
     fn note(&mut self, applied: &Applied, now: Moment, random: u64) {
-        let (key, epoch, outcome) = (applied.key, applied.answer.epoch, &applied.outcome);
+        let (key, epoch, outcome) = (applied.key, applied.response.epoch, &applied.outcome);
         self.pacing.on_applied(applied, now);
         // Looks have their own pace. A pause would only make the partition miss its turn for records.
         if self.pacing.is_looking() && matches!(outcome, Followed::Refused(_)) {
@@ -438,17 +441,17 @@ impl Fetcher {
 impl Received {
     /// The replica that the answer is for.
     pub fn partition(&self) -> &Arc<Partition> {
-        &self.asked.partition
+        &self.requested.partition
     }
 
     /// The standing of the replica at the time of the request.
     pub fn standing(&self) -> Standing {
-        self.asked.standing
+        self.requested.standing
     }
 
     /// Whether applying the answer may wait for the disk.
     pub fn waits_for_disk(&self) -> bool {
-        self.asked.partition.waits_for_disk(&self.result)
+        self.requested.partition.waits_for_disk(&self.result)
     }
 
     /// The replica, if the answer has records that nothing would sync soon. The caller [writes them
@@ -461,7 +464,7 @@ impl Received {
 
     /// Applies the answer to the replica.
     pub fn apply(&self, now: Timestamp) -> Applied {
-        let PartitionRequest { partition, ask, .. } = &self.asked;
+        let PartitionRequest { partition, ask, .. } = &self.requested;
         let committed = partition.high_watermark();
         let outcome = partition.on_followed(ask, &self.result, now);
         if matches!(outcome, Followed::Refused(_) | Followed::Failed(_)) {
@@ -475,7 +478,7 @@ impl Received {
         Applied {
             key: partition.key(),
             standing: self.standing(),
-            answer: Answered {
+            response: Responded {
                 epoch: ask.epoch,
                 high_watermark: self.result.high_watermark,
                 from: ask.position.log_end,

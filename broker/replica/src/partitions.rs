@@ -295,11 +295,11 @@ impl Partitions {
         request: &ReplicaLogsRequest,
         broker_epoch: BrokerEpoch,
     ) -> ReplicaLogsResponse {
-        let asked = request.topics.iter().flat_map(|topic| {
+        let requested = request.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.map(|partition| (topic.topic_id, *partition))
         });
-        let (logs, histories) = asked.map(|key| self.replica_log(key)).unzip();
+        let (logs, histories) = requested.map(|key| self.replica_log(key)).unzip();
         ReplicaLogsResponse {
             broker_epoch,
             logs,

@@ -42,11 +42,11 @@ fn a_replica_that_lost_the_start_of_its_log_is_reported_and_rebuilt() {
     let held = broker.held().unwrap();
     let (ask, _) = held.ask().unwrap();
     assert!(ask.position.last_epoch > Some(ask.epoch), "no progress");
-    let mut answer = without_records(key().1, Offset::ZERO, Offset::ZERO, Offset::ZERO);
+    let mut response = without_records(key().1, Offset::ZERO, Offset::ZERO, Offset::ZERO);
     for error in [ErrorCode::NotLeader, ErrorCode::EpochAhead] {
         assert!(!held.is_offline());
-        answer.error = error;
-        held.on_followed(&ask, &answer, Timestamp::from_millis(1));
+        response.error = error;
+        held.on_followed(&ask, &response, Timestamp::from_millis(1));
     }
     assert!(held.is_offline());
     assert_eq!(held.high_watermark(), Offset::ZERO);
@@ -93,8 +93,8 @@ fn a_leader_with_a_corrupt_record_goes_offline_only_if_another_replica_is_in_syn
         let held = broker.held().unwrap();
         let slice = held.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
         let error = cold_read::bring_in(held.log(), &slice).unwrap_err();
-        let refusal = crate::storage_error::read_refusal(&held, &error);
-        assert_eq!(refusal.code, ErrorCode::PartitionOffline);
+        let rejection = crate::storage_error::read_error(&held, &error);
+        assert_eq!(rejection.code, ErrorCode::PartitionOffline);
         let offline = broker.reconcile.deps.partitions.offline();
         assert_eq!(offline.len(), isr.len() - 1);
     }

@@ -556,8 +556,8 @@ fn rebuilds_of_a_replica_that_keeps_failing_back_off_exponentially() {
         broker.held().unwrap().quarantine("the disk failed".into());
         broker.reconcile.note_unused(&broker.image);
         // The controller's reaction to a heartbeat that asks for a rebuild.
-        for asked in partitions.to_rebuild(at) {
-            let epoch = asked.leader_epoch.get() + 1;
+        for requested in partitions.to_rebuild(at) {
+            let epoch = requested.leader_epoch.get() + 1;
             broker.change(&[partition(epoch, OTHER, &[ME, OTHER], &[OTHER])]);
         }
         if broker.reconcile.rebuild_all(&broker.image, &|| at) > 0 {

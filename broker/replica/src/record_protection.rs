@@ -212,13 +212,13 @@ mod tests {
 
     fn guarded(
         own: &[(&str, &str)],
-        asked: &[(&str, &str)],
+        requested: &[(&str, &str)],
     ) -> Result<Vec<ConfigChange>, ControllerError> {
         let own = own.iter().filter(|(_, value)| !value.is_empty());
         let own: Own = own
             .map(|&(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        let mut changes: Vec<_> = asked
+        let mut changes: Vec<_> = requested
             .iter()
             .map(|&(key, value)| change(key, value))
             .collect();

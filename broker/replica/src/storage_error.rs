@@ -51,18 +51,18 @@ fn append_code(error: &AppendError) -> ErrorCode {
 
 /// Why records of this partition cannot be read. Clients retry after damage: it has taken the log offline if another replica is
 /// complete, and that one is about to lead.
-pub fn read_refusal(partition: &Partition, error: &ReadError) -> ApiError {
+pub fn read_error(partition: &Partition, error: &ReadError) -> ApiError {
     let code = match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Offline(_) | ReadError::Io(_) | ReadError::Damaged(_) => {
             ErrorCode::PartitionOffline
         }
     };
-    refusal(partition, code, error)
+    rejection(partition, code, error)
 }
 
 /// Why this partition's log cannot be changed.
-pub fn storage_refusal(partition: &Partition, error: &StorageError) -> ApiError {
+pub fn storage_error(partition: &Partition, error: &StorageError) -> ApiError {
     let code = match error {
         StorageError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         StorageError::Io(io) if io.is_disk_full() => ErrorCode::DiskFull,
@@ -72,10 +72,10 @@ pub fn storage_refusal(partition: &Partition, error: &StorageError) -> ApiError 
         | StorageError::AlreadyExists { .. } => ErrorCode::PartitionOffline,
         StorageError::EpochWentBack { .. } => ErrorCode::FencedLeaderEpoch,
     };
-    refusal(partition, code, error)
+    rejection(partition, code, error)
 }
 
-fn refusal(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> ApiError {
+fn rejection(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> ApiError {
     let message = format!(
         "topic {} partition {}: {error}",
         partition.topic(),

@@ -445,7 +445,7 @@ impl Replica {
         change: impl FnOnce(&mut FetchPartitionResult),
     ) -> Followed {
         let (ask, durable_end) = self.partition.ask().unwrap();
-        let asked = FetchPartition {
+        let requested = FetchPartition {
             partition: key().1,
             leader_epoch: Some(ask.epoch),
             offset: ask.position.log_end,
@@ -460,18 +460,18 @@ impl Replica {
             broker_epoch: broker_epoch(self.node),
             session: None,
         };
-        let mut result = leader.answer(Some(replica), Isolation::ReadUncommitted, asked);
+        let mut result = leader.respond(Some(replica), Isolation::ReadUncommitted, requested);
         change(&mut result);
         self.partition
             .on_followed(&ask, &result, Timestamp::from_millis(6))
     }
 
     /// Answers a fetch of the partition at once. Without a `replica` it is a consumer's.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &self,
         replica: Option<FetchReplica>,
         isolation: Isolation,
-        asked: FetchPartition,
+        requested: FetchPartition,
     ) -> FetchPartitionResult {
         let request = FetchRequest {
             replica,
@@ -481,15 +481,15 @@ impl Replica {
             isolation,
             topics: vec![FetchTopic {
                 topic_id: key().0,
-                partitions: vec![asked],
+                partitions: vec![requested],
             }],
             ..FetchRequest::default()
         };
         let fetches = self.fetches();
-        let mut fetch = fetches.answer(request, (self.now)()).unwrap();
+        let mut fetch = fetches.respond(request, (self.now)()).unwrap();
         fetch.bring_in();
-        let mut answer = fetch.finish(fetches.sessions);
-        answer.topics.remove(0).partitions.remove(0)
+        let mut response = fetch.finish(fetches.sessions);
+        response.topics.remove(0).partitions.remove(0)
     }
 
     /// Fetches until there is nothing new and the leader knows it. Returns how often the log was truncated.

@@ -550,12 +550,12 @@ mod tests {
 
     #[test]
     fn a_new_topic_stores_its_protection_while_the_brokers_delete_no_topics() {
-        let stored = |deletes_topics: bool, asked: Option<&str>| {
+        let stored = |deletes_topics: bool, requested: Option<&str>| {
             let config = BrokerConfig {
                 deletes_topics,
                 ..BrokerConfig::default()
             };
-            let mut entries = Vec::from_iter(asked.map(|value| entry(PROTECTED, value)));
+            let mut entries = Vec::from_iter(requested.map(|value| entry(PROTECTED, value)));
             TopicSettings::new(&config)
                 .complete_new(&mut entries)
                 .unwrap();

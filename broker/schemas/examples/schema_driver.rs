@@ -62,7 +62,10 @@ enum Operation {
 }
 
 /// `last` is the schema of the previous request, because most requests repeat it.
-fn answer(request: &Request, last: &mut Option<(Source, Schema)>) -> Result<Value, Box<dyn Error>> {
+fn respond(
+    request: &Request,
+    last: &mut Option<(Source, Schema)>,
+) -> Result<Value, Box<dyn Error>> {
     let parsed = match last.take() {
         Some((source, schema)) if source == request.schema => (source, schema),
         _ => (request.schema.clone(), request.schema.parse()?),
@@ -98,7 +101,7 @@ fn answer(request: &Request, last: &mut Option<(Source, Schema)>) -> Result<Valu
 fn main() -> Result<(), Box<dyn Error>> {
     let mut last = None;
     for line in io::stdin().lines() {
-        let response = match answer(&serde_json::from_str(&line?)?, &mut last) {
+        let response = match respond(&serde_json::from_str(&line?)?, &mut last) {
             Ok(result) => json!({ "ok": result }),
             Err(error) if error.is::<Invalid>() => json!({ "refused": error.to_string() }),
             Err(error) => return Err(error),

@@ -171,9 +171,9 @@ mod tests {
 
     use super::*;
 
-    struct Answering(&'static str);
+    struct Responding(&'static str);
 
-    impl Api for Answering {
+    impl Api for Responding {
         async fn send(&self, _: &str, _: &str, _: Bytes) -> Result<(u16, Bytes), Failure> {
             Ok((200, Bytes::from(self.0)))
         }
@@ -181,10 +181,10 @@ mod tests {
 
     #[test]
     fn a_subject_with_the_name_of_the_reserved_json_key_leaves_the_state_readable() {
-        let api = Answering(r#"{"normalize": {"$serde_json::private::RawValue": true}}"#);
+        let api = Responding(r#"{"normalize": {"$serde_json::private::RawValue": true}}"#);
         let asking = pin!(api.get::<State>(STATE));
-        let answer = asking.poll(&mut Context::from_waker(Waker::noop()));
-        assert!(matches!(answer, Poll::Ready(Ok(state)) if state.normalize.len() == 1));
+        let response = asking.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(response, Poll::Ready(Ok(state)) if state.normalize.len() == 1));
     }
 
     #[test]

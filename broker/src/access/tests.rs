@@ -123,8 +123,8 @@ pub(crate) fn frame<R: Request>(request: &R) -> Bytes {
 }
 
 /// The response without its length; empty if the connection is closed instead.
-async fn awaited(answer: Eventual<Response>) -> Bytes {
-    let response = tokio::time::timeout(TIME_LIMIT, answer).await.unwrap();
+async fn awaited(reply: Eventual<Response>) -> Bytes {
+    let response = tokio::time::timeout(TIME_LIMIT, reply).await.unwrap();
     assert!(response.closes || !response.is_empty(), "no response");
     let frame = Bytes::from(response.into_slices().concat());
     frame.slice(frame.len().min(4)..)
@@ -516,8 +516,8 @@ async fn check_every_api<P: Protocol>() {
     });
     world.add(acls.collect()).await;
     let shown = async |api, caller, link, frame: &Bytes| {
-        let answer = P::dispatch(&world, peer(caller, link), frame.clone());
-        P::shown(api, awaited(answer).await)
+        let reply = P::dispatch(&world, peer(caller, link), frame.clone());
+        P::shown(api, awaited(reply).await)
     };
 
     let before = world.state();
@@ -549,7 +549,7 @@ async fn check_every_api<P: Protocol>() {
         let response = match P::dispatch(&world, peer(caller, link), frame.clone()) {
             // It has reached its handler. Carrying out the messages of a made-up broker would disturb the quorum.
             Eventual::Pending(_) if link.is_some() => continue,
-            answer => P::shown(*api, awaited(answer).await),
+            reply => P::shown(*api, awaited(reply).await),
         };
         assert!(!P::refuses(&response, None), "{case}: {response}");
     }

@@ -38,7 +38,7 @@ use crate::api::knows_leaders;
 use crate::auth::caller::Origin;
 use crate::cluster::lease::Loss;
 use crate::service::cluster_client::ClusterClient;
-use crate::service::controller::{Asker, pass_on_for};
+use crate::service::controller::{Requester, pass_on_for};
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
@@ -337,7 +337,7 @@ impl AdminBackend for Backend {
             };
             let configs = topic.configs.into_iter();
             let configs = configs.map(|(key, value)| ConfigEntry { key, value });
-            let asked = wire::NewTopic {
+            let requested = wire::NewTopic {
                 name: topic.name,
                 partitions: topic.partitions,
                 replicas,
@@ -345,10 +345,10 @@ impl AdminBackend for Backend {
                 assigned: Vec::new(),
             };
             let request = CreateTopicsRequest {
-                topics: vec![asked],
+                topics: vec![requested],
                 validate_only: topic.validate_only,
             };
-            let response = pass_on_for(shared, request, Asker::Client, origin).await;
+            let response = pass_on_for(shared, request, Requester::Client, origin).await;
             let created = one(response.map_err(topic_error)?.topics)?;
             check(created.error, created.message).map_err(topic_error)?;
             Ok(CreatedTopic {
@@ -367,7 +367,7 @@ impl AdminBackend for Backend {
                 topics: vec![name],
                 ids: Vec::new(),
             };
-            let response = pass_on_for(shared?, request, Asker::Client, origin).await;
+            let response = pass_on_for(shared?, request, Requester::Client, origin).await;
             let deleted = one(response.map_err(topic_error)?.topics)?;
             check(deleted.error, deleted.message).map_err(topic_error)
         })
@@ -380,7 +380,7 @@ impl AdminBackend for Backend {
     ) -> BackendFuture<wire::SetReplicasResponse> {
         let shared = self.attached();
         Box::pin(async move {
-            let set = pass_on_for(shared?, request, Asker::Client, origin).await;
+            let set = pass_on_for(shared?, request, Requester::Client, origin).await;
             let set = set.map_err(|error| AdminError::of_broker(error.code, error.message))?;
             check(set.error, set.message.clone())?;
             Ok(set)

@@ -95,8 +95,8 @@ async fn identify(
         remote: Some(visitor.remote),
         ..Peer::default()
     };
-    let judged = login::step(shared, &mut peer, mechanism, message).await;
-    judged.map_err(AdminError::from)?;
+    let evaluated = login::step(shared, &mut peer, mechanism, message).await;
+    evaluated.map_err(AdminError::from)?;
     let caller = peer.login.settle().unwrap_or_default();
     Ok(Visit::new(Arc::clone(shared), caller, visitor.remote).origin())
 }

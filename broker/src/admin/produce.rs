@@ -130,7 +130,7 @@ pub(super) async fn serve(
     let (head, body) = request.into_parts();
     let mut body = body.into_data_stream();
     let answered = match admitted {
-        Ok(visitor) => answer(session, &head, &mut body, &visitor, within).await,
+        Ok(visitor) => respond(session, &head, &mut body, &visitor, within).await,
         Err(failure) => Err(failure),
     };
     // Strangers keep no slot, and producers take turns while there are more of them than slots.
@@ -156,7 +156,7 @@ pub(super) async fn serve(
     (status, kind, close, advice, text).into_response()
 }
 
-async fn answer(
+async fn respond(
     session: &Session,
     head: &Parts,
     body: &mut BodyDataStream,
@@ -177,7 +177,7 @@ async fn answer(
     // Leaders count their own refusals.
     let count = |failure: &Failure| {
         if TopicName::new(name).is_ok() {
-            let error = codes::as_refusal(failure);
+            let error = codes::as_error(failure);
             shared.metrics.batch_refused(name, origin.address, &error);
         }
     };
@@ -214,7 +214,7 @@ async fn answer(
             && failed.is_at_fault
         {
             let metrics = &shared.metrics;
-            metrics.batch_refused(name, origin.address, &failed.refusal);
+            metrics.batch_refused(name, origin.address, &failed.error);
         }
     }
 
@@ -264,7 +264,7 @@ async fn writable_topic(
     TopicName::new(name).map_err(|error| Failure::new(codes::BAD_REQUEST, error))?;
     let resource = (ResourceKind::Topic, name);
     let checked = Permissions::of(shared, origin, API).check(AclOperation::Write, resource);
-    checked.map_err(|refusal| codes::failure(&refusal))?;
+    checked.map_err(|rejection| codes::failure(&rejection))?;
     if is_internal(name) {
         let message = format!("topic {name} is internal, so only the brokers write to it");
         return Err(Failure::new(codes::INVALID_PAYLOAD, message));

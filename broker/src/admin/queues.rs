@@ -196,9 +196,9 @@ pub(super) async fn list(app: AppState, visit: Extension<Visit>) -> Reply {
         with_reserved: false,
     };
     for broker in client.brokers() {
-        let answer = client.ask(broker, &request).await?;
-        loading += answer.loading;
-        all.extend(answer.queues.into_iter().map(|q| (q.queue, q.members)));
+        let response = client.ask(broker, &request).await?;
+        loading += response.loading;
+        all.extend(response.queues.into_iter().map(|q| (q.queue, q.members)));
     }
     all.retain(|name, _| visit.may_see((Group, name)));
     let entry = |(name, members)| json!({ "name": name, "members": members });

@@ -187,8 +187,8 @@ impl App {
     ) -> Result<T, AdminError> {
         let _permit = self.large_responses.acquire().await.map_err(|_| failed())?;
         let backend = Arc::clone(&self.backend);
-        let asked = tokio::task::spawn_blocking(move || question(&*backend));
-        asked.await.map_err(|_| failed())
+        let requested = tokio::task::spawn_blocking(move || question(&*backend));
+        requested.await.map_err(|_| failed())
     }
 }
 
@@ -363,8 +363,8 @@ async fn topics(app: AppState, visit: Extension<Visit>) -> Reply {
 async fn topic(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
     let name = topic_name(path)?;
-    let asked = name.clone();
-    let topic = app.ask(move |backend| backend.topic(&asked)).await?;
+    let requested = name.clone();
+    let topic = app.ask(move |backend| backend.topic(&requested)).await?;
     let mut topic = topic.ok_or_else(|| unknown_topic(&name))?;
     if !visit.may(DescribeConfigs, (Topic, &name)) {
         topic.configs.clear();

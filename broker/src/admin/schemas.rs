@@ -33,7 +33,7 @@ pub(crate) struct Registry {
 }
 
 /// What a request is answered with.
-struct Answered {
+struct Outcome {
     status: u16,
     text: Bytes,
     /// Names the parts of the request that had no effect.
@@ -62,21 +62,21 @@ impl Registry {
     ) -> Response {
         let (head, body) = request.into_parts();
         let mut body = body.into_data_stream();
-        let answer = async { self.answer(&head, &mut body, &admitted?).await };
+        let response = async { self.respond(&head, &mut body, &admitted?).await };
         let late =
             "the request took longer than admin.request.timeout; a change may still be completed";
-        let answer = timeout(within, answer).await;
-        let answer = answer.unwrap_or_else(|_| Err(Failure::new(50002, late)));
+        let response = timeout(within, response).await;
+        let response = response.unwrap_or_else(|_| Err(Failure::new(50002, late)));
         // Strangers keep no slot.
-        let close = answer.is_err().then_some([(header::CONNECTION, "close")]);
-        let Answered {
+        let close = response.is_err().then_some([(header::CONNECTION, "close")]);
+        let Outcome {
             status,
             text,
             warning,
-        } = answer.unwrap_or_else(|failure| {
+        } = response.unwrap_or_else(|failure| {
             listener_guard::discard(body);
             let text = serde_json::to_vec(&failure).unwrap_or_default();
-            Answered {
+            Outcome {
                 status: failure.status(),
                 text: text.into(),
                 warning: None,
@@ -94,12 +94,12 @@ impl Registry {
         (status, kind, close, challenge, warning, Body::from(text)).into_response()
     }
 
-    async fn answer(
+    async fn respond(
         &self,
         head: &Parts,
         body: &mut BodyDataStream,
         visitor: &Visitor,
-    ) -> Result<Answered, Failure> {
+    ) -> Result<Outcome, Failure> {
         let (shared, origin) =
             listener_guard::admit(&self.backend, &self.hosts, head, visitor, "CallRegistry")
                 .await?;
@@ -132,7 +132,7 @@ impl Registry {
         drop((request, reserved));
         let reserved = self.reserve(response.body.len(), 0)?;
         let text = Bytes::from_owner(Counted(response.body, reserved));
-        Ok(Answered {
+        Ok(Outcome {
             status: response.status,
             text,
             warning,

@@ -37,13 +37,13 @@ struct Served {
 
 /// An answer.
 #[derive(Debug)]
-struct Answer {
+struct HttpResponse {
     status: u16,
     head: String,
     body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     fn parse(text: &str) -> Self {
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((text, ""));
         let status = head.split(' ').nth(1);
@@ -114,11 +114,11 @@ impl Served {
         exchange(self.address(), bytes).await
     }
 
-    async fn request(&self, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+    async fn request(&self, method: &str, path: &str, headers: &str, body: &str) -> HttpResponse {
         request(self.address(), method, path, headers, body).await
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> HttpResponse {
         self.request("GET", path, "", "").await
     }
 
@@ -133,15 +133,15 @@ impl Served {
         stream
     }
 
-    async fn create(&self, body: &Value) -> Answer {
+    async fn create(&self, body: &Value) -> HttpResponse {
         self.send("POST", "/v1/topics", body).await
     }
 
-    async fn send(&self, method: &str, path: &str, body: &Value) -> Answer {
+    async fn send(&self, method: &str, path: &str, body: &Value) -> HttpResponse {
         self.request(method, path, JSON, &body.to_string()).await
     }
 
-    async fn delete(&self, path: &str) -> Answer {
+    async fn delete(&self, path: &str) -> HttpResponse {
         self.request("DELETE", path, "", "").await
     }
 }
@@ -154,12 +154,18 @@ async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
     read_to_end(&mut stream).await
 }
 
-async fn request(to: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> Answer {
+async fn request(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> HttpResponse {
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n{body}",
         body.len()
     );
-    Answer::parse(&exchange(to, request.as_bytes()).await)
+    HttpResponse::parse(&exchange(to, request.as_bytes()).await)
 }
 
 async fn in_time<T>(work: impl Future<Output = T>) -> T {
@@ -213,8 +219,8 @@ async fn readyz_fails_during_recovery_and_shutdown_and_healthz_passes_during_rec
     assert_eq!(served.get("/healthz").await.status, 200);
     assert_eq!(served.get("/metrics").await.status, 200);
     for path in ["/v1/cluster", "/v1/topics", "/v1/topics/a"] {
-        let answer = served.get(path).await;
-        assert_eq!(answer.error(), "503 NotReady", "{path}");
+        let response = served.get(path).await;
+        assert_eq!(response.error(), "503 NotReady", "{path}");
     }
     assert_eq!(served.create(&json!({"name": "a"})).await.status, 503);
 
@@ -249,9 +255,9 @@ async fn listing_moves_without_a_controller_returns_503_not_controller() {
     let served = Served::start().await;
     assert_eq!(served.get("/v1/cluster/moves").await.status, 200);
     served.backend.lose_controller();
-    let answer = served.get("/v1/cluster/moves").await;
-    assert_eq!(answer.error(), "503 NotController");
-    assert!(answer.json()["error"]["hint"].is_string());
+    let response = served.get("/v1/cluster/moves").await;
+    assert_eq!(response.error(), "503 NotController");
+    assert!(response.json()["error"]["hint"].is_string());
 }
 
 #[tokio::test]
@@ -378,23 +384,23 @@ async fn malformed_create_topic_bodies_are_refused() {
         (r#"{"name": "a"} x"#, "trailing characters"),
     ] {
         let json = "Content-Type: application/json; charset=utf-8\r\n";
-        let answer = served.request("POST", "/v1/topics", json, body).await;
-        assert_eq!(answer.error(), "400 MalformedBody", "{body}");
-        let message = answer.json()["error"]["message"].to_string();
+        let response = served.request("POST", "/v1/topics", json, body).await;
+        assert_eq!(response.error(), "400 MalformedBody", "{body}");
+        let message = response.json()["error"]["message"].to_string();
         assert!(message.contains(expected), "{body}: {message}");
     }
     let deep = "[".repeat(100_000);
-    let answer = served.request("POST", "/v1/topics", JSON, &deep).await;
-    assert_eq!(answer.status, 400);
+    let response = served.request("POST", "/v1/topics", JSON, &deep).await;
+    assert_eq!(response.status, 400);
 }
 
 #[tokio::test]
 async fn http_error_responses_carry_the_brokers_error_code_and_a_matching_status() {
     let served = Served::start().await;
-    let answer = served.create(&json!({"name": "a b"})).await;
-    assert_eq!(answer.error(), "400 InvalidTopic");
-    let answer = served.create(&json!({"name": "full"})).await;
-    assert_eq!(answer.error(), "507 DiskFull");
+    let response = served.create(&json!({"name": "a b"})).await;
+    assert_eq!(response.error(), "400 InvalidTopic");
+    let response = served.create(&json!({"name": "full"})).await;
+    assert_eq!(response.error(), "507 DiskFull");
 }
 
 #[tokio::test]
@@ -408,29 +414,29 @@ async fn unknown_paths_wrong_methods_and_invalid_topic_names_get_json_errors() {
         "/%00",
         "//healthz",
     ] {
-        let answer = served.get(path).await;
-        assert_eq!(answer.error(), "404 NotFound", "{path}");
+        let response = served.get(path).await;
+        assert_eq!(response.error(), "404 NotFound", "{path}");
     }
     for (method, path) in [
         ("PUT", "/v1/topics"),
         ("POST", "/healthz"),
         ("BREW", "/v1/cluster"),
     ] {
-        let answer = served.request(method, path, "", "").await;
-        assert_eq!(answer.error(), "405 MethodNotAllowed");
-        assert!(answer.head.contains("allow: "), "{answer:?}");
+        let response = served.request(method, path, "", "").await;
+        assert_eq!(response.error(), "405 MethodNotAllowed");
+        assert!(response.head.contains("allow: "), "{response:?}");
     }
     for name in ["%20", "a%2Fb", "..", "%ff", "a%00", &"x".repeat(250)] {
-        let answer = served.get(&format!("/v1/topics/{name}")).await;
-        assert_eq!(answer.error(), "400 InvalidTopic", "{name}");
+        let response = served.get(&format!("/v1/topics/{name}")).await;
+        assert_eq!(response.error(), "400 InvalidTopic", "{name}");
     }
 }
 
 #[tokio::test]
 async fn a_head_request_to_healthz_returns_200_without_a_body() {
     let served = Served::start().await;
-    let answer = served.request("HEAD", "/healthz", "", "").await;
-    assert_eq!((answer.status, answer.body.as_str()), (200, ""));
+    let response = served.request("HEAD", "/healthz", "", "").await;
+    assert_eq!((response.status, response.body.as_str()), (200, ""));
 }
 
 #[tokio::test]
@@ -441,8 +447,8 @@ async fn a_connection_serves_many_requests() {
         stream.write_all(HEALTH.as_bytes()).await.unwrap();
         let mut buffer = vec![0; 4096];
         let read = in_time(stream.read(&mut buffer)).await.unwrap();
-        let answer = Answer::parse(std::str::from_utf8(&buffer[..read]).unwrap());
-        assert_eq!(answer.status, 200);
+        let response = HttpResponse::parse(std::str::from_utf8(&buffer[..read]).unwrap());
+        assert_eq!(response.status, 200);
     }
 }
 
@@ -461,7 +467,7 @@ async fn shutdown_finishes_requests_in_flight_and_frees_the_port() {
     // The port is closed first.
     until_port_is_closed(address).await;
     gate.notify_one();
-    assert_eq!(Answer::read(&mut waiting).await.status, 201);
+    assert_eq!(HttpResponse::read(&mut waiting).await.status, 201);
     assert_eq!(read_to_end(&mut idle).await, "");
     assert_eq!(read_to_end(&mut asked_before).await, "");
     timeout(DEADLINE, shutdown).await.unwrap().unwrap();

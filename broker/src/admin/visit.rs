@@ -20,7 +20,7 @@ use highwater_replica::api_error::ApiError;
 use super::routes::{App, Route, not_ready};
 use super::{AdminError, Visitor};
 use crate::access::{CLUSTER, Permissions, Resource};
-use crate::api::{Answered, Peer, carry_out};
+use crate::api::{Peer, ServedApi, carry_out};
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
@@ -124,7 +124,7 @@ impl Visit {
     }
 
     /// Makes a request of Highwater's protocol as the caller.
-    pub(super) async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, AdminError>
+    pub(super) async fn ask<R: ServedApi>(&self, request: R) -> Result<R::Response, AdminError>
     where
         R::Response: Send + 'static,
     {

@@ -30,7 +30,7 @@ use crate::service::transactions::api_error_of;
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 impl Handle for m::AbortHangingTransactionRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
@@ -78,7 +78,7 @@ async fn abort(
         when: appended.ack,
         place: (),
     };
-    let deadline = Instant::now() + shared.cluster.peers.stretched(ANSWER_MAX);
+    let deadline = Instant::now() + shared.cluster.peers.stretched(RESPONSE_MAX);
     let failed = acknowledged(&shared.cluster, vec![wait], deadline).await;
     if let Some(((), error)) = failed.into_iter().next() {
         return Err(error.into());
@@ -128,7 +128,7 @@ async fn known_as(
         .membership
         .heartbeats
         .catch_up(&shared.cluster.metadata);
-    let within = shared.cluster.peers.stretched(ANSWER_MAX);
+    let within = shared.cluster.peers.stretched(RESPONSE_MAX);
     if timeout(within, caught_up).await.is_err() {
         return Err(unavailable());
     }
@@ -147,9 +147,9 @@ async fn known_as(
         let listed = if broker == shared.cluster.node_id {
             transactions::list(Arc::clone(shared), list).await?
         } else {
-            let answer = shared.coordinators.peers()?;
-            let answer = answer.call(broker, &list, within).await;
-            answer.map_err(api_error_of)?
+            let response = shared.coordinators.peers()?;
+            let response = response.call(broker, &list, within).await;
+            response.map_err(api_error_of)?
         };
         let coordinators = listed.coordinators.iter();
         answered.extend(coordinators.map(|one| (one.partition, one.epoch)));
@@ -160,9 +160,9 @@ async fn known_as(
         let described = if broker == shared.cluster.node_id {
             coordinated::carry_out(shared, &Peer::default(), describe)?.await?
         } else {
-            let answer = shared.coordinators.peers()?;
-            let answer = answer.call(broker, &describe, within).await;
-            answer.map_err(api_error_of)?
+            let response = shared.coordinators.peers()?;
+            let response = response.call(broker, &describe, within).await;
+            response.map_err(api_error_of)?
         };
         for one in described.transactions {
             if one.error != ErrorCode::None {

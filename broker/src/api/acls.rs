@@ -15,7 +15,7 @@ impl Handle for DescribeAclsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (image, turn) = (
             call.shared.cluster.metadata.image(),
-            Arc::clone(&call.peer.disk_turn),
+            Arc::clone(&call.peer.disk_lock),
         );
         call.later(async move {
             // 100,000 rules would hold up a network thread. One list at a time for each connection.

@@ -27,12 +27,12 @@ impl Handle for AuthenticateRequest {
             Ok(mechanism) => login::step(&shared, call.peer, mechanism, self.bytes),
             Err(error) => return Eventual::Ready(reply.refuse(&shared, error).and_close()),
         };
-        let answer = async move {
+        let received = async move {
             match step.await {
                 Ok(response) => reply.ok(&shared, response),
                 Err(error) => reply.refuse(&shared, error).and_close(),
             }
         };
-        Eventual::pending(answer, call.held)
+        Eventual::pending(received, call.held)
     }
 }

@@ -13,7 +13,7 @@ use super::Response;
 use super::metadata::reachable_host;
 use super::{Call, Handle};
 use crate::controller::describe_cluster;
-use crate::service::controller::Asker;
+use crate::service::controller::Requester;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
@@ -23,8 +23,8 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
 impl Handle for DescribeClusterRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (shared, local) = (Arc::clone(call.shared), call.peer.local);
-        let asker = call.peer.asker();
-        call.later(describe(shared, local, asker, self))
+        let requester = call.peer.requester();
+        call.later(describe(shared, local, requester, self))
     }
 }
 
@@ -32,18 +32,18 @@ impl Handle for DescribeClusterRequest {
 pub(crate) async fn describe(
     shared: Arc<Shared>,
     local: Option<SocketAddr>,
-    asker: Asker,
+    requester: Requester,
     request: DescribeClusterRequest,
 ) -> Result<DescribeClusterResponse, ApiError> {
-    if asker == Asker::Broker {
+    if requester == Requester::Broker {
         return shared.cluster.controller_client.here(request).await;
     }
-    let asked = shared
+    let requested = shared
         .cluster
         .controller_client
         .call(request.clone(), CONTROLLER_TIMEOUT)
         .await;
-    let mut response = match asked {
+    let mut response = match requested {
         Ok(response) => response,
         Err(_) => {
             let applied = shared.cluster.quorum.applied();

@@ -81,13 +81,13 @@ async fn records_without_a_key_are_refused() {
     let (topic_id, _) = create(shared, "compact").await;
     for codec in Compression::ALL {
         let good = batch(shared, *codec, &[Some("tea"), Some("")], b"3.20");
-        let answer = produce(shared, topic_id, good).await;
-        assert_eq!(answer.error, ErrorCode::None, "{codec}: {answer:?}");
+        let response = produce(shared, topic_id, good).await;
+        assert_eq!(response.error, ErrorCode::None, "{codec}: {response:?}");
         let bad = batch(shared, *codec, &[Some("tea"), None], b"3.20");
-        let answer = produce(shared, topic_id, bad).await;
-        assert_eq!(answer.error, ErrorCode::KeyRequired, "{codec}");
-        assert_eq!(answer.rejected, [1], "{codec}");
-        let message = answer.message.unwrap();
+        let response = produce(shared, topic_id, bad).await;
+        assert_eq!(response.error, ErrorCode::KeyRequired, "{codec}");
+        assert_eq!(response.rejected, [1], "{codec}");
+        let message = response.message.unwrap();
         assert!(message.contains("topic prices is compacted"), "{message}");
         assert!(message.contains("cleanup.policy=delete"), "{message}");
     }
@@ -95,8 +95,8 @@ async fn records_without_a_key_are_refused() {
     let zeros = vec![0; 40 << 20];
     let bomb = batch(shared, Compression::Zstd, &[Some("tea")], &zeros);
     assert!(bomb.len() < 100_000);
-    let answer = produce(shared, topic_id, bomb).await;
-    assert_eq!(answer.error, ErrorCode::BatchTooLarge, "{answer:?}");
+    let response = produce(shared, topic_id, bomb).await;
+    assert_eq!(response.error, ErrorCode::BatchTooLarge, "{response:?}");
     broker.shutdown().await.unwrap();
 }
 
@@ -110,9 +110,9 @@ async fn delete_records_is_refused_unless_the_cleanup_policy_includes_delete() {
         let shared = broker.running().shared();
         let (topic_id, _) = create(shared, policy).await;
         let request = requests::delete_records(topic_id, Some(Offset::ZERO));
-        let answer = call(shared, &request).await;
-        let answer = &answer.topics[0].partitions[0];
-        assert_eq!(answer.error, expected, "{answer:?}");
+        let response = call(shared, &request).await;
+        let response = &response.topics[0].partitions[0];
+        assert_eq!(response.error, expected, "{response:?}");
         broker.shutdown().await.unwrap();
     }
 }

@@ -10,7 +10,7 @@ use crate::service::controller::pass_on_for;
 use crate::service::eventual::Eventual;
 
 /// Handles every API that the controller answers.
-pub(super) fn answer<R: ControllerRequest + Guarded>(
+pub(super) fn respond<R: ControllerRequest + Guarded>(
     request: R,
     call: Call<'_, R>,
 ) -> Eventual<Response>
@@ -26,9 +26,9 @@ where
     if let Err(error) = call.peer.quota_accounts.charge_partitions(count) {
         return call.refuse(error);
     }
-    let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
+    let (shared, requester) = (Arc::clone(call.shared), call.peer.requester());
     let origin = call.peer.origin();
-    call.later(pass_on_for(shared, request, asker, origin))
+    call.later(pass_on_for(shared, request, requester, origin))
 }
 
 #[cfg(test)]
@@ -58,12 +58,12 @@ mod tests {
         call(shared, &delete).await;
         shared.cluster.metadata.publish(index, lagging);
 
-        let mut answer = pin!(call(shared, &delete));
-        let early = timeout(Duration::from_millis(300), &mut answer).await;
+        let mut response = pin!(call(shared, &delete));
+        let early = timeout(Duration::from_millis(300), &mut response).await;
         if early.is_err() {
             // The next change ends the lag.
             call(shared, &create_topic("invoices", 1, &[])).await;
-            timeout(APPLY_TIMEOUT / 2, answer).await.unwrap();
+            timeout(APPLY_TIMEOUT / 2, response).await.unwrap();
         }
         let image = shared.cluster.metadata.image();
         assert!(image.topic("orders").is_none(), "the topic is still listed");

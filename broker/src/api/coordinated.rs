@@ -71,12 +71,12 @@ pub(super) trait CoordinatorRequest: Request + 'static {
     where
         Self::Response: Send,
     {
-        answer(self, call)
+        respond(self, call)
     }
 }
 
 /// Answers a request with the decisions of its coordinators.
-pub(super) fn answer<R: CoordinatorRequest>(request: R, call: Call<'_, R>) -> Eventual<Response>
+pub(super) fn respond<R: CoordinatorRequest>(request: R, call: Call<'_, R>) -> Eventual<Response>
 where
     R::Response: Send,
 {
@@ -85,11 +85,11 @@ where
         return call.later(in_transaction::<R>(shared, transaction, parts));
     }
     let held_max = request.held_max();
-    answer_parts(request.parts(call.peer), held_max, call)
+    respond_in_parts(request.parts(call.peer), held_max, call)
 }
 
 /// The same for these parts of a request that is not part of a transaction.
-pub(super) fn answer_parts<R: CoordinatorRequest>(
+pub(super) fn respond_in_parts<R: CoordinatorRequest>(
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
     held_max: Duration,
     call: Call<'_, R>,
@@ -160,16 +160,16 @@ fn decide<R: CoordinatorRequest>(
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     let mut reply_bytes = 0;
     for (id, part) in parts {
-        let asked = if reply_bytes > REPLY_BYTES_MAX {
+        let requested = if reply_bytes > REPLY_BYTES_MAX {
             Err(in_parts("the response would be too large"))
         } else {
             let shard = shards.of_id(&id, now.image());
             shard.and_then(|shard| ask(shared, &shard, part, &now))
         };
-        if let Ok(asked) = &asked {
-            reply_bytes += asked.reply_bytes;
+        if let Ok(requested) = &requested {
+            reply_bytes += requested.reply_bytes;
         }
-        accepted.push(asked);
+        accepted.push(requested);
         ids.push(id);
     }
     (ids, accepted)

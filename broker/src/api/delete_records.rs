@@ -50,7 +50,7 @@ struct Accepted {
 
 impl Handle for DeleteRecordsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        answer(self, call, true)
+        respond(self, call, true)
     }
 }
 
@@ -59,15 +59,15 @@ pub(crate) fn delete_live_records(
     request: DeleteRecordsRequest,
     call: Call<'_, DeleteRecordsRequest>,
 ) -> Eventual<Response> {
-    answer(request, call, false)
+    respond(request, call, false)
 }
 
-fn answer(
+fn respond(
     request: DeleteRecordsRequest,
     call: Call<'_, DeleteRecordsRequest>,
     may_restore: bool,
 ) -> Eventual<Response> {
-    let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+    let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_lock));
     call.later(delete(shared, own, request, may_restore))
 }
 
@@ -78,8 +78,12 @@ async fn delete(
     may_restore: bool,
 ) -> Result<DeleteRecordsResponse, ApiError> {
     let trims = request.topics.iter().flat_map(|topic| {
-        let of_topic = move |asked: &DeleteRecordsPartition| -> Trim {
-            ((topic.topic_id, asked.partition), asked.before, may_restore)
+        let of_topic = move |requested: &DeleteRecordsPartition| -> Trim {
+            (
+                (topic.topic_id, requested.partition),
+                requested.before,
+                may_restore,
+            )
         };
         topic.partitions.iter().map(of_topic)
     });
@@ -269,7 +273,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
         return Ok(accepted(None));
     }
     let trimmed = partition.log().trim_prefix(before);
-    let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
+    let start = trimmed.map_err(|error| storage_error::storage_error(&partition, &error))?;
     partition.announce_log_start();
     Ok(accepted(Some(start)))
 }

@@ -49,7 +49,7 @@ impl Handle for EndOfEpochRequest {
             .filter_map(|lookup| shared.replicas.partitions.online_one(lookup.key))
             .any(|partition| partition.log_start() < partition.log().log_start());
         if has_evicted {
-            let own = Arc::clone(&call.peer.disk_turn);
+            let own = Arc::clone(&call.peer.disk_lock);
             return call.later(ask_store(shared, own, connection, self));
         }
         let results = lookups(&self, connection).map(|lookup| one(&shared, &lookup));
@@ -95,10 +95,10 @@ async fn ask_store(
 
 fn lookups(request: &EndOfEpochRequest, connection: u64) -> impl Iterator<Item = Lookup> {
     request.topics.iter().flat_map(move |topic| {
-        topic.partitions.iter().map(move |asked| Lookup {
-            key: (topic.topic_id, asked.partition),
-            leader_epoch: asked.leader_epoch,
-            epoch: asked.epoch,
+        topic.partitions.iter().map(move |requested| Lookup {
+            key: (topic.topic_id, requested.partition),
+            leader_epoch: requested.leader_epoch,
+            epoch: requested.epoch,
             connection,
         })
     })
@@ -118,9 +118,9 @@ fn respond(
     }
 }
 
-fn one(shared: &Shared, asked: &Lookup) -> Found {
-    let (_, partition) = asked.key;
-    find(&shared.cluster, &shared.replicas, asked).unwrap_or_else(|error| Found {
+fn one(shared: &Shared, requested: &Lookup) -> Found {
+    let (_, partition) = requested.key;
+    find(&shared.cluster, &shared.replicas, requested).unwrap_or_else(|error| Found {
         result: EndOfEpochPartitionResult {
             partition,
             error: error.code,
@@ -131,20 +131,20 @@ fn one(shared: &Shared, asked: &Lookup) -> Found {
     })
 }
 
-fn find(cluster: &Cluster, replicas: &Replicas, asked: &Lookup) -> Result<Found, ApiError> {
-    let led = replicas.leader(asked.key, asked.leader_epoch)?;
+fn find(cluster: &Cluster, replicas: &Replicas, requested: &Lookup) -> Result<Found, ApiError> {
+    let led = replicas.leader(requested.key, requested.leader_epoch)?;
     let exact = replicas
         .tier
-        .end_of_epoch(&led, asked.epoch, asked.connection);
+        .end_of_epoch(&led, requested.epoch, requested.connection);
     let is_loading = matches!(exact, Err(Miss::Loading));
     // Without the store, an evicted epoch is reported to end at the local log start. That is never before its real end, so
     // consumers detect no false truncation.
-    let end = exact.unwrap_or_else(|_| led.log().end_offset_for(asked.epoch));
+    let end = exact.unwrap_or_else(|_| led.log().end_offset_for(requested.epoch));
     // Checked after the look-up, so that a broker that was paused in between returns nothing stale.
     if !cluster.lease.is_valid() {
         return Err(not_leader(&led));
     }
-    let (_, partition) = asked.key;
+    let (_, partition) = requested.key;
     let result = EndOfEpochPartitionResult {
         partition,
         error: ErrorCode::None,

@@ -15,7 +15,7 @@ use super::Response;
 use super::coordinated::{PARTS_MAX, in_parts};
 use super::metadata::{knows_leaders, reachable_host};
 use super::{Call, Handle};
-use crate::service::controller::{Asker, call_controller};
+use crate::service::controller::{Requester, call_controller};
 use crate::service::coordinators::{find, unavailable};
 use crate::service::eventual::Eventual;
 
@@ -30,7 +30,7 @@ impl Handle for FindCoordinatorRequest {
             if !self.ids.is_empty() && !exists {
                 // The first use of a coordinator in this cluster.
                 let create = CreateInternalTopicRequest { kind: self.kind };
-                call_controller(Arc::clone(&shared), create, Asker::Client, None).await?;
+                call_controller(Arc::clone(&shared), create, Requester::Client, None).await?;
             }
             let image = shared.cluster.metadata.image();
             let host = |endpoint: &BrokerEndpoint| {
@@ -46,7 +46,7 @@ impl Handle for FindCoordinatorRequest {
                     )),
                     found => found,
                 };
-                answer(id, found, &host)
+                respond(id, found, &host)
             });
             Ok(FindCoordinatorResponse {
                 coordinators: coordinators.collect(),
@@ -55,7 +55,7 @@ impl Handle for FindCoordinatorRequest {
     }
 }
 
-fn answer(
+fn respond(
     id: String,
     found: Result<(BrokerEndpoint, LeaderEpoch), ApiError>,
     host: &dyn Fn(&BrokerEndpoint) -> String,

@@ -65,13 +65,13 @@ impl Handle for ForwardRequest {
             // Coordinators and leaders answer it as they answer the client itself.
             client.node_id = None;
         }
-        let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
-        if let (Api::Produce, Eventual::Pending(pending)) = (api, &answer) {
+        let reply = dispatch(call.shared, &mut peer, self.request, Instant::now());
+        if let (Api::Produce, Eventual::Pending(pending)) = (api, &reply) {
             // Batches that are in the log no longer take memory.
             call.held = pending.held_bytes;
         }
         call.later(async move {
-            let response = answer.await;
+            let response = reply.await;
             if response.is_empty() {
                 return Err(invalid("the request has no response"));
             }

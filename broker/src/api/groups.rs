@@ -12,7 +12,7 @@ use highwater_protocol::principal::Principal;
 use highwater_replica::api_error::ApiError;
 
 use super::Response;
-use super::coordinated::{CoordinatorRequest, PARTS_MAX, answer_parts, carry_out, only};
+use super::coordinated::{CoordinatorRequest, PARTS_MAX, carry_out, only, respond_in_parts};
 use super::queues::{is_queue, reminders};
 use super::transactions::{first_active, leaders, not_begun};
 use super::{Call, Handle, Peer};
@@ -30,12 +30,12 @@ macro_rules! reply {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
             Ok(GroupReply::$kind(reply)) => Ok(reply),
-            Ok(GroupReply::Refused(refusal)) => Err(ApiError {
-                code: refusal.code,
-                message: refusal.message,
+            Ok(GroupReply::Refused(error)) => Err(ApiError {
+                code: error.code,
+                message: error.message,
             }),
             Ok(other) => Err(unexpected(&other)),
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         }
     };
 }
@@ -125,7 +125,7 @@ pub(crate) fn fetch_offsets_classic(
             GroupRequest::FetchClassic { group, stable_only },
         )
     });
-    answer_parts(parts.collect(), Duration::ZERO, call)
+    respond_in_parts(parts.collect(), Duration::ZERO, call)
 }
 
 impl CoordinatorRequest for m::OffsetFetchRequest {
@@ -241,7 +241,7 @@ pub(crate) fn delete_offsets_classic(
         request.group_id.clone(),
         GroupRequest::DeleteOffsetsClassic(request),
     );
-    answer_parts(vec![part], Duration::ZERO, call)
+    respond_in_parts(vec![part], Duration::ZERO, call)
 }
 
 impl CoordinatorRequest for m::OffsetDeleteRequest {
@@ -303,9 +303,11 @@ pub(super) fn list<T: Send>(
     for shard in shards {
         match ask(shared, &shard, request.clone(), &now) {
             Err(error) if error.code == ErrorCode::CoordinatorLoading => loading += 1,
-            asked => {
-                reply_bytes += asked.as_ref().map_or(0, |asked| asked.reply_bytes);
-                accepted.push(asked);
+            requested => {
+                reply_bytes += requested
+                    .as_ref()
+                    .map_or(0, |requested| requested.reply_bytes);
+                accepted.push(requested);
             }
         }
         if reply_bytes > bytes_max {

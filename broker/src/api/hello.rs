@@ -96,7 +96,7 @@ fn greet(
         && let Err(error) =
             super::nodes::check_claim(&shared.metrics, &shared.security, peer, request.node_id)
     {
-        peer.audit_refusal(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
+        peer.audit_denial(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
         return Eventual::Ready(reply.refuse(shared, error).and_close());
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
@@ -131,7 +131,7 @@ fn greet(
         // A removed node gets no place on the port for brokers. After `Busy` it would try to join forever.
         if let Err(error) = super::nodes::check_not_removed(&shared.cluster, &peer.caller.principal)
         {
-            peer.audit_refusal(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
+            peer.audit_denial(&shared.security, Api::Hello.name(), NOT_THIS_NODE);
             return Eventual::Ready(reply.refuse(shared, error).and_close());
         }
         if !TOOLS.contains(&request.client_name.as_str()) {

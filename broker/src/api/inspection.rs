@@ -71,7 +71,7 @@ async fn inspect<T: Send + 'static>(
     shared: Arc<Shared>,
     look: impl FnOnce(&Shared) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let turn = Arc::clone(&shared.telemetry.inspection_turn)
+    let turn = Arc::clone(&shared.telemetry.inspection_lock)
         .lock_owned()
         .await;
     let seen = spawn::blocking(move || {
@@ -184,7 +184,7 @@ mod tests {
             detail: LoadDetail::Broker,
             topics: None,
         };
-        let mut answers = Box::pin(try_join(
+        let mut responses = Box::pin(try_join(
             carry_out(shared, Peer::default(), load),
             carry_out(
                 shared,
@@ -192,10 +192,10 @@ mod tests {
                 DumpDiagnosticsRequest { reserved: false },
             ),
         ));
-        assert!(answers.as_mut().now_or_never().is_none());
+        assert!(responses.as_mut().now_or_never().is_none());
         release.send(()).unwrap();
         holder.join().unwrap().unwrap();
-        let (load, dump) = answers.await.unwrap();
+        let (load, dump) = responses.await.unwrap();
         assert!(!load.metrics.is_empty() && !dump.metrics.is_empty());
         broker.shutdown().await.unwrap();
     }

@@ -43,9 +43,9 @@ fn outline(response: &FetchResponse) -> Vec<Outline> {
     results.collect()
 }
 
-async fn response(answer: Eventual<Response>, version: i16) -> FetchResponse {
+async fn response(reply: Eventual<Response>, version: i16) -> FetchResponse {
     let time_limit = Duration::from_secs(10);
-    let response = tokio::time::timeout(time_limit, answer).await.unwrap();
+    let response = tokio::time::timeout(time_limit, reply).await.unwrap();
     let frame = Bytes::from(response.into_slices().concat()).slice(4..);
     let (_, response) = read_response::<FetchRequest>(frame, version, 100).unwrap();
     response
@@ -227,8 +227,8 @@ async fn a_fetch_session_rejects_a_wrong_epoch_or_a_different_principal() {
         ("owner", VERSION, -1, NONE),
         ("owner", VERSION, 3, FETCH_SESSION_ID_NOT_FOUND),
     ] {
-        let answer = scene.send(name, version, &with_epoch(epoch));
-        let answered = response(answer, version).await.error_code;
+        let reply = scene.send(name, version, &with_epoch(epoch));
+        let answered = response(reply, version).await.error_code;
         assert_eq!(answered, code, "{name}, version {version}, epoch {epoch}");
     }
     scene.broker.shutdown().await.unwrap();

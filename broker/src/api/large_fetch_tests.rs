@@ -49,9 +49,9 @@ async fn large_long_polls_leave_their_places_to_others_and_are_woken_by_records(
         .free_permits()
     {
         let mut consumer = peer(Caller::default(), None);
-        let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
-        let handled = take_barrier(&mut answer).unwrap();
-        polls.push(tokio::spawn(answer.into_future()));
+        let mut reply = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        let handled = take_barrier(&mut reply).unwrap();
+        polls.push(tokio::spawn(reply.into_future()));
         timeout(TIME_LIMIT, handled).await.unwrap();
     }
     let records = batch(shared, Compression::None, &[None], b"3.20");
@@ -86,8 +86,8 @@ async fn a_large_fetch_of_a_broker_keeps_its_order_and_waits_for_no_consumer_or_
     }
     let request = fetch_of(topic_id, 5_000);
     let mut link = peer(Caller::default(), Some(FOLLOWER));
-    let mut answer = dispatch(shared, &mut link, frame(&request), Instant::now());
-    assert!(take_barrier(&mut answer).is_some());
+    let mut response = dispatch(shared, &mut link, frame(&request), Instant::now());
+    assert!(take_barrier(&mut response).is_some());
     let fetched = timeout(TIME_LIMIT, call_as(Some(FOLLOWER), shared, &request)).await;
     assert!(!fetched.unwrap().unwrap().topics.is_empty());
     drop((releases, blocked));
@@ -119,9 +119,9 @@ async fn a_small_request_is_handled_aside_if_its_session_has_many_partitions_to_
         request.topics.clear();
 
         let mut consumer = peer(Caller::default(), None);
-        let mut answer = dispatch(shared, &mut consumer, frame(&request), Instant::now());
-        assert_eq!(take_barrier(&mut answer).is_some(), goes_aside);
-        let response = timeout(TIME_LIMIT, answer.into_future()).await.unwrap();
+        let mut reply = dispatch(shared, &mut consumer, frame(&request), Instant::now());
+        assert_eq!(take_barrier(&mut reply).is_some(), goes_aside);
+        let response = timeout(TIME_LIMIT, reply.into_future()).await.unwrap();
         let response = Bytes::from(response.into_slices().concat()).slice(4..);
         let fetched = decoded::<FetchRequest>(response).unwrap();
         assert_eq!(fetched.topics[0].partitions.len(), count);

@@ -43,10 +43,10 @@ async fn many_partitions_are_appended_aside_and_before_the_next_request_begins()
         request.topics[0].partitions[0].records = first.clone();
         let (before, mut producer) = (end(), peer(Caller::default(), None));
         let after = before + count as u64;
-        let mut answer = dispatch(shared, &mut producer, frame(&request), Instant::now());
+        let mut reply = dispatch(shared, &mut producer, frame(&request), Instant::now());
         assert_eq!(end(), if count == many { before } else { after });
-        let barrier = take_barrier(&mut answer);
-        let response = tokio::spawn(answer.into_future());
+        let barrier = take_barrier(&mut reply);
+        let response = tokio::spawn(reply.into_future());
         if let Some(barrier) = barrier {
             timeout(TIME_LIMIT, barrier).await.unwrap();
         }
@@ -93,9 +93,9 @@ async fn requests_wait_for_an_occupied_coordinator_without_their_thread() {
         }],
     };
     let mut client = peer(administrator(), None);
-    let mut answer = dispatch(shared, &mut client, frame(&commit), Instant::now());
-    let mut barrier = take_barrier(&mut answer).unwrap();
-    let mut committed = Box::pin(answer.into_future());
+    let mut reply = dispatch(shared, &mut client, frame(&commit), Instant::now());
+    let mut barrier = take_barrier(&mut reply).unwrap();
+    let mut committed = Box::pin(reply.into_future());
     assert!(committed.as_mut().now_or_never().is_none());
     assert!(
         (&mut barrier).now_or_never().is_none(),

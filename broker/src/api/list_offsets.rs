@@ -40,7 +40,7 @@ const STORE_WAIT: Duration = Duration::from_secs(2);
 
 /// Who asks, and how long it waits for the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Asker {
+struct Requester {
     connection: u64,
     needs_final_offsets: bool,
     deadline: Instant,
@@ -51,12 +51,12 @@ type Lookup = (Key, Option<LeaderEpoch>, OffsetSpec);
 
 impl Handle for ListOffsetsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        let asker = Asker {
+        let requester = Requester {
             connection: call.peer.connection,
             needs_final_offsets: false,
             deadline: Instant::now() + call.shared.replicas.tier.reads.timeout.min(STORE_WAIT),
         };
-        answer(self, call, asker)
+        serve(self, call, requester)
     }
 }
 
@@ -65,37 +65,37 @@ pub(crate) fn list_final_offsets(
     request: ListOffsetsRequest,
     call: Call<'_, ListOffsetsRequest>,
 ) -> Eventual<Response> {
-    let asker = Asker {
+    let requester = Requester {
         connection: call.peer.connection,
         needs_final_offsets: true,
         deadline: Instant::now() + call.shared.replicas.tier.reads.timeout,
     };
-    answer(request, call, asker)
+    serve(request, call, requester)
 }
 
-fn answer(
+fn serve(
     request: ListOffsetsRequest,
     call: Call<'_, ListOffsetsRequest>,
-    asker: Asker,
+    requester: Requester,
 ) -> Eventual<Response> {
     let shared = Arc::clone(call.shared);
     if is_in_memory(&request) {
-        let results = lookups(&request).map(|lookup| one(&shared, &(lookup, asker)));
+        let results = lookups(&request).map(|lookup| one(&shared, &(lookup, requester)));
         let response = respond(&request, results);
         return call.now(response);
     }
-    let own = Arc::clone(&call.peer.disk_turn);
-    call.later(list(shared, own, asker, request))
+    let own = Arc::clone(&call.peer.disk_lock);
+    call.later(list(shared, own, requester, request))
 }
 
 async fn list(
     shared: Arc<Shared>,
     own: Arc<Mutex<()>>,
-    asker: Asker,
+    requester: Requester,
     request: ListOffsetsRequest,
 ) -> Result<ListOffsetsResponse, ApiError> {
     check(&request)?;
-    let all = lookups(&request).map(|lookup| (lookup, asker));
+    let all = lookups(&request).map(|lookup| (lookup, requester));
     let mut results = shared
         .replicas
         .disk_slices
@@ -123,11 +123,14 @@ async fn list(
                 });
             }
         } else {
-            let _ = timeout_at(asker.deadline, loaded.notified()).await;
+            let _ = timeout_at(requester.deadline, loaded.notified()).await;
         }
         let began = Instant::now();
-        is_over = began >= asker.deadline || shared.draining.is_cancelled();
-        let again: Vec<_> = open.iter().map(|(lookup, _)| (*lookup, asker)).collect();
+        is_over = began >= requester.deadline || shared.draining.is_cancelled();
+        let again: Vec<_> = open
+            .iter()
+            .map(|(lookup, _)| (*lookup, requester))
+            .collect();
         let again = shared
             .replicas
             .disk_slices
@@ -136,16 +139,16 @@ async fn list(
         for ((_, result), new) in open.iter_mut().zip(again) {
             **result = new;
         }
-        pause(began, asker.deadline).await;
+        pause(began, requester.deadline).await;
     }
     Ok(respond(&request, results.into_iter()))
 }
 
 fn lookups(request: &ListOffsetsRequest) -> impl Iterator<Item = Lookup> {
     request.topics.iter().flat_map(|topic| {
-        let of_topic = |asked: &ListOffsetsPartition| -> Lookup {
-            let key = (topic.topic_id, asked.partition);
-            (key, asked.leader_epoch, asked.spec)
+        let of_topic = |requested: &ListOffsetsPartition| -> Lookup {
+            let key = (topic.topic_id, requested.partition);
+            (key, requested.leader_epoch, requested.spec)
         };
         topic.partitions.iter().map(of_topic)
     })
@@ -181,13 +184,13 @@ fn check(request: &ListOffsetsRequest) -> Result<(), ApiError> {
     let mut lookups: HashMap<Key, Vec<OffsetSpec>> = HashMap::new();
     for topic in &request.topics {
         let mut last = None;
-        for asked in &topic.partitions {
-            if last.replace(asked) == Some(asked) {
+        for requested in &topic.partitions {
+            if last.replace(requested) == Some(requested) {
                 continue;
             }
-            let key = (topic.topic_id, asked.partition);
+            let key = (topic.topic_id, requested.partition);
             let of_partition = lookups.entry(key).or_default();
-            if of_partition.contains(&asked.spec) {
+            if of_partition.contains(&requested.spec) {
                 continue;
             }
             if of_partition.len() == LOOKUPS_MAX {
@@ -196,11 +199,11 @@ fn check(request: &ListOffsetsRequest) -> Result<(), ApiError> {
                     message: format!(
                         "more than {LOOKUPS_MAX} different look-ups in partition {} of topic {}: \
                          send several requests",
-                        asked.partition, topic.topic_id
+                        requested.partition, topic.topic_id
                     ),
                 });
             }
-            of_partition.push(asked.spec);
+            of_partition.push(requested.spec);
         }
     }
     Ok(())
@@ -208,11 +211,11 @@ fn check(request: &ListOffsetsRequest) -> Result<(), ApiError> {
 
 fn one(
     shared: &Shared,
-    ((key, epoch, spec), asker): &(Lookup, Asker),
+    ((key, epoch, spec), requester): &(Lookup, Requester),
 ) -> ListOffsetsPartitionResult {
     let found = shared.replicas.leader(*key, *epoch).and_then(|partition| {
         let epoch = partition.leader_epoch();
-        let found = find(&shared.replicas, &partition, *spec, *asker)?;
+        let found = find(&shared.replicas, &partition, *spec, *requester)?;
         // Checked after the look-up, so that a broker that was paused in between returns nothing
         // stale.
         if partition.leads_in() != Some(epoch) || !shared.cluster.lease.is_valid() {
@@ -256,7 +259,7 @@ fn find(
     replicas: &Replicas,
     partition: &Arc<Partition>,
     spec: OffsetSpec,
-    asker: Asker,
+    requester: Requester,
 ) -> Result<Found, ApiError> {
     if !matches!(spec, OffsetSpec::Earliest | OffsetSpec::LogEnd)
         && !partition.high_watermark_is_known()
@@ -267,7 +270,7 @@ fn find(
         });
     }
     // Kafka's consumers start at the end by default, and would take the rest of a restore for new records.
-    if asker.needs_final_offsets && !matches!(spec, OffsetSpec::Earliest) {
+    if requester.needs_final_offsets && !matches!(spec, OffsetSpec::Earliest) {
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
     }
     let (wanted, from) = match spec {
@@ -285,18 +288,18 @@ fn find(
         // The log follows the pointer's start with a delay, and would find deleted records.
         if local_start < start {
             let trimmed = partition.trim_to_tier();
-            trimmed.map_err(|error| storage_error::storage_refusal(partition, &error))?;
+            trimmed.map_err(|error| storage_error::storage_error(partition, &error))?;
         }
         let from = from.max(start);
         let stored =
             match replicas
                 .tier
-                .look_up(partition, wanted, from..local_start, asker.connection)
+                .look_up(partition, wanted, from..local_start, requester.connection)
             {
                 Ok(Some(hit)) if wanted != Wanted::Newest => return Ok(Some(hit).unzip()),
                 Ok(stored) => stored,
                 // Lag must show while the store is down. The newest timestamp of the piece gives the least age.
-                Err(_) if wanted == Wanted::First && Instant::now() >= asker.deadline => {
+                Err(_) if wanted == Wanted::First && Instant::now() >= requester.deadline => {
                     let manifest = replicas.tier.manifests.cached(partition);
                     return Ok((
                         Some(from),
@@ -307,7 +310,7 @@ fn find(
             };
         let found = wanted
             .finish_in_log(partition, from, stored)
-            .map_err(|error| storage_error::read_refusal(partition, &error))?;
+            .map_err(|error| storage_error::read_error(partition, &error))?;
         // Otherwise records were evicted between the two searches, and neither has seen them.
         if partition.log().log_start() == local_start || !partition.uses_tier() {
             return Ok(found.unzip());

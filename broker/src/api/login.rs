@@ -145,7 +145,7 @@ pub(crate) fn step(
         user_before: login.session.as_ref().map(|old| Arc::clone(&old.user)),
     };
     async move {
-        let (progress, bytes) = attempt.judge(challenged, &message).await?;
+        let (progress, bytes) = attempt.evaluate(challenged, &message).await?;
         let (done, expires) = match &progress {
             Progress::Challenged(_) => (false, None),
             Progress::Done(session) => match session.proof {

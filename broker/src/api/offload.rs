@@ -114,7 +114,7 @@ pub(crate) fn have_many_partitions<'a>(
 }
 
 /// Answers an offloaded request with `handle`. The decoded request takes `decoded_bytes`.
-pub(crate) fn answer(
+pub(crate) fn respond(
     shared: &Arc<Shared>,
     peer: &Peer,
     class: RequestClass,
@@ -128,18 +128,18 @@ pub(crate) fn answer(
         RequestClass::Followers => 2,
         _ => 1,
     });
-    let mut asker = peer.for_one_request();
-    let call = move |shared: &Arc<Shared>| handle(shared, &mut asker);
-    let mut answer = Eventual::offloaded(shared, class, held_bytes, call);
+    let mut requester = peer.for_one_request();
+    let call = move |shared: &Arc<Shared>| handle(shared, &mut requester);
+    let mut response = Eventual::offloaded(shared, class, held_bytes, call);
     // The barrier also keeps a client that reads no responses from piling them up. But the next request of a broker may be a
     // heartbeat. Only a follower's fetches must not overtake each other, because they report its progress.
-    if let Eventual::Pending(pending) = &mut answer
+    if let Eventual::Pending(pending) = &mut response
         && peer.node_id().is_some()
         && class != RequestClass::Followers
     {
         pending.barrier = None;
     }
-    answer
+    response
 }
 
 #[cfg(test)]
@@ -284,11 +284,17 @@ mod tests {
         link.is_forwarded = true;
         let (report, reported) = mpsc::channel();
         let shared = broker.running().shared();
-        let mut later = answer(shared, &link, RequestClass::Lists, 0, move |_, asker| {
-            let seen = (thread::current().id(), asker.origin().link);
-            report.send(seen).unwrap();
-            Eventual::Ready(Response::none())
-        });
+        let mut later = respond(
+            shared,
+            &link,
+            RequestClass::Lists,
+            0,
+            move |_, requester| {
+                let seen = (thread::current().id(), requester.origin().link);
+                report.send(seen).unwrap();
+                Eventual::Ready(Response::none())
+            },
+        );
         assert!(take_barrier(&mut later).is_none(), "heartbeats would wait");
         later.await;
         let (handled_by, as_broker) = reported.try_recv().unwrap();

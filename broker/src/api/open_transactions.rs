@@ -62,7 +62,7 @@ fn list(
             };
             let (error, message, transactions) = match found {
                 Ok(transactions) => (ErrorCode::None, None, transactions),
-                Err(refusal) => (refusal.code, Some(refusal.message), Vec::new()),
+                Err(rejection) => (rejection.code, Some(rejection.message), Vec::new()),
             };
             left -= transactions.len();
             partitions.push(OpenTransactionsPartition {

@@ -15,8 +15,8 @@ use super::login::Login;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::{Caller, Origin};
 use crate::resources::quotas::QuotaAccounts;
-use crate::service::controller::Asker;
-use crate::service::fetch::{ColdReads, Reader};
+use crate::service::controller::Requester;
+use crate::service::fetch::{ColdReads, FetchCaller};
 use crate::service::produce::Producer;
 use crate::service::produce::producer_order::ProducerOrder;
 use crate::service::time_slice::TimeSlice;
@@ -54,7 +54,7 @@ pub(crate) struct Peer {
     pub(crate) hung_up: CancellationToken,
     pub(crate) time_slice: TimeSlice,
     /// Held by the connection's request that waits for disk operations, or runs them.
-    pub(crate) disk_turn: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) disk_lock: Arc<tokio::sync::Mutex<()>>,
     /// Ends the leases of the connection's workers when it is dropped.
     pub(crate) queues: Arc<UsedQueues>,
     /// The order of requests with batches of transactions.
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Records the refusal of a request that has not got as far as the rule of its API.
-    pub(crate) fn audit_refusal(&self, security: &Security, api: &'static str, reason: &str) {
+    pub(crate) fn audit_denial(&self, security: &Security, api: &'static str, reason: &str) {
         security.audit.count(Event {
             reason: Some(reason.to_owned()),
             ..Event::new(&self.caller, self.remote, api, Outcome::Refused)
@@ -82,8 +82,8 @@ impl Peer {
     }
 
     /// The same end, for a call of the service.
-    pub(crate) fn reader(&self) -> Reader {
-        Reader {
+    pub(crate) fn reader(&self) -> FetchCaller {
+        FetchCaller {
             origin: self.origin(),
             quota_accounts: self.quota_accounts.clone(),
             connection: self.connection,
@@ -96,10 +96,10 @@ impl Peer {
     }
 
     /// Whether the sender is a client or another broker.
-    pub(super) fn asker(&self) -> Asker {
+    pub(super) fn requester(&self) -> Requester {
         match self.node_id() {
-            Some(_) => Asker::Broker,
-            None => Asker::Client,
+            Some(_) => Requester::Broker,
+            None => Requester::Client,
         }
     }
 
@@ -116,7 +116,7 @@ impl Peer {
             waiting_fetches: Arc::clone(&self.waiting_fetches),
             cold_reads: self.cold_reads.clone(),
             hung_up: self.hung_up.clone(),
-            disk_turn: Arc::clone(&self.disk_turn),
+            disk_lock: Arc::clone(&self.disk_lock),
             queues: Arc::clone(&self.queues),
             producer_order: Arc::clone(&self.producer_order),
             is_forwarded: self.is_forwarded,

@@ -163,7 +163,7 @@ impl CoordinatorRequest for m::StoreQueueRequest {
                     response.definition = Some(definition);
                     (ErrorCode::None, None, room)
                 }
-                Err(refusal) => (refusal.code, Some(refusal.message), 0),
+                Err(rejection) => (rejection.code, Some(rejection.message), 0),
             };
             response.partitions.push(m::QueueWriteResult {
                 error,

@@ -14,7 +14,7 @@ use crate::service::eventual::Eventual;
 impl Handle for ReloadCertificatesRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let certificates = call.shared.security.certificates.clone();
-        let turn = std::sync::Arc::clone(&call.peer.disk_turn);
+        let turn = std::sync::Arc::clone(&call.peer.disk_lock);
         call.later(async move {
             // One connection occupies one thread at most.
             let _turn = turn.lock().await;

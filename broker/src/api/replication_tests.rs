@@ -144,20 +144,20 @@ impl Broker {
 
     async fn produce(&self, acks: Acks, timeout_ms: u32) -> ProducePartitionResult {
         let request = requests::produce(self.topic_id, acks, timeout_ms, batch(1, "x"));
-        let mut answer = call(self.shared(), &request).await;
-        answer.topics[0].partitions.remove(0)
+        let mut response = call(self.shared(), &request).await;
+        response.topics[0].partitions.remove(0)
     }
 
     async fn list(&self, spec: OffsetSpec) -> ListOffsetsPartitionResult {
         let request = requests::list_offsets(self.topic_id, spec);
-        let mut answer = call(self.shared(), &request).await;
-        answer.topics[0].partitions.remove(0)
+        let mut response = call(self.shared(), &request).await;
+        response.topics[0].partitions.remove(0)
     }
 
     async fn fetch(&self, request: FetchRequest) -> FetchPartitionResult {
         let node = request.replica.as_ref().map(|replica| replica.node_id);
-        let mut answer = call_as(node, self.shared(), &request).await.unwrap();
-        answer.topics[0].partitions.remove(0)
+        let mut response = call_as(node, self.shared(), &request).await.unwrap();
+        response.topics[0].partitions.remove(0)
     }
 
     async fn write_markers(&self, markers: Vec<TransactionMarker>) -> Vec<ErrorCode> {
@@ -183,10 +183,10 @@ impl Broker {
             broker_epoch: REGISTRATION,
             session: None,
         });
-        let asked = &mut request.topics[0].partitions[0];
-        asked.leader_epoch = Some(EPOCH);
-        asked.last_epoch = (offset > 0).then_some(EPOCH);
-        asked.durable_end = Some(Offset::new(offset));
+        let requested = &mut request.topics[0].partitions[0];
+        requested.leader_epoch = Some(EPOCH);
+        requested.last_epoch = (offset > 0).then_some(EPOCH);
+        requested.durable_end = Some(Offset::new(offset));
         request
     }
 }
@@ -233,7 +233,7 @@ async fn a_fetch_begun_with_an_expired_leader_lease_returns_not_leader_even_if_t
             // A heartbeat may have been answered before the read.
             continue;
         }
-        shared.cluster.lease.vouched(lease::BootTime::now());
+        shared.cluster.lease.on_granted(lease::BootTime::now());
         // Ends the wait without another read.
         shared.draining.cancel();
         assert_eq!(waiting.await.error, ErrorCode::NotLeader);
@@ -261,7 +261,7 @@ async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorC
             continue;
         }
         meanwhile();
-        shared.cluster.lease.vouched(lease::BootTime::now());
+        shared.cluster.lease.on_granted(lease::BootTime::now());
         return waiting
             .await
             .iter()
@@ -394,8 +394,8 @@ fn as_before(mut request: FetchRequest) -> FetchRequest {
 }
 
 /// What an answer says of the only partition, if anything.
-fn news(mut answer: FetchResponse) -> Option<FetchPartitionResult> {
-    let mut topic = answer.topics.pop()?;
+fn news(mut response: FetchResponse) -> Option<FetchPartitionResult> {
+    let mut topic = response.topics.pop()?;
     topic.partitions.pop()
 }
 
@@ -406,8 +406,8 @@ async fn requests_and_responses_of_a_follower_session_omit_unchanged_partitions(
     let partition = broker.lead_with_follower();
     let fetch = async |request: FetchRequest, round| {
         let request = in_session(request, epoch, 1, round);
-        let answer = call_as(Some(FOLLOWER), broker.shared(), &request).await;
-        answer.map(news)
+        let response = call_as(Some(FOLLOWER), broker.shared(), &request).await;
+        response.map(news)
     };
     let first = fetch(broker.follower(0), 0).await.unwrap().unwrap();
     assert_eq!(first.error, ErrorCode::None);
@@ -448,8 +448,8 @@ async fn an_out_of_sequence_fetch_in_a_follower_session_is_refused() {
     broker.lead_with_follower();
     let fetch = async |epoch, id, round| {
         let request = in_session(broker.follower(0), epoch, id, round);
-        let answer = call_as(Some(FOLLOWER), broker.shared(), &request).await;
-        answer.map(|_| ())
+        let response = call_as(Some(FOLLOWER), broker.shared(), &request).await;
+        response.map(|_| ())
     };
     let refused = Err(ErrorCode::PreconditionFailed);
     assert_eq!(fetch(epoch, 1, 1).await, refused, "there is none");

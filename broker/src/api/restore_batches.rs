@@ -15,7 +15,7 @@ use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::{TierRead, TierReads};
 use highwater_replica::key::Key;
 use highwater_replica::partition::Partition;
-use highwater_replica::storage_error::read_refusal;
+use highwater_replica::storage_error::read_error;
 use highwater_storage::log::cold_read;
 use highwater_tier::Miss;
 use tokio::time::Instant;
@@ -40,9 +40,9 @@ impl Handle for RestoreBatchesRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         let (wait, end) = match append(call.shared, &self) {
             Ok(appended) => appended,
-            Err(refusal) => return call.refuse(refusal),
+            Err(rejection) => return call.refuse(rejection),
         };
-        let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+        let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_lock));
         let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
         let key = (self.topic_id, self.partition);
         let read = self
@@ -154,7 +154,7 @@ fn read_back(
                 TierRead::Unavailable(message) => return Err(Miss::Unavailable(message).into()),
             }
         }
-        local => local.map_err(|error| read_refusal(&partition, &error))?,
+        local => local.map_err(|error| read_error(&partition, &error))?,
     };
     let (mut rest, mut stored) = (&records[..], Vec::new());
     while !rest.is_empty() {

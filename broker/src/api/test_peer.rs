@@ -29,15 +29,15 @@ pub(crate) async fn call_as<R: Request>(
 ) -> Result<R::Response, ErrorCode> {
     let mut peer = peer(Caller::default(), node_id);
     peer.remote = None;
-    let answer = dispatch(shared, &mut peer, frame(request), Instant::now()).await;
-    assert!(!answer.closes);
-    let response = Bytes::from(answer.into_slices().concat()).slice(4..);
+    let reply = dispatch(shared, &mut peer, frame(request), Instant::now()).await;
+    assert!(!reply.closes);
+    let response = Bytes::from(reply.into_slices().concat()).slice(4..);
     decoded::<R>(response).map_err(|(code, _)| code)
 }
 
 /// What the next request of the connection would have to wait for.
-pub(crate) fn take_barrier(answer: &mut Eventual<Response>) -> Option<Barrier> {
-    match answer {
+pub(crate) fn take_barrier(response: &mut Eventual<Response>) -> Option<Barrier> {
+    match response {
         Eventual::Pending(pending) => pending.barrier.take(),
         Eventual::Ready(_) => None,
     }

@@ -25,7 +25,7 @@ use crate::telemetry::metrics::TierScrape;
 
 impl Handle for DescribeTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        let (shared, turn) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+        let (shared, turn) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_lock));
         call.later(async move {
             let _turn = turn.lock().await;
             let described = spawn::blocking(move || describe(&shared, self.topic_id));

@@ -30,30 +30,30 @@ impl Handle for WitnessRequest {
         let shared = call.shared;
         if shared.membership.heartbeats.has_ended() || !shared.cluster.stance().sends_pings {
             // With its epoch, the answer would be a sign of life of a broker that serves nothing.
-            return call.now(answer(BrokerEpoch::ZERO, false));
+            return call.now(respond(BrokerEpoch::ZERO, false));
         }
         let broker_epoch = shared.membership.broker_epoch();
         let subject = (self.subject, self.subject_epoch);
         let timeout_ms = u64::from(self.timeout_ms);
         let (session_ms, index) = (u64::from(self.session_ms), self.metadata_index);
-        let witness = Arc::clone(&shared.membership.witness);
+        let peer_leases = Arc::clone(&shared.membership.peer_leases);
         if self.from == self.subject {
             let is_stopping = shared.membership.heartbeats.wished() == Wish::Stop;
-            let may_vouch = shared.cluster.lease.may_vouch(is_stopping);
-            let agrees = witness.on_ping(subject, timeout_ms, session_ms, index, may_vouch);
-            return call.now(answer(broker_epoch, agrees));
+            let may_grant = shared.cluster.lease.may_grant(is_stopping);
+            let agrees = peer_leases.on_ping(subject, timeout_ms, session_ms, index, may_grant);
+            return call.now(respond(broker_epoch, agrees));
         }
         if session_ms > 0 {
-            witness.on_introduction(subject, timeout_ms, session_ms);
+            peer_leases.on_introduction(subject, timeout_ms, session_ms);
         }
         call.later(async move {
-            let agrees = witness.give_up(subject, timeout_ms, index).await;
-            Ok(answer(broker_epoch, agrees))
+            let agrees = peer_leases.give_up(subject, timeout_ms, index).await;
+            Ok(respond(broker_epoch, agrees))
         })
     }
 }
 
-fn answer(broker_epoch: BrokerEpoch, agrees: bool) -> WitnessResponse {
+fn respond(broker_epoch: BrokerEpoch, agrees: bool) -> WitnessResponse {
     WitnessResponse {
         broker_epoch,
         agrees,

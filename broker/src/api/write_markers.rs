@@ -121,10 +121,10 @@ async fn not_committed(
         }));
     }
     let mut failed = Vec::new();
-    while let Ok(Some((place, refusal))) = timeout_at(deadline, commits.next()).await {
+    while let Ok(Some((place, rejection))) = timeout_at(deadline, commits.next()).await {
         open.remove(&place);
-        match refusal {
-            Some(refusal) => failed.push((place, refusal)),
+        match rejection {
+            Some(rejection) => failed.push((place, rejection)),
             None => deadline = deadline.min(Instant::now() + COMMIT_TIMEOUT),
         }
     }

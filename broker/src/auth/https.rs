@@ -25,8 +25,8 @@ pub(crate) async fn get(url: &str, trust_file: &Path) -> io::Result<Vec<u8>> {
     }
     let trust_file = trust_file.to_owned();
     let http = spawn::blocking(move || client(&trust_file)).await??;
-    let answer = tokio::time::timeout(TIMEOUT, http.send_once(request, BYTES_MAX + 1)).await?;
-    let (status, document) = answer.map_err(Error::other)?;
+    let response = tokio::time::timeout(TIMEOUT, http.send_once(request, BYTES_MAX + 1)).await?;
+    let (status, document) = response.map_err(Error::other)?;
     if status != StatusCode::OK {
         return Err(Error::other(format!("status {status}")));
     }

@@ -172,18 +172,18 @@ impl Addresses {
     }
 
     /// Adds the addresses and the controller that the seeds reported.
-    pub(crate) fn take_answers(&self, answers: &[(&String, DiscoverResponse)], me: NodeId) {
+    pub(crate) fn take_responses(&self, responses: &[(&String, DiscoverResponse)], me: NodeId) {
         let mut known = self.known.write();
-        let controllers = answers.iter().filter_map(|(_, answer)| {
-            let at = answer.controller.as_ref()?;
+        let controllers = responses.iter().filter_map(|(_, response)| {
+            let at = response.controller.as_ref()?;
             Some((at.node_id, address(&at.host, at.port)))
         });
         let (own, controllers): (Vec<_>, Vec<_>) = controllers.partition(|(node, _)| *node == me);
         known.is_named_controller = !own.is_empty();
         known.controller = controllers.first().map(|(node, _)| *node);
-        let themselves = answers
+        let themselves = responses
             .iter()
-            .filter_map(|(seed, answer)| Some((answer.node_id?, (*seed).clone())))
+            .filter_map(|(seed, response)| Some((response.node_id?, (*seed).clone())))
             .filter(|(node, _)| *node != me);
         // A node's own response takes precedence over the reports of others.
         for (node, address) in controllers.into_iter().chain(themselves) {
@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(node: u32, controller: Option<(u32, &str)>) -> DiscoverResponse {
+    fn respond(node: u32, controller: Option<(u32, &str)>) -> DiscoverResponse {
         DiscoverResponse {
             incarnation: IncarnationId::random(),
             directory: DirectoryId::random(),
@@ -243,11 +243,11 @@ mod tests {
         addresses.known.write().registered = registered(&[(2, 5, "old2:1"), (3, 6, "old3:1")]);
         let seeds = ["new1:1", "new2:1"].map(str::to_owned);
         // Node 3 reports the old address of the controller, node 2.
-        let answers = [
-            (&seeds[1], answer(2, None)),
-            (&seeds[0], answer(1, Some((2, "old2")))),
+        let responses = [
+            (&seeds[1], respond(2, None)),
+            (&seeds[0], respond(1, Some((2, "old2")))),
         ];
-        addresses.take_answers(&answers, NodeId::new(1));
+        addresses.take_responses(&responses, NodeId::new(1));
         assert_eq!(addresses.controller(), Some(NodeId::new(2)));
         assert_eq!(of(2).as_deref(), Some("new2:1"));
         assert_eq!(addresses.besides(NodeId::new(2), "new2:1"), ["old2:1"]);

@@ -80,8 +80,8 @@ async fn call_wrapped(
             address: origin.address.map(|address| address.to_string()),
             request: Bytes::from(frame).slice(size_of::<u32>()..),
         };
-        let answer = peers.call(node, &wrapped, timeout).await?;
-        let mut input = Decoder::new(answer.response);
+        let response = peers.call(node, &wrapped, timeout).await?;
+        let mut input = Decoder::new(response.response);
         let code = decode_response_header(&mut input).map_err(malformed)?.error;
         if code == ErrorCode::None {
             return Ok((input, version));

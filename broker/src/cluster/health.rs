@@ -50,9 +50,9 @@ impl Health {
     }
 
     /// A heartbeat was answered.
-    pub(crate) fn on_answer(&self, answer: &BrokerHeartbeatResponse, metadata: &Metadata) {
+    pub(crate) fn on_response(&self, response: &BrokerHeartbeatResponse, metadata: &Metadata) {
         let applied = metadata.leaderships_given_up();
-        self.presence.lock().on_answer(answer, applied, now());
+        self.presence.lock().on_response(response, applied, now());
     }
 
     /// How this broker presents itself now.

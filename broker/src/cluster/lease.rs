@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_cluster::liveness::lease::{LeaseChange, LeaseState};
-use highwater_cluster::liveness::witness::ROUNDS_PER_TIMEOUT;
+use highwater_cluster::liveness::peer_lease::ROUNDS_PER_TIMEOUT;
 use highwater_cluster::moment::Moment;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -109,9 +109,9 @@ impl Lease {
     }
 
     /// A heartbeat, or enough pings, that were sent at this time or later have brought a vouch.
-    pub(crate) fn vouched(&self, sent: BootTime) {
+    pub(crate) fn on_granted(&self, sent: BootTime) {
         if let Some(timeout_ms) = self.timeout_ms {
-            self.update(|state| state.vouched(sent.moment(), timeout_ms));
+            self.update(|state| state.on_granted(sent.moment(), timeout_ms));
         }
     }
 
@@ -188,9 +188,9 @@ impl Lease {
     }
 
     /// Whether this broker may vouch for others now.
-    pub(crate) fn may_vouch(&self, is_stopping: bool) -> bool {
+    pub(crate) fn may_grant(&self, is_stopping: bool) -> bool {
         let parts = self.parts.lock();
-        parts.state.may_vouch(is_stopping, now())
+        parts.state.may_grant(is_stopping, now())
     }
 
     /// Whether pings bring no vouches, so that heartbeats have to.
@@ -266,20 +266,20 @@ mod tests {
         let lease = lapsed();
         for _ in 0..2 {
             assert!(!lease.is_valid() && lease.needs_heartbeat());
-            assert!(lease.may_vouch(false), "it needs only its session");
+            assert!(lease.may_grant(false), "it needs only its session");
             for _ in 0..ROUNDS_PER_TIMEOUT {
                 assert_eq!((lease.on_round(), lease.loss()), (false, None));
             }
             assert_eq!((lease.on_round(), lease.loss()), (true, Some(Loss::CutOff)));
             assert!(!lease.on_round(), "one warning for each lapse");
-            lease.vouched(BootTime::now());
+            lease.on_granted(BootTime::now());
             assert!(lease.is_valid() && lease.left() < TIMEOUT);
             assert_eq!((lease.loss(), lease.needs_heartbeat()), (None, false));
             lease.lapse();
         }
         lease.end();
-        lease.vouched(BootTime::now());
-        assert!(!lease.is_valid() && !lease.may_vouch(false));
+        lease.on_granted(BootTime::now());
+        assert!(!lease.is_valid() && !lease.may_grant(false));
         assert_eq!(lease.loss(), Some(Loss::Session));
     }
 
@@ -294,7 +294,7 @@ mod tests {
 
         let mut regained = pin!(lease.regained(began + HOUR));
         assert_eq!(regained.as_mut().now_or_never(), None);
-        lease.vouched(BootTime::now());
+        lease.on_granted(BootTime::now());
         assert_eq!(regained.now_or_never(), Some(true));
 
         lease.lapse();

@@ -71,13 +71,13 @@ async fn replace_directory(
 }
 
 /// Removes a node that joined and never registered if there is no room for another one.
-async fn make_room_for(
+async fn make_space_for(
     controller: &Arc<Controller>,
     directory: DirectoryId,
 ) -> Result<(), ChangeError> {
     let quorum = Arc::clone(&controller.quorum);
     let change = controller.change_by_policy("brokers", move |policy, now| {
-        policy.decide_room_for(now, directory, |node| quorum.stored_index(node) > 0)
+        policy.decide_displacement(now, directory, |node| quorum.stored_index(node) > 0)
     });
     if let (Some(node), _) = change.await? {
         info!(%node, "removed a node that joined and never registered");
@@ -95,7 +95,7 @@ impl ControllerRequest for JoinClusterRequest {
                 ..former
             });
         }
-        make_room_for(controller, self.directory).await?;
+        make_space_for(controller, self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
         let has_private_store = controller.topic_settings().has_private_store();
@@ -236,7 +236,7 @@ impl ControllerRequest for ReportDeathRequest {
 }
 
 /// Decides a heartbeat, apart from its clock, its disk report and its settings.
-pub(super) async fn answer_heartbeat(
+pub(super) async fn respond_to_heartbeat(
     controller: &Arc<Controller>,
     mut request: BrokerHeartbeatRequest,
 ) -> Outcome<BrokerHeartbeatRequest> {
@@ -255,23 +255,23 @@ pub(super) async fn answer_heartbeat(
     });
     let time_limit = Duration::from_millis(time_limit_ms);
     or_not_controller(controller.quorum.confirm_leadership(time_limit).await)?;
-    if let Some(answer) = controller.hear(&request).await? {
-        return Ok(answer);
+    if let Some(response) = controller.hear(&request).await? {
+        return Ok(response);
     }
     let heard = request.clone();
-    let (judged, index) = controller
+    let (evaluated, index) = controller
         .change_by_policy("brokers", move |policy, now| {
             policy.decide_heartbeat(now, &heard)
         })
         .await?;
     info!(
-        node = %request.node_id, fenced = judged.fenced(), stops = request.wants_shutdown,
+        node = %request.node_id, fenced = evaluated.fenced(), stops = request.wants_shutdown,
         offline = request.offline.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
         "a heartbeat changed what the broker may do"
     );
-    let answer =
-        controller.ask_policy(|policy, now| policy.answer_heartbeat(now, &request, judged, index));
-    Ok(answer.await)
+    let response = controller
+        .ask_policy(|policy, now| policy.respond_to_heartbeat(now, &request, evaluated, index));
+    Ok(response.await)
 }
 
 impl ControllerRequest for DrainNodeRequest {

@@ -35,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 /// A controller has at least this time for its answer, even if it is replaced meanwhile.
-const LAST_ANSWER_WAIT: Duration = Duration::from_secs(2);
+const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Whether an image has the change that a response reports.
 pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
@@ -74,7 +74,7 @@ pub(crate) trait ControllerRequest:
 }
 
 /// A [`ControllerRequest`] without its type, so that the search for the controller is compiled once.
-trait PendingRpc: Sync {
+trait ErasedRequest: Sync {
     fn api(&self) -> Api;
 
     fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, ApiError>>;
@@ -89,7 +89,7 @@ trait PendingRpc: Sync {
     ) -> BoxFuture<'a, Result<Erased, RequestError>>;
 }
 
-impl<R: ControllerRequest> PendingRpc for R {
+impl<R: ControllerRequest> ErasedRequest for R {
     fn api(&self) -> Api {
         R::API
     }
@@ -146,7 +146,7 @@ impl ControllerClient {
     async fn deliver(
         &self,
         origin: Option<&Origin>,
-        request: &dyn PendingRpc,
+        request: &dyn ErasedRequest,
         timeout: Duration,
     ) -> Result<Erased, ApiError> {
         let deadline = Instant::now() + timeout;
@@ -194,7 +194,7 @@ impl ControllerClient {
     async fn attempt(
         &self,
         origin: Option<&Origin>,
-        request: &dyn PendingRpc,
+        request: &dyn ErasedRequest,
         left: Duration,
     ) -> Attempt {
         let (api, me) = (request.api(), self.controller.me);
@@ -211,7 +211,9 @@ impl ControllerClient {
         if known == Some(me) {
             let work = request.here(&self.controller);
             return match tokio::time::timeout(left, work).await {
-                Ok(Err(refusal)) if may_go_elsewhere(api, refusal.code) => Attempt::Again(refusal),
+                Ok(Err(rejection)) if may_go_elsewhere(api, rejection.code) => {
+                    Attempt::Again(rejection)
+                }
                 Ok(outcome) => Attempt::Done(outcome),
                 Err(_) => {
                     Attempt::Done(Err(in_doubt("the metadata quorum did not confirm in time")))
@@ -219,14 +221,14 @@ impl ControllerClient {
             };
         }
         let timeout = left.min(self.controller.peers.stretched(ATTEMPT_MAX));
-        let answer = tokio::select! {
+        let reply = tokio::select! {
             biased;
-            answer = self.send(leader, origin, request, timeout) => answer,
+            reply = self.send(leader, origin, request, timeout) => reply,
             () = self.replaced(leader) => {
                 return Attempt::failed(in_doubt("the controller was replaced"), may_repeat(api));
             }
         };
-        match answer {
+        match reply {
             Ok(response) => Attempt::Done(Ok(response)),
             Err(RequestError::Refused { code, message }) => {
                 // A joining broker asks again by itself, and tells its operator what it waits for.
@@ -241,7 +243,7 @@ impl ControllerClient {
 
     /// Waits until another controller than `leader` is known, which may be long before a stretched time limit.
     async fn replaced(&self, leader: NodeId) {
-        tokio::time::sleep(LAST_ANSWER_WAIT).await;
+        tokio::time::sleep(LAST_RESPONSE_WAIT).await;
         let quorum = &self.controller.quorum;
         while quorum.leader().is_none_or(|known| known == leader) {
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -254,7 +256,7 @@ impl ControllerClient {
         &self,
         node: NodeId,
         origin: Option<&Origin>,
-        request: &dyn PendingRpc,
+        request: &dyn ErasedRequest,
         timeout: Duration,
     ) -> Result<Erased, RequestError> {
         let (api, peers) = (request.api(), &self.controller.peers);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use highwater_cluster::controller::broker_settings::store_report;
 use highwater_protocol::messages::BrokerHeartbeatRequest;
 
-use super::brokers::answer_heartbeat;
+use super::brokers::respond_to_heartbeat;
 use super::{Controller, policy_settings};
 use crate::cluster::lease;
 use crate::controller::client::{ControllerRequest, Outcome};
@@ -23,7 +23,7 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         }
         // Before the rest, because the clock of a heartbeat that is refused must not count.
         let disk = self.disk.take();
-        let mut answer = answer_heartbeat(controller, self).await?;
+        let mut response = respond_to_heartbeat(controller, self).await?;
         if let Some(report) = disk {
             // The answer must not wait for the policy.
             let this = Arc::clone(controller);
@@ -40,7 +40,7 @@ impl ControllerRequest for BrokerHeartbeatRequest {
             heard.hear(term, node, clock, arrived);
         }
         let own = controller.clock.of_machine();
-        answer.medians = Some(heard.medians(&image, controller.me, own, lease::now()));
-        Ok(answer)
+        response.medians = Some(heard.medians(&image, controller.me, own, lease::now()));
+        Ok(response)
     }
 }

@@ -17,7 +17,7 @@ use super::Controller;
 use crate::telemetry::metrics::ReplicationCounters;
 
 /// Longest time for a broker to report its logs.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Interval of the decisions while some answers are outstanding. Brokers that are well answer before the first one.
 const DECISION_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,10 +38,10 @@ pub(crate) async fn compare_logs(controller: Arc<Controller>, counters: Arc<Repl
         let questions = log_questions(&image);
         if !questions.is_empty() {
             is_waiting = true;
-            elect_by_answers(&controller, questions, &counters).await;
+            elect_by_responses(&controller, questions, &counters).await;
         } else if is_waiting {
             // The policy forgets a wait only in a decision, also one whose last active candidate is gone.
-            is_waiting = !decide_by_answers(&controller, Vec::new(), Vec::new(), &counters).await;
+            is_waiting = !decide_by_responses(&controller, Vec::new(), Vec::new(), &counters).await;
         }
         tokio::time::sleep(SEARCH_PAUSE).await;
         tokio::select! {
@@ -57,26 +57,26 @@ pub(crate) async fn compare_logs(controller: Arc<Controller>, counters: Arc<Repl
 
 /// Asks the questions, and decides as the answers arrive. Returns early if other questions are due, so that a mute broker
 /// does not hold up those either.
-async fn elect_by_answers(
+async fn elect_by_responses(
     controller: &Arc<Controller>,
     questions: Vec<LogQuestion>,
     counters: &ReplicationCounters,
 ) {
-    let mut asked = FuturesUnordered::new();
+    let mut requested = FuturesUnordered::new();
     for question in questions.clone() {
-        asked.push(async move {
-            let answer = ask_for_logs(controller, question.node, question.topics()).await;
-            (question, answer)
+        requested.push(async move {
+            let response = ask_for_logs(controller, question.node, question.topics()).await;
+            (question, response)
         });
     }
-    let (mut answers, mut open) = (Vec::new(), questions.clone());
+    let (mut responses, mut open) = (Vec::new(), questions.clone());
     loop {
         let deadline = Instant::now() + DECISION_INTERVAL;
-        while let Ok(Some((question, answer))) = timeout_at(deadline, asked.next()).await {
+        while let Ok(Some((question, response))) = timeout_at(deadline, requested.next()).await {
             open.retain(|other| *other != question);
-            answers.extend(answer.map(|answer| (question, answer)));
+            responses.extend(response.map(|response| (question, response)));
         }
-        decide_by_answers(controller, answers.clone(), open.clone(), counters).await;
+        decide_by_responses(controller, responses.clone(), open.clone(), counters).await;
         if open.is_empty() || log_questions(&controller.image()) != questions {
             return;
         }
@@ -84,15 +84,15 @@ async fn elect_by_answers(
 }
 
 /// Returns whether the decision was made.
-async fn decide_by_answers(
+async fn decide_by_responses(
     controller: &Arc<Controller>,
-    answers: Vec<(LogQuestion, ReplicaLogsResponse)>,
+    responses: Vec<(LogQuestion, ReplicaLogsResponse)>,
     open: Vec<LogQuestion>,
     counters: &ReplicationCounters,
 ) -> bool {
     let change = controller.change_by_policy("comparisons", move |policy, now| {
         let before = policy.awaited_brokers(now.image);
-        let decision = policy.decide_comparisons(now, &answers, &open)?;
+        let decision = policy.decide_comparisons(now, &responses, &open)?;
         let mut awaited = policy.awaited_brokers(now.image);
         awaited.retain(|node, _| !before.contains_key(node));
         Ok(decision.map(|elections| (elections, awaited)))
@@ -122,9 +122,9 @@ pub(super) async fn ask_for_logs(
     topics: Vec<PartitionsOfTopic>,
 ) -> Option<ReplicaLogsResponse> {
     let request = ReplicaLogsRequest { topics };
-    let timeout = controller.peers.stretched(ANSWER_TIMEOUT);
-    let answer = controller.peers.call(node, &request, timeout).await;
-    answer
+    let timeout = controller.peers.stretched(RESPONSE_TIMEOUT);
+    let response = controller.peers.call(node, &request, timeout).await;
+    response
         .inspect_err(|error| warn!(%node, %error, "a broker does not report its logs"))
         .ok()
 }

@@ -51,7 +51,7 @@ impl Controller {
         }
         let mut locked = self.fast_path.lock();
         let fast_path = locked.as_mut()?;
-        let answer = self.in_situation(|now| fast_path.on_heartbeat(now, request))?;
-        Some(Ok(Some(answer)))
+        let response = self.in_situation(|now| fast_path.on_heartbeat(now, request))?;
+        Some(Ok(Some(response)))
     }
 }

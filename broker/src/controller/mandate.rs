@@ -78,7 +78,7 @@ impl Mandate {
             && !allowed_by.as_ref().is_some_and(|last| last.is_same(acls))
         {
             if !is_allowed() {
-                return Err(ChangeError::RightWithdrawn);
+                return Err(ChangeError::PermissionWithdrawn);
             }
             *allowed_by = Some(acls.clone());
         }

@@ -22,15 +22,18 @@ pub(super) async fn measure_moves(controller: &Controller, moves: &mut [PlannedM
     let image = controller.image();
     let partition = |moving: &PlannedMove| image.topic(&moving.topic)?.partition(moving.partition);
     let leader = |moving: &PlannedMove| partition(moving)?.leader;
-    let mut asked = BTreeMap::<NodeId, BTreeSet<String>>::new();
+    let mut requested = BTreeMap::<NodeId, BTreeSet<String>>::new();
     for moving in &*moves {
         for node in added(moving).chain(leader(moving)) {
             if image.broker(node).is_some_and(|broker| !broker.fenced) {
-                asked.entry(node).or_default().insert(moving.topic.clone());
+                requested
+                    .entry(node)
+                    .or_default()
+                    .insert(moving.topic.clone());
             }
         }
     }
-    let reports = asked.into_iter().map(|(node, topics)| async move {
+    let reports = requested.into_iter().map(|(node, topics)| async move {
         let topics = replicas_of(controller, node, topics.into_iter().collect()).await;
         Some((node, topics?))
     });

@@ -74,14 +74,14 @@ async fn has_unfinished(
     }
     for (leader, partitions) in by_leader {
         let topic_id = topic.id;
-        let asked = vec![PartitionsOfTopic {
+        let requested = vec![PartitionsOfTopic {
             topic_id,
             partitions,
         }];
-        let answer = comparisons::ask_for_logs(controller, leader, asked)
+        let response = comparisons::ask_for_logs(controller, leader, requested)
             .await
             .ok_or_else(unknown)?;
-        for log in &answer.logs {
+        for log in &response.logs {
             if log.error != ErrorCode::None {
                 return Err(unknown());
             }

@@ -181,18 +181,18 @@ async fn log_elections(kind: ElectionKind, partitions: &[String]) -> usize {
 /// The logs that an unclean election chooses from. Tiered partitions without any get empty ones first.
 async fn candidate_logs(
     controller: &Arc<Controller>,
-    asked: &[TopicPartition],
+    requested: &[TopicPartition],
 ) -> Result<BTreeMap<NodeId, ReplicaLogsResponse>, ChangeError> {
-    let mut logs = replica_logs(controller, asked).await;
-    let (partitions, answers) = (asked.to_vec(), logs.clone());
+    let mut logs = replica_logs(controller, requested).await;
+    let (partitions, responses) = (requested.to_vec(), logs.clone());
     let released = controller
-        .change_image(move |image| Ok(release_logs(image, &partitions, &answers)))
+        .change_image(move |image| Ok(release_logs(image, &partitions, &responses)))
         .await?;
     let deadline = Instant::now() + NEW_LOGS_WITHIN;
     while decide::choose_winners(&controller.image(), &released, &logs).len() < released.len()
         && Instant::now() < deadline
     {
-        logs = replica_logs(controller, asked).await;
+        logs = replica_logs(controller, requested).await;
         // Also after the last look: a heartbeat that still calls the replica offline would depose it again.
         sleep(NEW_LOGS_PAUSE).await;
     }
@@ -202,18 +202,18 @@ async fn candidate_logs(
 /// The log positions of the active replicas, by broker. Brokers that do not answer in time are missing.
 async fn replica_logs(
     controller: &Controller,
-    asked: &[TopicPartition],
+    requested: &[TopicPartition],
 ) -> BTreeMap<NodeId, ReplicaLogsResponse> {
     let image = controller.image();
-    let to_ask = decide::replicas_to_ask(&image, asked);
+    let to_ask = decide::replicas_to_ask(&image, requested);
     let probes = to_ask.into_iter().map(|(node, topics)| async move {
         Some((
             node,
             comparisons::ask_for_logs(controller, node, topics).await?,
         ))
     });
-    let answers = futures_util::future::join_all(probes).await;
-    answers.into_iter().flatten().collect()
+    let responses = futures_util::future::join_all(probes).await;
+    responses.into_iter().flatten().collect()
 }
 
 #[cfg(test)]

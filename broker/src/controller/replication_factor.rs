@@ -45,12 +45,12 @@ impl ControllerRequest for SetReplicasRequest {
         } else {
             Vec::new()
         };
-        let (asked, this) = (self.clone(), Arc::clone(controller));
+        let (requested, this) = (self.clone(), Arc::clone(controller));
         let change = controller.change(move |situation| {
             let (image, default) = (situation.image, this.topic_settings().isr_min_default());
-            let (name, replicas) = (&asked.topic, asked.replicas);
+            let (name, replicas) = (&requested.topic, requested.replicas);
             let decision = decide::set_replication_factor(image, name, replicas, default, &silent)?;
-            if !asked.validate_only {
+            if !requested.validate_only {
                 // Healing and balancing must not cancel these moves as their own.
                 let id = known(image, name)?.id;
                 let mut policy = this.policy.lock();
@@ -58,7 +58,7 @@ impl ControllerRequest for SetReplicasRequest {
                     policy.move_begun(id, *partition, Some(MoveReason::Operator));
                 }
             }
-            Ok(validated(decision, asked.validate_only))
+            Ok(validated(decision, requested.validate_only))
         });
         let set = match change.await {
             Ok((set, _)) => set,

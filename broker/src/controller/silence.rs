@@ -8,20 +8,20 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use highwater_cluster::controller::active::{Inquired, Suspicion};
 use highwater_cluster::liveness::lease::lease_ms;
-use highwater_cluster::liveness::witness::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
+use highwater_cluster::liveness::peer_lease::{Incarnation, LOOKS_PER_TIMEOUT, is_objection};
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::WitnessRequest;
 use tracing::{debug, warn};
 
 use super::{Controller, millis};
-use crate::cluster::witness::OwnWitness;
+use crate::cluster::peer_lease::OwnPeerLeases;
 
 /// Runs until the quorum ends, and works while this broker is the active controller. `own` is the witness of this
 /// process, and `epoch` its broker epoch.
 pub(crate) async fn fence_silent(
     controller: Arc<Controller>,
-    own: Arc<OwnWitness>,
+    own: Arc<OwnPeerLeases>,
     epoch: BrokerEpoch,
 ) {
     let Some(timeout_ms) = controller.settings.cluster.failover().map(millis) else {
@@ -36,11 +36,11 @@ pub(crate) async fn fence_silent(
         }
         let mut questions = Vec::new();
         for suspicion in suspects(&controller, timeout_ms) {
-            questions.push(ask_witnesses(&controller, suspicion, &own, epoch));
+            questions.push(ask_grantors(&controller, suspicion, &own, epoch));
         }
-        let answers: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
-        if !answers.is_empty() {
-            fence_given_up(&controller, answers).await;
+        let responses: Vec<_> = join_all(questions).await.into_iter().flatten().collect();
+        if !responses.is_empty() {
+            fence_given_up(&controller, responses).await;
         }
         tokio::time::sleep(Duration::from_millis(timeout_ms / LOOKS_PER_TIMEOUT)).await;
     }
@@ -55,9 +55,9 @@ fn suspects(controller: &Controller, timeout_ms: u64) -> Vec<Suspicion> {
     controller.ask(&mut policy, |policy, now| policy.suspects(now, timeout_ms))
 }
 
-async fn fence_given_up(controller: &Arc<Controller>, answers: Vec<Inquired>) {
+async fn fence_given_up(controller: &Arc<Controller>, responses: Vec<Inquired>) {
     let change = controller.change_by_policy("silence", move |policy, now| {
-        policy.decide_silence(now, &answers)
+        policy.decide_silence(now, &responses)
     });
     match change.await {
         Ok((fenced, _)) => {
@@ -71,32 +71,32 @@ async fn fence_given_up(controller: &Arc<Controller>, answers: Vec<Inquired>) {
 
 /// The processes that have given the suspect up; `None` at the first one that says no. One that does not answer is only
 /// missing. The own witness is asked first, so that no other stops vouching for a broker whose pings still arrive here.
-async fn ask_witnesses(
+async fn ask_grantors(
     controller: &Controller,
     suspicion: Suspicion,
-    own: &OwnWitness,
+    own: &OwnPeerLeases,
     epoch: BrokerEpoch,
 ) -> Option<Inquired> {
     let (mut agreed, mut others) = (Vec::new(), Vec::new());
-    for (node, _) in &suspicion.witnesses {
+    for (node, _) in &suspicion.grantors {
         if *node != controller.me {
             // Not sent before it is awaited.
-            others.push(ask_witness(controller, *node, &suspicion, own));
+            others.push(ask_grantor(controller, *node, &suspicion, own));
             continue;
         }
-        let asked = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
-        agreed.push(asked.await.then_some((controller.me, epoch))?);
+        let requested = own.give_up(suspicion.subject, suspicion.timeout_ms, suspicion.index);
+        agreed.push(requested.await.then_some((controller.me, epoch))?);
     }
     agreed.extend(try_join_all(others).await.ok()?.into_iter().flatten());
     Some((suspicion, agreed))
 }
 
 /// `None` if the witness does not answer or has fallen silent, and an error if it says no.
-async fn ask_witness(
+async fn ask_grantor(
     controller: &Controller,
     node: NodeId,
     suspicion: &Suspicion,
-    own: &OwnWitness,
+    own: &OwnPeerLeases,
 ) -> Result<Option<Incarnation>, ()> {
     let introduction = own.introduction(suspicion.subject, node, suspicion.timeout_ms);
     let (subject, subject_epoch) = suspicion.subject;
@@ -111,8 +111,8 @@ async fn ask_witness(
     };
     let within = Duration::from_millis(lease_ms(suspicion.timeout_ms));
     match controller.peers.call(node, &question, within).await {
-        Ok(answer) if is_objection(answer.agrees, answer.broker_epoch) => Err(()),
-        Ok(answer) => Ok(answer.agrees.then_some((node, answer.broker_epoch))),
+        Ok(response) if is_objection(response.agrees, response.broker_epoch) => Err(()),
+        Ok(response) => Ok(response.agrees.then_some((node, response.broker_epoch))),
         Err(_) => Ok(None),
     }
 }

@@ -43,37 +43,40 @@ async fn create_topic(
     validate_only: bool,
 ) -> Result<TopicCreated, ChangeError> {
     first_brokers::until_formed(controller).await;
-    let (mut asked, this) = (request.clone(), Arc::clone(controller));
+    let (mut requested, this) = (request.clone(), Arc::clone(controller));
     let change = controller.change(move |situation| {
         let (settings, image) = (this.topic_settings(), situation.image);
-        let config = settings.accept_new(&mut asked.configs)?;
+        let config = settings.accept_new(&mut requested.configs)?;
         if lost.is_none() {
-            let entries = asked.configs.iter();
+            let entries = requested.configs.iter();
             let entries = entries.map(|one| (one.key.as_str(), Some(one.value.as_str())));
             settings.check_guards(&BTreeMap::new(), entries, &config)?;
         }
-        guard_new(&mut asked.configs, &config);
+        guard_new(&mut requested.configs, &config);
         check_store(&this, &config, image)?;
-        let assigned = std::mem::take(&mut asked.assigned);
+        let assigned = std::mem::take(&mut requested.assigned);
         let partitions = match &assigned[..] {
-            [] => asked.partitions.unwrap_or(settings.partitions_default()),
-            assigned => asked.partitions.unwrap_or(number(assigned.len())),
+            [] => requested
+                .partitions
+                .unwrap_or(settings.partitions_default()),
+            assigned => requested.partitions.unwrap_or(number(assigned.len())),
         };
-        let replicas = asked.replicas.unwrap_or_else(|| match &assigned[..] {
+        let replicas = requested.replicas.unwrap_or_else(|| match &assigned[..] {
             [] => settings.replicas_default(image),
             [first, ..] => u16::try_from(first.len()).unwrap_or(u16::MAX),
         });
         settings.check_replicas(&config, replicas)?;
-        let grows = asked.replicas.is_none() && assigned.is_empty() && settings.has_auto_replicas();
+        let grows =
+            requested.replicas.is_none() && assigned.is_empty() && settings.has_auto_replicas();
         let command = CreateTopic {
             id: lost
                 .as_ref()
                 .map_or_else(TopicId::random, |lost| lost.topic_id),
-            name: &asked.name,
+            name: &requested.name,
             partitions,
             replicas,
             isr_min: settings.isr_min(&config, replicas),
-            configs: asked.configs.clone(),
+            configs: requested.configs.clone(),
             assigned: assign(&this, image, assigned, partitions, replicas),
         };
         let mut decision = match &lost {
@@ -151,11 +154,11 @@ async fn delete_topic(
     name: &str,
     expected: Option<TopicId>,
 ) -> Result<(), ChangeError> {
-    let asked = name.to_owned();
+    let requested = name.to_owned();
     let deletes_topics = controller.topic_settings().deletes_topics();
     let change = controller.change_image(move |image| {
-        let decision = decide::delete_topic(image, &asked)?;
-        decide::protection::check_default(image, &asked, deletes_topics)?;
+        let decision = decide::delete_topic(image, &requested)?;
+        decide::protection::check_default(image, &requested, deletes_topics)?;
         match expected.filter(|id| *id != decision.reply) {
             Some(id) => Err(ControllerError::UnknownTopicId { id }),
             None => Ok(decision),
@@ -172,10 +175,10 @@ async fn add_partitions(
     validate_only: bool,
 ) -> Result<(), ChangeError> {
     ordered_queues::check_ordered_queues(controller, &request.name, request.total).await?;
-    let (asked, this) = (request.clone(), Arc::clone(controller));
+    let (requested, this) = (request.clone(), Arc::clone(controller));
     controller
         .change(move |situation| {
-            let (name, total) = (&asked.name, asked.total);
+            let (name, total) = (&requested.name, requested.total);
             let (added, replicas) = known(situation.image, name).map_or((0, 0), |topic| {
                 let added = number((total as usize).saturating_sub(topic.partitions.len()));
                 (added, topic.replication_factor())
@@ -183,7 +186,7 @@ async fn add_partitions(
             let assigned = assign(
                 &this,
                 situation.image,
-                asked.assigned.clone(),
+                requested.assigned.clone(),
                 added,
                 replicas,
             );
@@ -207,15 +210,15 @@ async fn alter_config(
     mut changes: Vec<ConfigChange>,
     validate_only: bool,
 ) -> Result<(), ChangeError> {
-    let (asked, this) = (name.to_owned(), Arc::clone(controller));
+    let (requested, this) = (name.to_owned(), Arc::clone(controller));
     controller
         .change(move |situation| {
-            let (settings, topic) = (this.topic_settings(), known(situation.image, &asked)?);
+            let (settings, topic) = (this.topic_settings(), known(situation.image, &requested)?);
             let config = settings.accept_changes(&topic.configs, &mut changes)?;
             let pairs = changes.iter();
             let pairs = pairs.map(|one| (one.key.as_str(), one.value.as_deref()));
             settings.check_guards(&topic.configs, pairs, &config)?;
-            guard_changes(&asked, &topic.configs, &mut changes, |own| {
+            guard_changes(&requested, &topic.configs, &mut changes, |own| {
                 settings.in_force(own)
             })?;
             if !topic.is_tiered() {
@@ -239,8 +242,13 @@ async fn alter_config(
             } else {
                 decide::DurabilityChange::Nothing
             };
-            let decision =
-                decide::alter_topic_config(situation.image, &asked, isr_min, changes, durability)?;
+            let decision = decide::alter_topic_config(
+                situation.image,
+                &requested,
+                isr_min,
+                changes,
+                durability,
+            )?;
             Ok(validated(decision, validate_only))
         })
         .await?;

@@ -20,7 +20,7 @@ use highwater_protocol::messages::{
     self as m, Acl, AclFilter, AclOperation, AclPattern, AclPermission, ResourceKind,
 };
 
-use super::{Call, Translate};
+use super::{HandleKafka, KafkaCall};
 use crate::access::{Permissions, Resource};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
@@ -197,13 +197,13 @@ fn filter(wanted: DeleteAclsFilter) -> AclFilter {
 }
 
 /// The message for a broker that checks no rules. Tools must not report rules as in force there.
-fn disabled(call: &Call<'_>) -> Option<String> {
+fn disabled(call: &KafkaCall<'_>) -> Option<String> {
     let message = "security.mode is off, so no rules are checked; `highwater acl` prepares rules for a cluster that is to be secured";
     (call.shared.security.mode == SecurityMode::Off).then(|| message.to_owned())
 }
 
-impl Translate for DescribeAclsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DescribeAclsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             return call.now::<Self>(&DescribeAclsResponse {
                 error_code: SECURITY_DISABLED,
@@ -265,8 +265,8 @@ fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
     resources.collect()
 }
 
-impl Translate for CreateAclsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for CreateAclsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             let refused = AclCreationResult {
                 error_code: SECURITY_DISABLED,
@@ -314,8 +314,8 @@ fn removed(acl: Acl) -> DeleteAclsMatchingAcl {
     }
 }
 
-impl Translate for DeleteAclsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DeleteAclsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if let error_message @ Some(_) = disabled(&call) {
             let refused = DeleteAclsFilterResult {
                 error_code: SECURITY_DISABLED,

@@ -432,14 +432,14 @@ async fn alter<R: Request>(
         Ok(request) => request,
         Err((code, message)) => return (code, Some(message)),
     };
-    let Err(refusal) = handlers.ask(request).await else {
+    let Err(denial) = handlers.ask(request).await else {
         return (NONE, None);
     };
-    let code = match refusal.code {
+    let code = match denial.code {
         ErrorCode::NotAuthorized => CLUSTER_AUTHORIZATION_FAILED,
         error => handlers.to.code::<R>(error),
     };
-    (code, Some(refusal.message))
+    (code, Some(denial.message))
 }
 
 #[cfg(test)]

@@ -75,8 +75,8 @@ async fn alter(
     }
     let filter = Some(filter.to_string()).filter(|text| !text.is_empty());
     let request = m::SetLogLevelRequest::new(filter, DURATION_MS);
-    let answer = handlers.ask(request).await;
-    answer
+    let response = handlers.ask(request).await;
+    response
         .map(drop)
         .map_err(|error| (INVALID_REQUEST, error.message))
 }

@@ -16,7 +16,7 @@ use highwater_kafka::messages::describe_log_dirs::{
 use highwater_protocol::ids::NodeId;
 
 use super::acls::authorized_operations;
-use super::{Call, KafkaConnection, Translate};
+use super::{HandleKafka, KafkaCall, KafkaConnection};
 use crate::access::CLUSTER;
 use crate::api::Response;
 use crate::api::{Peer, reachable_host};
@@ -108,8 +108,8 @@ pub(super) fn node_ids(numbers: &[i32]) -> Vec<NodeId> {
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-impl Translate for DescribeClusterRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DescribeClusterRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if self.endpoint_type != BROKERS {
             let message =
                 "this is a broker: use bootstrap.servers instead of bootstrap.controllers";
@@ -148,15 +148,15 @@ impl Translate for DescribeClusterRequest {
     }
 }
 
-impl Translate for DescribeLogDirsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DescribeLogDirsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let wanted = self.topics.map(|topics| {
             let mut wanted = HashMap::<String, HashSet<i32>>::new();
-            for asked in topics {
+            for requested in topics {
                 wanted
-                    .entry(asked.topic)
+                    .entry(requested.topic)
                     .or_default()
-                    .extend(asked.partitions);
+                    .extend(requested.partitions);
             }
             wanted
         });

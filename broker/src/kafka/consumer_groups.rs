@@ -20,7 +20,7 @@ use super::acls::authorized_operations;
 use super::groups::{
     RESPONSE_BYTES_MAX, WRONG_REPLY, distinct, rebalance_timeout, state_of_consumers,
 };
-use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
+use super::{Deferred, HandleKafka, Handlers, KafkaCall, epoch_number, known, uuid};
 use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
@@ -127,8 +127,8 @@ fn malformed(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
     }
 }
 
-impl Translate for ConsumerGroupHeartbeatRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ConsumerGroupHeartbeatRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let refused =
             move |error: ErrorCode, message: Option<String>| ConsumerGroupHeartbeatResponse {
@@ -184,7 +184,7 @@ impl Translate for ConsumerGroupHeartbeatRequest {
             let response = match reply.await {
                 Ok(GroupReply::Heartbeat(response)) => response,
                 Ok(_) => return refused(WRONG_REPLY, None),
-                Err(refusal) => return refused(refusal.code, Some(refusal.message)),
+                Err(denial) => return refused(denial.code, Some(denial.message)),
             };
             let interval = response.heartbeat_interval_ms.min(HEARTBEAT_INTERVAL_MS);
             ConsumerGroupHeartbeatResponse {
@@ -232,9 +232,8 @@ impl Deferred for ConsumerGroupDescribeRequest {
             let before = groups.len();
             match described {
                 Ok(described) => groups.extend(described.groups.into_iter().map(describe)),
-                Err(refusal) => {
-                    let (code, mut message) =
-                        (to.code::<Self>(refusal.code), Some(refusal.message));
+                Err(denial) => {
+                    let (code, mut message) = (to.code::<Self>(denial.code), Some(denial.message));
                     groups.extend(
                         ids.iter()
                             .map(|id| failed(id.clone(), code, message.take())),

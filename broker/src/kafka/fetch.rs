@@ -20,11 +20,14 @@ use highwater_replica::key::Key;
 use super::cluster::{ClientListener, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
-use super::{Call, Recipient, Translate, epoch_number, known, offset_number, throttle_time, uuid};
+use super::{
+    HandleKafka, KafkaCall, Recipient, epoch_number, known, offset_number, throttle_time, uuid,
+};
 use crate::api::{Repeatable, Response};
 use crate::service::eventual::Eventual;
 use crate::service::fetch::{
-    FetchError, FetchLimits, FetchParams, FetchResult, FetchedTopic, Reader, SessionParams, fetch,
+    FetchCaller, FetchError, FetchLimits, FetchParams, FetchResult, FetchedTopic, SessionParams,
+    fetch,
 };
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
@@ -43,8 +46,8 @@ pub(super) const NO_SESSION: i32 = -1;
 /// The first version that names topics by their ids.
 const TOPIC_IDS_FROM: i16 = 13;
 
-impl Translate for FetchRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for FetchRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let (shared, to, client_listener) = (call.shared, call.to, call.client_listener());
         if self.session_epoch == NO_SESSION {
             return without_session(shared, call.reader(), to, client_listener, self);
@@ -71,7 +74,7 @@ impl Translate for FetchRequest {
 /// Answers a request that wants no session.
 pub(super) fn without_session(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     to: Recipient,
     client_listener: ClientListener,
     request: FetchRequest,

@@ -30,7 +30,7 @@ use highwater_protocol::messages as m;
 use super::consumer_groups::indexes;
 use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
 use super::partitions::{Plan, Topic, Use, by_topic};
-use super::{Call, Deferred, Handlers, Translate, epoch_number, known, uuid};
+use super::{Deferred, HandleKafka, Handlers, KafkaCall, epoch_number, known, uuid};
 use crate::api::Response;
 use crate::api::groups::{delete_offsets_classic, fetch_offsets_classic};
 use crate::cluster::lease;
@@ -134,9 +134,9 @@ pub(super) async fn commit(
         }
         None => handlers.ask_group(&group_id, request, Duration::ZERO).await,
     };
-    let mut response = match committed.map_err(|refusal| refusal.code)? {
+    let mut response = match committed.map_err(|denial| denial.code)? {
         GroupReply::Commit(response) => response,
-        GroupReply::Refused(refusal) => return Err(refusal.code),
+        GroupReply::Refused(denial) => return Err(denial.code),
         _ => return Err(WRONG_REPLY),
     };
     // All offsets are stored, or none. A client that hears of success for some of them would not send these again.
@@ -322,17 +322,17 @@ async fn fetch(
         Plan::new(&image, (&handlers.permissions(), used), topics).once()
     });
     let wanted = plan.as_ref().map(Plan::partitions);
-    let asked = m::OffsetFetchGroup {
+    let requested = m::OffsetFetchGroup {
         group_id: group.group_id.clone(),
         topics: wanted.clone(),
     };
     let request = m::OffsetFetchRequest {
-        groups: vec![asked],
+        groups: vec![requested],
         stable_only,
     };
     let found = match handlers.ask_with(fetch_offsets_classic, request).await {
         Ok(mut found) => found.groups.pop().ok_or(ErrorCode::Internal),
-        Err(refusal) => Err(refusal.code),
+        Err(denial) => Err(denial.code),
     };
     let found = found.and_then(|group| match group.error {
         // A group without offsets need not exist.
@@ -420,8 +420,8 @@ fn in_order(
     topics.collect()
 }
 
-impl Translate for OffsetDeleteRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for OffsetDeleteRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if self.group_id.is_empty() {
             return call.now::<Self>(&OffsetDeleteResponse {
                 error_code: INVALID_GROUP_ID,
@@ -504,15 +504,15 @@ mod tests {
             ..OffsetCommitRequest::default()
         };
         let before = world.state();
-        let answer = {
+        let reply = {
             let gathering = world.shared().replicas.engine.gather();
             gathering.allow_commit_delay();
             let sender = peer(administrator(), None);
-            let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
+            let reply = send_frame(world.shared(), sender, frame_in(VERSION, &request));
             assert_ne!(world.state(), before, "the dispatch appends the offset");
-            answer
+            reply
         };
-        let response = tokio::time::timeout(Duration::from_secs(60), answer)
+        let response = tokio::time::timeout(Duration::from_secs(60), reply)
             .await
             .unwrap();
         let frame = Bytes::from(response.into_slices().concat()).slice(4..);

@@ -152,11 +152,11 @@ impl Deferred for FindCoordinatorRequest {
                 });
                 found.collect()
             }
-            Err(refusal) => {
+            Err(denial) => {
                 // A message for each key would make the response fifty times as large as the request.
-                let mut message = Some(refusal.message);
+                let mut message = Some(denial.message);
                 let keys = keys.into_iter();
-                keys.map(|key| coordinator(key, Err((code(refusal.code), message.take()))))
+                keys.map(|key| coordinator(key, Err((code(denial.code), message.take()))))
                     .collect()
             }
         };
@@ -417,9 +417,9 @@ impl Deferred for HeartbeatRequest {
                     .ask_group(&self.group_id, heartbeat, Duration::ZERO)
                     .await
             }
-            Err(refusal) => Err(refusal),
+            Err(denial) => Err(denial),
         };
-        let error = done.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
+        let error = done.map_or_else(|denial| denial.code, |_| ErrorCode::None);
         HeartbeatResponse {
             error_code: handlers.to.code::<Self>(error),
             ..HeartbeatResponse::default()
@@ -456,16 +456,16 @@ impl Deferred for LeaveGroupRequest {
         let left = handlers.ask_group(&self.group_id, leaving, Duration::ZERO);
         let results = match left.await {
             // The group does not exist. Kafka reports that for each member.
-            Err(refusal) if refusal.code == ErrorCode::UnknownMember => {
-                Ok(vec![refusal.code; members.len()])
+            Err(denial) if denial.code == ErrorCode::UnknownMember => {
+                Ok(vec![denial.code; members.len()])
             }
             Ok(GroupReply::LeaveClassic(results)) => Ok(results),
             Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
-            Err(refusal) => Err(refusal),
+            Err(denial) => Err(denial),
         };
         let results = match results {
             Ok(results) => results,
-            Err(refusal) => return without_members(refusal.code),
+            Err(denial) => return without_members(denial.code),
         };
         if is_single {
             return without_members(results.first().copied().unwrap_or(ErrorCode::None));
@@ -751,7 +751,7 @@ impl Deferred for DeleteGroupsRequest {
                     let groups = deleted.groups.into_iter();
                     results.extend(groups.map(|one| of(one.group_id, one.error)));
                 }
-                Err(refusal) => results.extend(ids.iter().map(|id| of(id.clone(), refusal.code))),
+                Err(denial) => results.extend(ids.iter().map(|id| of(id.clone(), denial.code))),
             }
         }
         DeleteGroupsResponse {

@@ -13,13 +13,13 @@ use highwater_kafka::messages::alter_replica_log_dirs::{
 use highwater_protocol::ids::PartitionId;
 use highwater_replica::partitions::Hosted;
 
-use super::{Call, Translate};
+use super::{HandleKafka, KafkaCall};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 use crate::shared::replicas::Replicas;
 
-impl Translate for AlterReplicaLogDirsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for AlterReplicaLogDirsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let image = call.shared.cluster.metadata.image();
         let own = call.shared.config.data_dir.display().to_string();
         let response = results(&self, |path, topic, index| {

@@ -22,15 +22,15 @@ use uuid::Uuid;
 use super::acls::authorized_operations;
 use super::cluster::{endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
-use super::{Call, Handlers, Translate};
+use super::{HandleKafka, Handlers, KafkaCall};
 use crate::access::{CLUSTER, Permissions};
 use crate::api::Response;
 use crate::cluster::identity::kafka_cluster_id;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 
-impl Translate for MetadataRequest {
-    fn answer(mut self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for MetadataRequest {
+    fn handle(mut self, call: KafkaCall<'_>) -> Eventual<Response> {
         // Version 0 has no null: there, no topics means all topics.
         if call.to.version == 0 && self.topics.as_ref().is_some_and(Vec::is_empty) {
             self.topics = None;
@@ -80,9 +80,9 @@ enum RequestedTopic {
 
 async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataResponse {
     let shared = &handlers.shared;
-    let asked = request.topics.map(|topics| {
+    let requested = request.topics.map(|topics| {
         let image = shared.cluster.metadata.image();
-        let asked = topics.into_iter().map(|topic| match topic.name {
+        let requested = topics.into_iter().map(|topic| match topic.name {
             // Java's clients send an empty name with an id.
             Some(name) if topic.topic_id.is_nil() => RequestedTopic::Name(name),
             _ => {
@@ -91,10 +91,10 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
                 RequestedTopic::Id(topic.topic_id, name.map(str::to_owned))
             }
         });
-        asked.collect::<Vec<_>>()
+        requested.collect::<Vec<_>>()
     });
-    let names = asked.as_ref().map(|asked| {
-        let names = asked.iter().filter_map(|asked| match asked {
+    let names = requested.as_ref().map(|requested| {
+        let names = requested.iter().filter_map(|requested| match requested {
             RequestedTopic::Name(name) => Some(name.clone()),
             RequestedTopic::Id(_, name) => name.clone(),
         });
@@ -122,12 +122,14 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
             for topic in missing.filter(|topic| not_allowed.contains(&topic.name)) {
                 topic.error = ErrorCode::NotAuthorized;
             }
-            topics(found.topics, asked, &nodes)
+            topics(found.topics, requested, &nodes)
         }
         Err(error) => {
             let error_code = handlers.to.code::<MetadataRequest>(error.code);
-            let asked = asked.unwrap_or_default().into_iter();
-            asked.map(|asked| failed(asked, error_code)).collect()
+            let requested = requested.unwrap_or_default().into_iter();
+            requested
+                .map(|requested| failed(requested, error_code))
+                .collect()
         }
     };
     let brokers = brokers.into_iter().map(|broker| MetadataResponseBroker {
@@ -215,10 +217,10 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
 
 fn topics(
     found: Vec<m::TopicMetadata>,
-    asked: Option<Vec<RequestedTopic>>,
+    requested: Option<Vec<RequestedTopic>>,
     nodes: &HashSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
-    let Some(asked) = asked else {
+    let Some(requested) = requested else {
         let all = found.into_iter();
         return all.map(|topic| described(topic, nodes)).collect();
     };
@@ -231,21 +233,23 @@ fn topics(
         .into_iter()
         .map(|topic| (topic.name.clone(), topic))
         .collect();
-    let topics = asked.into_iter().filter_map(|asked| match &asked {
-        RequestedTopic::Id(_, None) => Some(failed(asked, UNKNOWN_TOPIC_ID)),
-        // Who knows the id of a topic does not learn its name this way, nor by guesses beside it.
-        RequestedTopic::Id(_, Some(name)) if refused.contains(name) => {
-            Some(failed(asked, TOPIC_AUTHORIZATION_FAILED))
-        }
-        RequestedTopic::Name(name) | RequestedTopic::Id(_, Some(name)) => {
-            found.remove(name).map(|topic| described(topic, nodes))
-        }
-    });
+    let topics = requested
+        .into_iter()
+        .filter_map(|requested| match &requested {
+            RequestedTopic::Id(_, None) => Some(failed(requested, UNKNOWN_TOPIC_ID)),
+            // Who knows the id of a topic does not learn its name this way, nor by guesses beside it.
+            RequestedTopic::Id(_, Some(name)) if refused.contains(name) => {
+                Some(failed(requested, TOPIC_AUTHORIZATION_FAILED))
+            }
+            RequestedTopic::Name(name) | RequestedTopic::Id(_, Some(name)) => {
+                found.remove(name).map(|topic| described(topic, nodes))
+            }
+        });
     topics.collect()
 }
 
-fn failed(asked: RequestedTopic, error_code: i16) -> MetadataResponseTopic {
-    let (name, topic_id) = match asked {
+fn failed(requested: RequestedTopic, error_code: i16) -> MetadataResponseTopic {
+    let (name, topic_id) = match requested {
         RequestedTopic::Name(name) => (Some(name), Uuid::nil()),
         RequestedTopic::Id(id, _) => (None, id),
     };
@@ -367,16 +371,16 @@ mod tests {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        let answer = send_frame(shared, Peer::default(), frame_in(12, &request));
-        assert!(matches!(answer, Eventual::Pending(_)));
-        let mut answer = answer.into_future();
-        let early = answer.as_mut().now_or_never();
+        let reply = send_frame(shared, Peer::default(), frame_in(12, &request));
+        assert!(matches!(reply, Eventual::Pending(_)));
+        let mut reply = reply.into_future();
+        let early = reply.as_mut().now_or_never();
         shared.cluster.metadata.publish(index, image);
-        let answer = match early {
-            Some(answer) => answer,
-            None => answer.await,
+        let reply = match early {
+            Some(reply) => reply,
+            None => reply.await,
         };
-        let frame = Bytes::from(answer.into_slices().concat()).slice(4..);
+        let frame = Bytes::from(reply.into_slices().concat()).slice(4..);
         let (_, response) = read_response::<MetadataRequest>(frame, 12, 100).unwrap();
         assert_eq!(response.topics[0].error_code, NONE);
         broker.shutdown().await.unwrap();

@@ -24,7 +24,7 @@ use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::messages as m;
 
 use super::cluster::{node_ids, node_number};
-use super::{Call, Translate, known};
+use super::{HandleKafka, KafkaCall, known};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 
@@ -78,8 +78,8 @@ fn no_election(request: &ElectLeadersRequest, error_code: i16) -> ElectLeadersRe
     }
 }
 
-impl Translate for ElectLeadersRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ElectLeadersRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topic_partitions.iter().flatten();
         let names = topics.map(|topic| topic.topic.len() * topic.partitions.len());
@@ -87,7 +87,7 @@ impl Translate for ElectLeadersRequest {
         if names.sum::<usize>() > NAMES_BYTES_MAX || !matches!(self.election_type, 0 | 1) {
             return call.now::<Self>(&no_election(&self, INVALID_REQUEST));
         }
-        let asked = self.topic_partitions.as_ref().map(|topics| {
+        let requested = self.topic_partitions.as_ref().map(|topics| {
             let partitions = topics.iter().flat_map(|topic| {
                 let indexes = topic.partitions.iter();
                 indexes.map(|index| named(&topic.topic, *index))
@@ -97,7 +97,7 @@ impl Translate for ElectLeadersRequest {
         let is_preferred = self.election_type == 0;
         let applied = call.shared.cluster.quorum.applied();
         // In the order of the results. A request for all partitions has results only for those whose leader changes.
-        let settled = asked.iter().flatten();
+        let settled = requested.iter().flatten();
         let settled = settled.map(|at| is_settled(&applied.image, at, is_preferred));
         let settled: Vec<bool> = settled.collect();
         let request = m::ElectLeadersRequest {
@@ -106,7 +106,7 @@ impl Translate for ElectLeadersRequest {
                 false => m::ElectionKind::Unclean,
             },
             node_id: None,
-            partitions: asked,
+            partitions: requested,
         };
         call.translated::<Self, _>(request, move |result| {
             let results = match result {
@@ -149,8 +149,8 @@ fn is_malformed(replicas: &[i32]) -> bool {
     replicas.is_empty() || !node_ids(replicas).into_iter().all(|node| seen.insert(node))
 }
 
-impl Translate for AlterPartitionReassignmentsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for AlterPartitionReassignmentsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let names = self
             .topics
@@ -164,11 +164,11 @@ impl Translate for AlterPartitionReassignmentsRequest {
             });
         }
         let moves = self.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|asked| {
-                let replicas = asked.replicas.as_deref().map(node_ids);
+            topic.partitions.iter().map(|requested| {
+                let replicas = requested.replicas.as_deref().map(node_ids);
                 m::ReplicaMove {
                     topic: topic.name.clone(),
-                    partition: named("", asked.partition_index).partition,
+                    partition: named("", requested.partition_index).partition,
                     replicas,
                 }
             })
@@ -189,15 +189,15 @@ impl Translate for AlterPartitionReassignmentsRequest {
         call.translated::<Self, _>(m::MoveReplicasRequest { moves }, move |result| {
             let (mut results, error) = match result {
                 Ok(response) => (response.results.into_iter(), ErrorCode::None),
-                Err(refusal) => (Vec::new().into_iter(), refusal.code),
+                Err(denial) => (Vec::new().into_iter(), denial.code),
             };
             let mut forbidden = forbidden.into_iter();
             let responses = self.topics.into_iter().map(|topic| {
-                let partitions = topic.partitions.into_iter().map(|asked| {
+                let partitions = topic.partitions.into_iter().map(|requested| {
                     if forbidden.next() == Some(true) && error == ErrorCode::None {
                         let message = "the request does not allow another number of replicas";
                         return ReassignablePartitionResponse {
-                            partition_index: asked.partition_index,
+                            partition_index: requested.partition_index,
                             error_code: INVALID_REPLICATION_FACTOR,
                             error_message: Some(message.to_owned()),
                         };
@@ -205,15 +205,15 @@ impl Translate for AlterPartitionReassignmentsRequest {
                     let result = results.next();
                     let failed = result.as_ref().map_or(error, |result| result.error);
                     // A move that was there when the request came may have been cancelled by an earlier attempt.
-                    let index = named("", asked.partition_index).partition;
+                    let index = named("", requested.partition_index).partition;
                     let before = image
                         .topic(&topic.name)
                         .and_then(|one| one.partition(index));
                     let had_no_move = before.is_none_or(|one| !one.is_moving())
                         && result.as_ref().is_some_and(|one| one.message.is_some());
-                    let is_cancelled = asked.replicas.is_none();
+                    let is_cancelled = requested.replicas.is_none();
                     ReassignablePartitionResponse {
-                        partition_index: asked.partition_index,
+                        partition_index: requested.partition_index,
                         error_code: match failed {
                             ErrorCode::None if is_cancelled && had_no_move => {
                                 NO_REASSIGNMENT_IN_PROGRESS
@@ -223,7 +223,7 @@ impl Translate for AlterPartitionReassignmentsRequest {
                             }
                             ErrorCode::UnknownNode => INVALID_REPLICA_ASSIGNMENT,
                             ErrorCode::InvalidRequest | ErrorCode::InvalidReplicationFactor
-                                if asked.replicas.as_deref().is_some_and(is_malformed) =>
+                                if requested.replicas.as_deref().is_some_and(is_malformed) =>
                             {
                                 INVALID_REPLICA_ASSIGNMENT
                             }
@@ -247,8 +247,8 @@ impl Translate for AlterPartitionReassignmentsRequest {
     }
 }
 
-impl Translate for ListPartitionReassignmentsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ListPartitionReassignmentsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let names = self.topics.as_ref().map(|topics| {
             let topics = topics.iter();
             topics.map(|topic| topic.name.clone()).collect()
@@ -260,17 +260,18 @@ impl Translate for ListPartitionReassignmentsRequest {
                     ..ListPartitionReassignmentsResponse::default()
                 };
             };
-            let is_asked = |topic: &str, partition: i32| match &self.topics {
+            let is_requested = |topic: &str, partition: i32| match &self.topics {
                 None => true,
-                Some(topics) => topics.iter().any(|asked| {
-                    asked.name == topic && asked.partition_indexes.contains(&partition)
+                Some(topics) => topics.iter().any(|requested| {
+                    requested.name == topic && requested.partition_indexes.contains(&partition)
                 }),
             };
             let numbers = |nodes: &[NodeId]| nodes.iter().copied().map(node_number).collect();
             let topics = metadata.topics.into_iter().map(|topic| {
                 let partitions = topic.partitions.iter().filter_map(|partition| {
                     let partition_index = i32::try_from(partition.partition.get()).ok()?;
-                    let is_wanted = partition.is_moving() && is_asked(&topic.name, partition_index);
+                    let is_wanted =
+                        partition.is_moving() && is_requested(&topic.name, partition_index);
                     is_wanted.then(|| OngoingPartitionReassignment {
                         partition_index,
                         replicas: numbers(&partition.replicas),

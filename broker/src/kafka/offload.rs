@@ -83,13 +83,13 @@ fn asks_for_many(cluster: &Cluster, version: i16, rest: &Bytes) -> Option<bool> 
     let request: MetadataRequest = read_body(body).ok()?;
     let image = cluster.metadata.image();
     // In version 0, no topics means all topics.
-    let Some(asked) = request
+    let Some(requested) = request
         .topics
-        .filter(|asked| version > 0 || !asked.is_empty())
+        .filter(|requested| version > 0 || !requested.is_empty())
     else {
         return Some(have_many_partitions(image.topics()));
     };
-    let topics = asked.iter().filter_map(|topic| {
+    let topics = requested.iter().filter_map(|topic| {
         if topic.topic_id.is_nil() {
             image.topic(topic.name.as_deref()?)
         } else {
@@ -150,9 +150,9 @@ mod tests {
         };
         let before = world.state();
         let sender = peer(administrator(), None);
-        let answer = send_frame(world.shared(), sender, frame_in(VERSION, &request));
+        let reply = send_frame(world.shared(), sender, frame_in(VERSION, &request));
         assert_eq!(world.state(), before, "the dispatch appends nothing");
-        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_future()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), reply.into_future()).await;
         let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let (_, response) = read_response::<OffsetCommitRequest>(frame, VERSION, 10_000).unwrap();
         assert_eq!(response.topics[0].partitions[0].error_code, NONE);
@@ -185,14 +185,14 @@ mod tests {
             );
         }
         let mut connection = KafkaConnection::new("kafka");
-        let answer = dispatch(
+        let reply = dispatch(
             shared,
             &mut Peer::default(),
             &mut connection,
             fetch(1_001),
             Instant::now(),
         );
-        let response = tokio::time::timeout(Duration::from_secs(60), answer.into_future()).await;
+        let response = tokio::time::timeout(Duration::from_secs(60), reply.into_future()).await;
         let frame = Bytes::from(response.unwrap().into_slices().concat()).slice(4..);
         let (_, response) = read_response::<FetchRequest>(frame, VERSION, 10_000).unwrap();
         assert_ne!(response.session_id, 0);

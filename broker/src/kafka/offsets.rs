@@ -19,7 +19,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp, TopicId};
 use highwater_protocol::messages as m;
 
 use super::partitions::{Topic, Use, by_topic};
-use super::{Call, Translate, epoch_number, known, offset_number};
+use super::{HandleKafka, KafkaCall, epoch_number, known, offset_number};
 use crate::api::Response;
 use crate::api::delete_records::delete_live_records;
 use crate::api::list_offsets::list_final_offsets;
@@ -124,37 +124,38 @@ fn below_last_stable(
     results
 }
 
-impl Translate for ListOffsetsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ListOffsetsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let is_committed = self.isolation_level == 1;
-        let mut asked = self.topics.iter().flat_map(|topic| &topic.partitions);
-        let is_bounded = is_committed && asked.any(|asked| matches!(asked.timestamp, -3 | 0..));
+        let mut requested = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let is_bounded =
+            is_committed && requested.any(|requested| matches!(requested.timestamp, -3 | 0..));
         let topics = self.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(move |asked| {
+            let partitions = topic.partitions.into_iter().map(move |requested| {
                 let lookup = Lookup {
-                    timestamp: asked.timestamp,
-                    leader_epoch: known(asked.current_leader_epoch).map(LeaderEpoch::new),
-                    spec: spec(asked.timestamp, is_committed),
+                    timestamp: requested.timestamp,
+                    leader_epoch: known(requested.current_leader_epoch).map(LeaderEpoch::new),
+                    spec: spec(requested.timestamp, is_committed),
                     is_supported: match to.version {
-                        0 => asked.timestamp >= -2,
-                        1..9 => asked.timestamp >= EARLIEST_LOCAL,
-                        _ => asked.timestamp >= LATEST_TIERED,
+                        0 => requested.timestamp >= -2,
+                        1..9 => requested.timestamp >= EARLIEST_LOCAL,
+                        _ => requested.timestamp >= LATEST_TIERED,
                     },
-                    wants_list: to.version == 0 && asked.max_num_offsets > 0,
+                    wants_list: to.version == 0 && requested.max_num_offsets > 0,
                 };
-                (asked.partition_index, lookup)
+                (requested.partition_index, lookup)
             });
             (Topic::named(topic.name), partitions)
         });
         let plan = call.plan(Use::Translated(m::AclOperation::Describe), topics);
         let request = m::ListOffsetsRequest {
             topics: plan.request(
-                |partition, asked| m::ListOffsetsPartition {
+                |partition, requested| m::ListOffsetsPartition {
                     partition,
-                    leader_epoch: asked.leader_epoch,
+                    leader_epoch: requested.leader_epoch,
                     // The result is not used, except for the error if the partition is elsewhere.
-                    spec: asked.spec.unwrap_or(m::OffsetSpec::Earliest),
+                    spec: requested.spec.unwrap_or(m::OffsetSpec::Earliest),
                 },
                 |topic_id, partitions| m::ListOffsetsTopic {
                     topic_id,
@@ -178,12 +179,12 @@ impl Translate for ListOffsetsRequest {
             });
             let topics = plan.respond(
                 results,
-                |partition_index, asked, found: Result<Found, _>| {
+                |partition_index, requested, found: Result<Found, _>| {
                     let error = match found {
                         Ok((_, found)) if found.error != ErrorCode::None => found.error,
-                        Ok(_) if !asked.is_supported => ErrorCode::UnsupportedVersion,
+                        Ok(_) if !requested.is_supported => ErrorCode::UnsupportedVersion,
                         Ok(found) => {
-                            return asked.response(&shared.replicas, partition_index, &found);
+                            return requested.response(&shared.replicas, partition_index, &found);
                         }
                         Err(error) => error,
                     };
@@ -206,14 +207,14 @@ impl Translate for ListOffsetsRequest {
     }
 }
 
-impl Translate for OffsetForLeaderEpochRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for OffsetForLeaderEpochRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|asked| {
-                let current = known(asked.current_leader_epoch).map(LeaderEpoch::new);
-                let epoch = known(asked.leader_epoch).map(LeaderEpoch::new);
-                (asked.partition, (current, epoch))
+            let partitions = topic.partitions.into_iter().map(|requested| {
+                let current = known(requested.current_leader_epoch).map(LeaderEpoch::new);
+                let epoch = known(requested.leader_epoch).map(LeaderEpoch::new);
+                (requested.partition, (current, epoch))
             });
             (Topic::named(topic.topic), partitions)
         });
@@ -265,12 +266,13 @@ impl Translate for OffsetForLeaderEpochRequest {
     }
 }
 
-impl Translate for DeleteRecordsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DeleteRecordsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter();
-            let partitions = partitions.map(|asked| (asked.partition_index, asked.offset));
+            let partitions =
+                partitions.map(|requested| (requested.partition_index, requested.offset));
             (Topic::named(topic.name), partitions)
         });
         let plan = call.plan(Use::Translated(m::AclOperation::Delete), topics);

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind
 use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
-use super::{Call, Handlers};
+use super::{Handlers, KafkaCall};
 use crate::access::Permissions;
 use crate::shared::topic_ref::TopicRef;
 
@@ -117,7 +117,7 @@ pub(super) fn by_topic<T, I>(
     Ok(topics.into_iter().map(partitions))
 }
 
-impl Call<'_> {
+impl KafkaCall<'_> {
     /// The plan of this request, with the present metadata.
     pub(super) fn plan<P, I: IntoIterator<Item = (i32, P)>>(
         &self,
@@ -130,7 +130,7 @@ impl Call<'_> {
 }
 
 impl Handlers {
-    /// Like [`Call::plan`].
+    /// Like [`KafkaCall::plan`].
     pub(super) fn plan<P, I: IntoIterator<Item = (i32, P)>>(
         &self,
         used: Use,
@@ -197,8 +197,8 @@ impl<P> Plan<P> {
             if planned.found == Err(ErrorCode::NotAuthorized) {
                 continue;
             }
-            let taken = planned.partitions.extract_if(.., |(index, asked)| {
-                is_removed(&planned.topic, *index, asked)
+            let taken = planned.partitions.extract_if(.., |(index, requested)| {
+                is_removed(&planned.topic, *index, requested)
             });
             removed.extend(taken.map(|(index, _)| (at, index)));
         }
@@ -225,9 +225,9 @@ impl<P> Plan<P> {
                 continue;
             };
             let mut partitions = Vec::with_capacity(planned.partitions.len());
-            for (index, asked) in &planned.partitions {
+            for (index, requested) in &planned.partitions {
                 if let Some(number) = number(*index) {
-                    partitions.push(partition(number, asked));
+                    partitions.push(partition(number, requested));
                 }
             }
             topics.push(topic(topic_id, partitions));
@@ -256,7 +256,7 @@ impl<P> Plan<P> {
     ) -> Vec<T> {
         self.respond_with_topics(
             results,
-            |_, index, asked, result| partition(index, asked, result),
+            |_, index, requested, result| partition(index, requested, result),
             topic,
         )
     }
@@ -277,13 +277,13 @@ impl<P> Plan<P> {
                 let results = results.as_mut().and_then(Iterator::next);
                 results.map(IntoIterator::into_iter).ok_or(failed)
             });
-            let partitions = planned.partitions.into_iter().map(|(index, asked)| {
+            let partitions = planned.partitions.into_iter().map(|(index, requested)| {
                 let result = match &mut of_topic {
                     Err(error) => Err(*error),
                     Ok(_) if number(index).is_none() => Err(ErrorCode::UnknownTopicOrPartition),
                     Ok(results) => results.next().ok_or(ErrorCode::Internal),
                 };
-                partition(&planned.topic, index, asked, result)
+                partition(&planned.topic, index, requested, result)
             });
             let partitions = partitions.collect();
             topic(planned.topic, partitions)

@@ -18,7 +18,7 @@ use highwater_protocol::record_batch::BatchHeader;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Topic, partition_id, topic_ref};
 use super::transactions::transaction_rules;
-use super::{Call, Recipient, Translate, offset_number, throttle_time, uuid};
+use super::{HandleKafka, KafkaCall, Recipient, offset_number, throttle_time, uuid};
 use crate::api::Response;
 use crate::service::api_error;
 use crate::service::eventual::Eventual;
@@ -38,8 +38,8 @@ const TRANSACTION_VERSION_TWO_FROM: i16 = 12;
 /// Kafka's timeout bounds only the wait for followers, so it may be 0.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-impl Translate for ProduceRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ProduceRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let (to, is_silent) = (call.to, self.acks == 0);
         let acks = match self.acks {
             -1 => Acks::All,
@@ -111,7 +111,7 @@ fn params(request: ProduceRequest, acks: Acks, version: i16) -> ProduceParams {
 }
 
 #[cold]
-fn refuse_acks(request: ProduceRequest, call: Call<'_>) -> Eventual<Response> {
+fn refuse_acks(request: ProduceRequest, call: KafkaCall<'_>) -> Eventual<Response> {
     let invalid = api_error(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
     let responses = request.topic_data.into_iter().map(|topic| {
         let name = topic_ref(topic.name.clone(), topic.topic_id).to_string();

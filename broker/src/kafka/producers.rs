@@ -14,7 +14,7 @@ use highwater_protocol::messages as m;
 
 use super::partitions::{Topic, Use, by_topic};
 use super::transactions::id_number;
-use super::{Call, Translate, epoch_number, offset_number};
+use super::{HandleKafka, KafkaCall, epoch_number, offset_number};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 use crate::shared::replicas::Replicas;
@@ -46,8 +46,8 @@ fn described(replicas: &Replicas, (topic_id, found): &Found) -> Vec<ProducerStat
     states.collect()
 }
 
-impl Translate for DescribeProducersRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DescribeProducersRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.into_iter().map(|index| (index, ()));
@@ -61,7 +61,7 @@ impl Translate for DescribeProducersRequest {
         };
         let shared = Arc::clone(call.shared);
         call.translated::<Self, _>(request, move |result| {
-            let message = result.as_ref().err().map(|refusal| refusal.message.clone());
+            let message = result.as_ref().err().map(|denial| denial.message.clone());
             let results = by_topic(result.map(|found| found.topics), |topic| {
                 std::iter::repeat(topic.topic_id).zip(topic.partitions)
             });

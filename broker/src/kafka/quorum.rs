@@ -43,8 +43,8 @@ impl Deferred for DescribeQuorumRequest {
 }
 
 fn unknown(topic: QuorumTopic) -> TopicData {
-    let partitions = topic.partitions.iter().map(|asked| PartitionData {
-        partition_index: asked.partition_index,
+    let partitions = topic.partitions.iter().map(|requested| PartitionData {
+        partition_index: requested.partition_index,
         error_code: UNKNOWN_TOPIC_OR_PARTITION,
         ..PartitionData::default()
     });

@@ -5,7 +5,7 @@ use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, UNSUPPORTED_VERSION};
 use highwater_kafka::messages::{alter_client_quotas as alter, describe_client_quotas as describe};
 use highwater_protocol::messages::{self as m, Quota, QuotaEntity, QuotaLimit};
 
-use super::{Call, Translate};
+use super::{HandleKafka, KafkaCall};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 
@@ -59,8 +59,8 @@ fn check_filter(components: &[describe::ComponentData]) -> Result<(), (i16, &'st
     Ok(())
 }
 
-impl Translate for describe::DescribeClientQuotasRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for describe::DescribeClientQuotasRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if let Err((error_code, message)) = check_filter(&self.components) {
             return call.now::<Self>(&describe::DescribeClientQuotasResponse {
                 error_code,
@@ -159,8 +159,8 @@ fn changes(entry: &alter::EntryData) -> Result<Vec<Quota>, String> {
     changes.collect()
 }
 
-impl Translate for alter::AlterClientQuotasRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for alter::AlterClientQuotasRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let wanted: Vec<_> = self.entries.iter().map(changes).collect();
         let quotas = wanted

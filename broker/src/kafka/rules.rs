@@ -21,7 +21,7 @@ use crate::access::{CLUSTER, Permissions, Resource};
 /// An API with its rule.
 pub(super) trait Guarded: Request {
     /// The response, if the whole request is refused. Not called in the mode `off`.
-    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response>;
+    fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response>;
 }
 
 /// Kafka's error code, if the operation is refused.
@@ -51,7 +51,7 @@ fn as_producer(permissions: &Permissions<'_>, transactional_id: &str) -> Option<
 macro_rules! whole {
     ($( $($module:ident::$name:ident),+ => |$request:pat_param, $permissions:pat_param| $code:expr; )*) => {$($(
         impl Guarded for k::$module::$name {
-            fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+            fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
                 type Response = <k::$module::$name as Request>::Response;
                 let ($request, $permissions) = (self, permissions);
                 Some(Response { error_code: $code?, ..Response::default() })
@@ -94,7 +94,7 @@ whole! {
 macro_rules! in_parts {
     ($($module:ident::$name:ident),+ $(,)?) => {$(
         impl Guarded for k::$module::$name {
-            fn refusal(&self, _: &Permissions<'_>) -> Option<Self::Response> {
+            fn denial(&self, _: &Permissions<'_>) -> Option<Self::Response> {
                 None
             }
         }
@@ -147,22 +147,22 @@ in_parts! {
 }
 
 impl Guarded for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
-    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+    fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         let error_code = denied(permissions, Alter, CLUSTER)?;
         Some(super::log_dirs::results(self, |_, _, _| error_code))
     }
 }
 
 impl Guarded for k::offset_commit::OffsetCommitRequest {
-    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+    fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::offset_commit::{
             OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
         };
         let error_code = as_member(permissions, &self.group_id)?;
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
-            let partitions = partitions.map(|asked| OffsetCommitResponsePartition {
-                partition_index: asked.partition_index,
+            let partitions = partitions.map(|requested| OffsetCommitResponsePartition {
+                partition_index: requested.partition_index,
                 error_code,
             });
             OffsetCommitResponseTopic {
@@ -179,7 +179,7 @@ impl Guarded for k::offset_commit::OffsetCommitRequest {
 }
 
 impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
-    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+    fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::txn_offset_commit::{
             TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
         };
@@ -187,8 +187,8 @@ impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
             .or_else(|| as_member(permissions, &self.group_id))?;
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter();
-            let partitions = partitions.map(|asked| TxnOffsetCommitResponsePartition {
-                partition_index: asked.partition_index,
+            let partitions = partitions.map(|requested| TxnOffsetCommitResponsePartition {
+                partition_index: requested.partition_index,
                 error_code,
             });
             TxnOffsetCommitResponseTopic {
@@ -204,7 +204,7 @@ impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
 }
 
 impl Guarded for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
-    fn refusal(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
+    fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::add_partitions_to_txn::{
             AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse,
             AddPartitionsToTxnTopicResult,

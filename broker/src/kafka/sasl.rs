@@ -17,7 +17,7 @@ use highwater_protocol::frame::encode_frame;
 use highwater_protocol::masked::Masked;
 use highwater_security::sasl::Mechanism;
 
-use super::{Call, Translate};
+use super::{HandleKafka, KafkaCall};
 use crate::api::login::{self, Handshake};
 use crate::api::{Peer, Response};
 use crate::service::eventual::Eventual;
@@ -40,8 +40,8 @@ pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
     }
 }
 
-impl Translate for SaslHandshakeRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for SaslHandshakeRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let error_code = match login::choose(
             &call.shared.config,
             &call.shared.security,
@@ -78,8 +78,8 @@ impl Translate for SaslHandshakeRequest {
     }
 }
 
-impl Translate for SaslAuthenticateRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for SaslAuthenticateRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let (shared, to) = (Arc::clone(call.shared), call.to);
         let refuse = move |shared: &Shared, error_code, message| {
             let response = SaslAuthenticateResponse {
@@ -94,7 +94,7 @@ impl Translate for SaslAuthenticateRequest {
             return Eventual::Ready(refuse(&shared, ILLEGAL_SASL_STATE, message));
         };
         let step = login::step(&shared, call.peer, mechanism, Masked::new(self.auth_bytes));
-        let answer = async move {
+        let reply = async move {
             match step.await {
                 Ok(stepped) => {
                     let lifetime = stepped.expires_in_ms.unwrap_or(0);
@@ -112,7 +112,7 @@ impl Translate for SaslAuthenticateRequest {
                 Err(error) => refuse(&shared, to.code::<Self>(error.code), error.message),
             }
         };
-        Eventual::pending(answer, call.held)
+        Eventual::pending(reply, call.held)
     }
 }
 
@@ -124,11 +124,11 @@ pub(super) fn bare(
     frame: &[u8],
 ) -> Eventual<Response> {
     let step = login::step(shared, peer, mechanism, Masked::new(frame));
-    let answer = async move {
+    let response = async move {
         match step.await {
             Ok(stepped) => Response::new(encode_frame(|out| out.put_raw(stepped.bytes.expose()))),
             Err(_) => Response::closing(),
         }
     };
-    Eventual::pending(answer, frame.len())
+    Eventual::pending(response, frame.len())
 }

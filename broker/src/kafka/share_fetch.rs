@@ -31,7 +31,7 @@ use uuid::Uuid;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::Topic;
 use super::topics::Refused;
-use super::{Call, Handlers, Translate, known, offset_number, throttle_time, uuid};
+use super::{HandleKafka, Handlers, KafkaCall, known, offset_number, throttle_time, uuid};
 use crate::api::Response;
 use crate::api::queues::work::lease_isolating_suspects;
 use crate::resources::spawn::RequestClass;
@@ -47,24 +47,24 @@ const PARTITION_BYTES: usize = 512;
 /// Errors of one response that have a message. Otherwise it could be far larger than its request.
 const MESSAGES_MAX: usize = 100;
 
-impl Translate for ShareFetchRequest {
-    fn answer(self, mut call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ShareFetchRequest {
+    fn handle(self, mut call: KafkaCall<'_>) -> Eventual<Response> {
         let exchange = Exchange::begin(self, &mut call);
         // Each request of a share session looks at all of its partitions.
         let is_large =
             matches!(&exchange, Ok(begun) if begun.lease.partitions.len() > Outlook::FEW);
         let shared = call.shared;
-        let answer = call.later::<Self>(respond(exchange));
+        let response = call.later::<Self>(respond(exchange));
         if is_large {
-            answer.continued_on_pool(shared, RequestClass::Consumers)
+            response.continued_on_pool(shared, RequestClass::Consumers)
         } else {
-            answer
+            response
         }
     }
 }
 
-impl Translate for ShareAcknowledgeRequest {
-    fn answer(self, mut call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ShareAcknowledgeRequest {
+    fn handle(self, mut call: KafkaCall<'_>) -> Eventual<Response> {
         let request = ShareFetchRequest {
             group_id: self.group_id,
             member_id: self.member_id,
@@ -135,7 +135,7 @@ struct Exchange {
 }
 
 impl Exchange {
-    fn begin(request: ShareFetchRequest, call: &mut Call<'_>) -> Result<Self, Refused> {
+    fn begin(request: ShareFetchRequest, call: &mut KafkaCall<'_>) -> Result<Self, Refused> {
         let valid = |id: Option<String>| id.filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()));
         let Some((queue, member_id)) = valid(request.group_id).zip(valid(request.member_id)) else {
             let message =
@@ -218,7 +218,7 @@ impl Exchange {
         if partitions.is_empty() && !self.closes {
             return;
         }
-        let asked: Vec<_> = partitions.iter().map(|one| one.at).collect();
+        let requested: Vec<_> = partitions.iter().map(|one| one.at).collect();
         let request = m::SettleRequest {
             queue: self.lease.queue.clone(),
             member_id: self.lease.member_id.clone(),
@@ -234,9 +234,9 @@ impl Exchange {
                     self.settled(one.at, error, one.message);
                 }
             }
-            Err(refusal) => {
-                for at in asked {
-                    self.settled(at, refusal.code, Some(refusal.message.clone()));
+            Err(denial) => {
+                for at in requested {
+                    self.settled(at, denial.code, Some(denial.message.clone()));
                 }
             }
         }
@@ -292,8 +292,10 @@ impl Exchange {
             // Clients would take an error of the whole response for that of their acknowledgements.
             Err(error) => {
                 sleep(LIMIT_WAIT).await;
-                let asked = self.lease.partitions.iter();
-                asked.map(|at| Poll::refused(*at, error.clone())).collect()
+                let requested = self.lease.partitions.iter();
+                requested
+                    .map(|at| Poll::refused(*at, error.clone()))
+                    .collect()
             }
         };
         for one in partitions {

@@ -103,9 +103,9 @@ fn described(
         });
         topics.collect()
     });
-    let topics = topics.into_iter().map(|asked| {
-        let (topic, topic_id) = find(handlers, Describe, &asked.topic_name);
-        let partitions = asked.partitions.into_iter().map(|partition_index| {
+    let topics = topics.into_iter().map(|requested| {
+        let (topic, topic_id) = find(handlers, Describe, &requested.topic_name);
+        let partitions = requested.partitions.into_iter().map(|partition_index| {
             let at = at(topic_id, partition_index);
             let (start_offset, lag) = starts.get(&at).copied().unwrap_or((-1, -1));
             let (error_code, partition) = match &topic {
@@ -123,7 +123,7 @@ fn described(
             }
         });
         describe::TopicResult {
-            topic_name: asked.topic_name,
+            topic_name: requested.topic_name,
             topic_id,
             partitions: partitions.collect(),
         }
@@ -135,9 +135,9 @@ impl Deferred for alter::AlterShareGroupOffsetsRequest {
     async fn respond(self, handlers: &Handlers) -> Self::Response {
         let mut request = m::AlterQueueRequest::new(self.group_id, QueueAction::Share);
         let (mut response, mut positions) = (Self::Response::default(), BTreeMap::new());
-        for asked in self.topics {
-            let (topic, topic_id) = find(handlers, Read, &asked.topic_name);
-            let partitions = asked.partitions.into_iter().map(|one| {
+        for requested in self.topics {
+            let (topic, topic_id) = find(handlers, Read, &requested.topic_name);
+            let partitions = requested.partitions.into_iter().map(|one| {
                 let at = at(topic_id, one.partition_index);
                 let error_code = match (&topic, known(one.start_offset).map(Offset::new)) {
                     (Err(code), _) => *code,
@@ -161,7 +161,7 @@ impl Deferred for alter::AlterShareGroupOffsetsRequest {
                 }
             });
             response.responses.push(alter::TopicResult {
-                topic_name: asked.topic_name,
+                topic_name: requested.topic_name,
                 topic_id,
                 partitions: partitions.collect(),
             });

@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use super::cluster::ClientListener;
 use super::fetch::{NO_SESSION, without_session};
 use super::partitions::topic_ref;
-use super::{Call, Recipient, decoded, known};
+use super::{KafkaCall, Recipient, decoded, known};
 use crate::access::Permissions;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Origin;
@@ -72,7 +72,7 @@ impl Slot {
 }
 
 /// Answers a fetch as a guest, as a host, or alone.
-pub(super) fn answer(body: Reader, call: Call<'_>) -> Eventual<Response> {
+pub(super) fn handle(body: Reader, call: KafkaCall<'_>) -> Eventual<Response> {
     if body.remaining() > BODY_BYTES_MAX || has_quota(call.peer) {
         return decoded::<FetchRequest>(body, call);
     }
@@ -88,7 +88,7 @@ pub(super) fn answer(body: Reader, call: Call<'_>) -> Eventual<Response> {
         return Eventual::pending(Guest::new(poll, &call).respond(), held);
     }
     match Slot::with(hash, |slot| slot.repeats(hash, call.peer.connection)) {
-        true => answer_as_host(hash, &body, call),
+        true => respond_as_host(hash, &body, call),
         false => decoded::<FetchRequest>(reader(body, version), call),
     }
 }
@@ -109,7 +109,7 @@ fn is_without_session(request: &FetchRequest) -> bool {
 }
 
 /// Answers a fetch, and lets guests join while it waits for new records. Readers of the disk or the tier keep their own turns.
-fn answer_as_host(hash: u64, body: &Bytes, call: Call<'_>) -> Eventual<Response> {
+fn respond_as_host(hash: u64, body: &Bytes, call: KafkaCall<'_>) -> Eventual<Response> {
     let (shared, version) = (call.shared, call.to.version);
     let request = read_body::<FetchRequest>(reader(body.clone(), version));
     let Some(request) = request.ok().filter(is_without_session) else {
@@ -164,7 +164,7 @@ struct SharedPoll {
 
 impl SharedPoll {
     /// Whether a fetch can join. One that lacks a right cannot, so it is refused without a wait.
-    fn admits(&self, body: &[u8], call: &Call<'_>) -> bool {
+    fn admits(&self, body: &[u8], call: &KafkaCall<'_>) -> bool {
         self.outcome.get().is_none()
             && self.body == body
             && self.version == call.to.version
@@ -180,11 +180,11 @@ impl SharedPoll {
     /// The ids of the topics, if the caller may read all of them. Nothing is counted or logged.
     fn readable_topics(&self, permissions: &Permissions<'_>) -> Option<Vec<TopicId>> {
         let image = self.shared.cluster.metadata.published().load();
-        let find = |asked: &FetchTopic| {
+        let find = |requested: &FetchTopic| {
             readable(
                 &image,
                 permissions,
-                &topic_ref(asked.topic.clone(), asked.topic_id),
+                &topic_ref(requested.topic.clone(), requested.topic_id),
             )
         };
         self.request.topics.iter().map(find).collect()
@@ -233,12 +233,12 @@ impl Drop for Host {
 struct Guest {
     poll: Arc<SharedPoll>,
     to: Recipient,
-    reader: fetch::Reader,
+    reader: fetch::FetchCaller,
     client_listener: ClientListener,
 }
 
 impl Guest {
-    fn new(poll: Arc<SharedPoll>, call: &Call<'_>) -> Self {
+    fn new(poll: Arc<SharedPoll>, call: &KafkaCall<'_>) -> Self {
         Self {
             poll,
             to: call.to,
@@ -278,9 +278,9 @@ impl Guest {
     }
 
     fn wait_ms_left(&self) -> i32 {
-        let asked = known::<u32>(self.poll.request.max_wait_ms).unwrap_or(0);
+        let requested = known::<u32>(self.poll.request.max_wait_ms).unwrap_or(0);
         let waited = self.to.received.elapsed().as_millis();
-        let left = u128::from(asked.min(WAIT_MS_MAX)).saturating_sub(waited);
+        let left = u128::from(requested.min(WAIT_MS_MAX)).saturating_sub(waited);
         i32::try_from(left).unwrap_or(0)
     }
 

@@ -27,8 +27,8 @@ pub(crate) async fn ask_in<R: Request>(
     version: i16,
     request: &R,
 ) -> R::Response {
-    let answer = send_frame(shared, Peer::default(), frame_in(version, request));
-    let frame = Bytes::from(answer.await.into_slices().concat());
+    let response = send_frame(shared, Peer::default(), frame_in(version, request));
+    let frame = Bytes::from(response.await.into_slices().concat());
     read_response::<R>(frame.slice(4..), version, REQUEST_ELEMENTS_MAX)
         .unwrap()
         .1

@@ -26,7 +26,7 @@ use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
 use super::cluster::node_ids;
-use super::{Call, Deferred, Handlers, Translate, configs, known, uuid};
+use super::{Deferred, HandleKafka, Handlers, KafkaCall, configs, known, uuid};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
@@ -309,8 +309,8 @@ fn split<T>(
     }
 }
 
-impl Translate for DeleteTopicsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DeleteTopicsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let image = call.shared.cluster.metadata.image();
         let by_name = self.topic_names.into_iter().map(|name| DeleteTopicState {
@@ -377,8 +377,8 @@ impl Translate for DeleteTopicsRequest {
     }
 }
 
-impl Translate for CreatePartitionsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for CreatePartitionsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let planned = named_once(self.topics, |topic| topic.name.as_str()).into_iter();
         let planned = planned.map(|entry| match entry {

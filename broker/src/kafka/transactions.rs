@@ -49,7 +49,7 @@ use super::consumer_groups::indexes;
 use super::group_offsets::{Committed, Committer, commit, commit_response, remove_invalid};
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
-use super::{Call, Deferred, Handlers, Translate, known};
+use super::{Deferred, HandleKafka, Handlers, KafkaCall, known};
 use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::api_error;
@@ -95,7 +95,7 @@ fn epoch_of_producer(epoch: ProducerEpoch) -> i16 {
     i16::try_from(epoch.get()).unwrap_or(i16::MAX)
 }
 
-impl Call<'_> {
+impl KafkaCall<'_> {
     /// Responds when the coordinator has decided, and closes the connection if its error says that it is outdated.
     fn decided<R: KafkaRequest>(
         self,
@@ -105,13 +105,13 @@ impl Call<'_> {
         R::Response: Send,
     {
         let (shared, to) = (Arc::clone(self.shared), self.to);
-        let answer = async move {
+        let reply = async move {
             let (response, error) = work.await;
             let mut response = to.respond::<R>(&shared.metrics, &response);
             response.closes = error == OUTDATED_CONNECTION;
             response
         };
-        Eventual::pending(answer, self.held)
+        Eventual::pending(reply, self.held)
     }
 }
 
@@ -211,8 +211,8 @@ async fn add(
     added.await.map(drop)
 }
 
-impl Translate for AddPartitionsToTxnRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for AddPartitionsToTxnRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let topics = self.topics.into_iter().map(|topic| {
@@ -231,9 +231,9 @@ impl Translate for AddPartitionsToTxnRequest {
             let added = match identity(self.producer_id, self.producer_epoch) {
                 Ok(_) if partitions.is_empty() || is_refused => Ok(()),
                 Ok(identity) => add(&handlers, &self.transactional_id, identity, partitions).await,
-                Err(refusal) => Err(refusal),
+                Err(denial) => Err(denial),
             };
-            let error = added.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
+            let error = added.map_or_else(|denial| denial.code, |()| ErrorCode::None);
             let mut results_by_topic = plan.respond(
                 Err::<Vec<Vec<()>>, _>(client_error(error)),
                 |partition_index, (), result| AddPartitionsToTxnPartitionResult {
@@ -264,12 +264,12 @@ impl Translate for AddPartitionsToTxnRequest {
     }
 }
 
-impl Translate for AddOffsetsToTxnRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for AddOffsetsToTxnRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let added = add_offsets(&handlers, &self).await;
-            let error = added.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
+            let error = added.map_or_else(|denial| denial.code, |()| ErrorCode::None);
             let response = AddOffsetsToTxnResponse {
                 error_code: handlers.to.code::<Self>(client_error(error)),
                 ..AddOffsetsToTxnResponse::default()
@@ -306,8 +306,8 @@ async fn add_offsets(
     add(handlers, &request.transactional_id, identity, partitions).await
 }
 
-impl Translate for EndTxnRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for EndTxnRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let mut response = EndTxnResponse::default();
@@ -317,7 +317,7 @@ impl Translate for EndTxnRequest {
                     response.producer_epoch = epoch_of_producer(next.epoch);
                     ErrorCode::None
                 }
-                Err(refusal) => refusal.code,
+                Err(denial) => denial.code,
             };
             response.error_code = handlers.to.code::<Self>(client_error(error));
             (response, error)
@@ -380,8 +380,8 @@ pub(super) const fn transaction_rules(is_version_two: bool) -> TransactionRules 
     }
 }
 
-impl Translate for TxnOffsetCommitRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for TxnOffsetCommitRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let rules = transaction_rules(call.to.version >= VERSION_TWO_FROM);
         let handlers = call.handlers();
         call.later::<Self>(async move {
@@ -458,7 +458,7 @@ impl Deferred for DescribeTransactionsRequest {
             } else {
                 let transactional_ids = ids.to_vec();
                 let request = m::DescribeTransactionsRequest { transactional_ids };
-                handlers.ask(request).await.map_err(|refusal| refusal.code)
+                handlers.ask(request).await.map_err(|denial| denial.code)
             };
             let before = states.len();
             match described {
@@ -536,7 +536,7 @@ impl Deferred for ListTransactionsRequest {
         let listed = list(&self, bytes_max, |page| handlers.ask(page)).await;
         let (error, transaction_states) = match listed {
             Ok(states) => (ErrorCode::None, states),
-            Err(refusal) => (refusal.code, Vec::new()),
+            Err(denial) => (denial.code, Vec::new()),
         };
         let mut unknown_state_filters = self.state_filters;
         unknown_state_filters.retain(|name| !KAFKAS_STATES.contains(&name.as_str()));

@@ -21,7 +21,7 @@ use highwater_protocol::messages::{
 use highwater_security::scram::SaltedPassword;
 
 use super::topics::Refused;
-use super::{Call, Deferred, Handlers, Translate};
+use super::{Deferred, HandleKafka, Handlers, KafkaCall};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 
@@ -45,8 +45,8 @@ fn described(user: UserDescription) -> DescribeUserScramCredentialsResult {
     }
 }
 
-impl Translate for DescribeUserScramCredentialsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for DescribeUserScramCredentialsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let to = call.to;
         let users = self.users.into_iter().flatten();
         let mut missing: BTreeSet<String> = users.map(|user| user.name).collect();

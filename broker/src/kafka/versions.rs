@@ -6,7 +6,7 @@ use highwater_kafka::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use super::{Call, Recipient, Translate, cut};
+use super::{HandleKafka, KafkaCall, Recipient, cut};
 use crate::api::Response;
 use crate::service::eventual::Eventual;
 use crate::telemetry::metrics::Metrics;
@@ -36,8 +36,8 @@ const FEATURES: [Feature; 3] = [
     },
 ];
 
-impl Translate for ApiVersionsRequest {
-    fn answer(self, call: Call<'_>) -> Eventual<Response> {
+impl HandleKafka for ApiVersionsRequest {
+    fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         if let Some(client) = &mut call.peer.client
             && !self.client_software_name.is_empty()
         {

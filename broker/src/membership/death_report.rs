@@ -39,9 +39,9 @@ async fn report(cluster: &Cluster, membership: &Membership, replicas: &Replicas)
     while membership.broker_epoch() <= broker_epoch {
         let client = &cluster.controller_client;
         match client.call(request.clone(), REPORT_TIMEOUT).await {
-            Ok(answer) => {
+            Ok(response) => {
                 info!(
-                    epoch = %broker_epoch, fenced = answer.is_registered,
+                    epoch = %broker_epoch, fenced = response.is_registered,
                     "reported the end of the last incarnation"
                 );
                 return;

@@ -57,11 +57,11 @@ pub(crate) async fn find_older_broker(
         addresses.push(address(&at.host, at.port));
     }
     let timeout = dialing.stretch.of(HELLO_TIMEOUT);
-    let mut asked = Vec::with_capacity(addresses.len());
+    let mut requested = Vec::with_capacity(addresses.len());
     for at in &addresses {
-        asked.push(dialing.find_older(at, own.cluster_id, timeout));
+        requested.push(dialing.find_older(at, own.cluster_id, timeout));
     }
-    join_all(asked).await.into_iter().flatten().next()
+    join_all(requested).await.into_iter().flatten().next()
 }
 
 /// Returns when the applied metadata has at least [`FLOOR`]. Call it when the broker's registration is applied: a broker that

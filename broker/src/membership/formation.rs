@@ -181,25 +181,26 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn settle(
         &self,
-        asked: NewcomerListeners<'_>,
+        requested: NewcomerListeners<'_>,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         if self.seeds.is_empty() {
             return Ok((self.form(), 1));
         }
-        self.settle_with(asked, &resolve_by_system, readiness).await
+        self.settle_with(requested, &resolve_by_system, readiness)
+            .await
     }
 
     async fn settle_with(
         &self,
-        asked: NewcomerListeners<'_>,
+        requested: NewcomerListeners<'_>,
         resolver: &Resolver,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
-        let me = Arc::new(Answerer::new(self.introduction()));
+        let me = Arc::new(DiscoveryResponder::new(self.introduction()));
         tokio::select! {
             settled = self.find_cluster(resolver, &me.promise, readiness) => settled,
-            never = answer_peers(asked, &me) => never,
+            never = respond_to_peers(requested, &me) => never,
         }
     }
 
@@ -210,7 +211,7 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn rejoin(
         &self,
-        asked: NewcomerListeners<'_>,
+        requested: NewcomerListeners<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
         let me = DiscoverResponse {
@@ -233,7 +234,7 @@ impl Newcomer {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
-        answering(asked, me, NOT_A_MEMBER, joining).await
+        responding(requested, me, NOT_A_MEMBER, joining).await
     }
 
     /// Asks the other seeds once whether the quorum of a member was replaced. This node does not answer yet, so asking
@@ -309,12 +310,12 @@ impl Newcomer {
         let mut reported: Option<Instant> = None;
         let mut seen = (view_of(&found), Instant::now());
         loop {
-            let refusals = self.discover(resolver, &mut found).await;
+            let errors = self.discover(resolver, &mut found).await;
             let view = view_of(&found);
             if view != seen.0 {
                 seen = (view, Instant::now());
             }
-            let waits_for = match self.judge(&found, seen.1.elapsed())? {
+            let waits_for = match self.evaluate(&found, seen.1.elapsed())? {
                 Next::Form => match self.claim_all(&found, promise).await {
                     Ok(()) => {
                         info!(seeds = ?self.seeds, "no seed belongs to a cluster; this broker is the first seed and forms one");
@@ -340,7 +341,7 @@ impl Newcomer {
             if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                 reported = Some(Instant::now());
                 info!(seeds = ?self.seeds, "{waits_for}");
-                for error in refusals {
+                for error in errors {
                     warn!(%error, "a seed is there, but does not accept this broker");
                 }
             }
@@ -350,35 +351,35 @@ impl Newcomer {
 
     /// Asks all seeds once. Returns the errors that waiting does not cure.
     async fn discover(&self, resolver: &Resolver, found: &mut [Seed]) -> Vec<RequestError> {
-        let mut asked = Vec::with_capacity(found.len());
+        let mut requested = Vec::with_capacity(found.len());
         for seed in found {
-            asked.push(self.discover_at(resolver, seed));
+            requested.push(self.discover_at(resolver, seed));
         }
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(requested).await.into_iter().flatten().collect()
     }
 
     async fn discover_at(&self, resolver: &Resolver, seed: &mut Seed) -> Vec<RequestError> {
         let resolved = resolver(&seed.name).await;
         let addresses = seed.on_resolved(&resolved, Instant::now());
-        let mut asked = Vec::with_capacity(addresses.len());
+        let mut requested = Vec::with_capacity(addresses.len());
         for at in &addresses {
-            asked.push(self.ask(*at, self.incarnation));
+            requested.push(self.ask(*at, self.incarnation));
         }
-        let answers = join_all(asked).await;
-        let mut refusals = Vec::new();
-        seed.answers.clear();
-        for (at, answer) in addresses.into_iter().zip(answers) {
-            let answer = match answer {
-                Ok(answer) => Some(answer),
+        let responses = join_all(requested).await;
+        let mut errors = Vec::new();
+        seed.responses.clear();
+        for (at, response) in addresses.into_iter().zip(responses) {
+            let response = match response {
+                Ok(response) => Some(response),
                 Err(error) => {
                     debug!(%error, "a seed does not respond");
-                    refusals.extend((!error.is_retriable()).then_some(error));
+                    errors.extend((!error.is_retriable()).then_some(error));
                     None
                 }
             };
-            seed.answers.insert(at, answer);
+            seed.responses.insert(at, response);
         }
-        refusals
+        errors
     }
 
     async fn ask(
@@ -409,7 +410,9 @@ impl Newcomer {
                 promise.admits(request).then_some(()).ok_or_else(yields)
             } else {
                 match self.ask(at, request).await {
-                    Ok(answer) if answer.incarnation == broker && answer.cluster_id.is_none() => {
+                    Ok(response)
+                        if response.incarnation == broker && response.cluster_id.is_none() =>
+                    {
                         Ok(())
                     }
                     Ok(_) => Err(format!("{at} to answer again")),
@@ -427,13 +430,13 @@ impl Newcomer {
     }
 
     /// `steady` is the time for which the seeds have had the same addresses, and the same brokers have answered.
-    fn judge(&self, found: &[Seed], steady: Duration) -> Result<Next, FormationError> {
-        let mut answers: Vec<_> = found.iter().flat_map(Seed::answered).collect();
+    fn evaluate(&self, found: &[Seed], steady: Duration) -> Result<Next, FormationError> {
+        let mut responses: Vec<_> = found.iter().flat_map(Seed::answered).collect();
         // The first member is asked to admit this broker, and one that waits for its cluster itself cannot.
-        answers.sort_by_key(|(_, answer)| answer.controller.is_none());
-        let members = answers
-            .into_iter()
-            .filter_map(|(at, answer)| Some((at.to_string(), answer.cluster_id?, answer.quorum)));
+        responses.sort_by_key(|(_, response)| response.controller.is_none());
+        let members = responses.into_iter().filter_map(|(at, response)| {
+            Some((at.to_string(), response.cluster_id?, response.quorum))
+        });
         let members: Vec<_> = members.collect();
         if let Some((first, first_cluster, _)) = members.first()
             && let Some((second, second_cluster, _)) =
@@ -473,7 +476,8 @@ impl Newcomer {
         }
         let first = &found[0];
         let candidates = first.answered();
-        let founder = candidates.min_by_key(|(_, answer)| (answer.directory, answer.incarnation));
+        let founder =
+            candidates.min_by_key(|(_, response)| (response.directory, response.incarnation));
         if let Some((at, _)) = founder.filter(|(_, one)| one.incarnation != self.incarnation) {
             return Some(match first.is_name() {
                 true => format!("{} (at {at}) to form the cluster", first.name),
@@ -524,7 +528,7 @@ impl Newcomer {
             Err(error) => {
                 debug!(%error, through, "cannot join");
                 let has_certificate = self.dialing.certificates.is_some();
-                let reason = judge_failed_join(through, &error, has_certificate)?;
+                let reason = evaluate_failed_join(through, &error, has_certificate)?;
                 Ok(Join::Wait { reason })
             }
         }
@@ -537,26 +541,28 @@ fn resolve_by_system(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
 
 /// Without a controller, a request to join would wait for its whole time limit.
 fn has_controller(found: &[Seed]) -> bool {
-    let mut answers = found.iter().flat_map(Seed::answered);
-    answers.any(|(_, answer)| answer.controller.is_some())
+    let mut responses = found.iter().flat_map(Seed::answered);
+    responses.any(|(_, response)| response.controller.is_some())
 }
 
 /// The brokers that have answered.
 fn brokers_of(found: &[Seed]) -> BTreeSet<IncarnationId> {
-    let answers = found.iter().flat_map(Seed::answered);
-    answers.map(|(_, answer)| answer.incarnation).collect()
+    let responses = found.iter().flat_map(Seed::answered);
+    responses
+        .map(|(_, response)| response.incarnation)
+        .collect()
 }
 
 /// What has to stay the same while a founder waits. It includes silent addresses, whose brokers may still be starting.
 fn view_of(found: &[Seed]) -> (BTreeSet<IncarnationId>, BTreeSet<SocketAddr>) {
-    let addresses = found.iter().flat_map(|seed| seed.answers.keys());
+    let addresses = found.iter().flat_map(|seed| seed.responses.keys());
     (brokers_of(found), addresses.copied().collect())
 }
 
 /// An address of each broker. All founders claim them in this order, so that two founders do not get a part each.
 fn in_order_of_claims(found: &[Seed]) -> Vec<(SocketAddr, IncarnationId)> {
-    let answers = found.iter().flat_map(Seed::answered);
-    let brokers = answers.map(|(at, answer)| (at, answer.incarnation));
+    let responses = found.iter().flat_map(Seed::answered);
+    let brokers = responses.map(|(at, response)| (at, response.incarnation));
     let mut brokers: Vec<_> = brokers.collect();
     brokers.sort_by_key(|(_, broker)| *broker);
     brokers.dedup_by_key(|(_, broker)| *broker);
@@ -584,7 +590,7 @@ pub(super) enum Join {
 ///
 /// # Errors
 /// [`FormationError::Refused`] if the cluster has refused the request or the connection permanently.
-fn judge_failed_join(
+fn evaluate_failed_join(
     through: &str,
     error: &RequestError,
     has_certificate: bool,
@@ -620,52 +626,52 @@ enum Next {
 
 /// What a broker without a cluster tells its peers.
 #[derive(Debug)]
-pub(crate) struct Answerer {
+pub(crate) struct DiscoveryResponder {
     response: DiscoverResponse,
     promise: Promise,
     /// Why all other requests are refused. Strangers see it.
-    refusal: &'static str,
+    error: &'static str,
 }
 
-impl Answerer {
+impl DiscoveryResponder {
     pub(crate) fn new(response: DiscoverResponse) -> Self {
         let promise = Promise::new(response.incarnation);
         Self {
             response,
             promise,
-            refusal: NOT_A_MEMBER,
+            error: NOT_A_MEMBER,
         }
     }
 }
 
 /// Answers Discover with `me`, and other requests with `refusal`, until `work` ends.
-pub(super) async fn answering<T>(
-    asked: NewcomerListeners<'_>,
+pub(super) async fn responding<T>(
+    requested: NewcomerListeners<'_>,
     me: DiscoverResponse,
-    refusal: &'static str,
+    error: &'static str,
     work: impl Future<Output = T>,
 ) -> T {
-    let me = Arc::new(Answerer {
-        refusal,
-        ..Answerer::new(me)
+    let me = Arc::new(DiscoveryResponder {
+        error,
+        ..DiscoveryResponder::new(me)
     });
     tokio::select! {
         done = work => done,
-        never = answer_peers(asked, &me) => never,
+        never = respond_to_peers(requested, &me) => never,
     }
 }
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
-async fn answer_peers(asked: NewcomerListeners<'_>, me: &Arc<Answerer>) -> ! {
-    let (secured, certificates) = asked.secured.unzip();
-    let plain = answer_at(asked.plain, None, me);
-    join(plain, answer_at(secured, certificates, me)).await.0
+async fn respond_to_peers(requested: NewcomerListeners<'_>, me: &Arc<DiscoveryResponder>) -> ! {
+    let (secured, certificates) = requested.secured.unzip();
+    let plain = respond_at(requested.plain, None, me);
+    join(plain, respond_at(secured, certificates, me)).await.0
 }
 
-async fn answer_at(
+async fn respond_at(
     listener: Option<&TcpListener>,
     certificates: Option<&Arc<Certificates>>,
-    me: &Arc<Answerer>,
+    me: &Arc<DiscoveryResponder>,
 ) -> ! {
     let Some(listener) = listener else {
         std::future::pending::<!>().await
@@ -683,9 +689,9 @@ async fn answer_at(
                 let (me, certificates) = (Arc::clone(me), certificates.cloned());
                 spawn::here(async move {
                     // The peer repeats a failed request.
-                    let answering = answer_peer(stream, certificates.as_deref(), &me);
-                    let answering = tokio::time::timeout(QUIET_MAX, answering);
-                    pending.close().run_until_cancelled(answering).await;
+                    let responding = respond_to_peer(stream, certificates.as_deref(), &me);
+                    let responding = tokio::time::timeout(QUIET_MAX, responding);
+                    pending.close().run_until_cancelled(responding).await;
                 });
             }
             Err(error) => {
@@ -696,25 +702,25 @@ async fn answer_at(
     }
 }
 
-async fn answer_peer(
+async fn respond_to_peer(
     stream: TcpStream,
     certificates: Option<&Certificates>,
-    me: &Answerer,
+    me: &DiscoveryResponder,
 ) -> std::io::Result<()> {
     let Some(certificates) = certificates else {
-        return answer(stream, me).await;
+        return respond(stream, me).await;
     };
     if !handshake::begins_with_tls(&stream).await? {
         handshake::refuse_plain_text(stream, Port::Brokers).await;
     } else if let Ok((stream, _)) = handshake::accept(certificates, stream, Port::Brokers).await {
-        answer(stream, me).await?;
+        respond(stream, me).await?;
     }
     Ok(())
 }
 
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    me: &Answerer,
+    me: &DiscoveryResponder,
 ) -> std::io::Result<()> {
     let mut reader = FrameReader::new(FRAME_BYTES_MAX);
     let mut received = BytesMut::new();
@@ -736,7 +742,7 @@ pub(crate) async fn answer(
     }
 }
 
-fn reply(frame: Bytes, me: &Answerer) -> Vec<Bytes> {
+fn reply(frame: Bytes, me: &DiscoveryResponder) -> Vec<Bytes> {
     let mut input = Decoder::new(frame);
     match decode_request_header(&mut input) {
         Ok(header) if header.api == Api::Discover.code() => {
@@ -748,7 +754,7 @@ fn reply(frame: Bytes, me: &Answerer) -> Vec<Bytes> {
             let version = DiscoverRequest::API.versions().1;
             encode_response(&me.response, version, header.correlation)
         }
-        Ok(header) => encode_error_response(ErrorCode::Busy, me.refusal, header.correlation),
+        Ok(header) => encode_error_response(ErrorCode::Busy, me.error, header.correlation),
         Err(_) => Vec::new(),
     }
 }

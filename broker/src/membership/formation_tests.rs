@@ -14,7 +14,7 @@ fn newcomer(seeds: &[&str]) -> Newcomer {
     }
 }
 
-fn answer_of(
+fn response_of(
     incarnation: IncarnationId,
     cluster_id: Option<ClusterId>,
 ) -> Option<DiscoverResponse> {
@@ -26,13 +26,13 @@ fn answer_of(
 }
 
 fn blank() -> Option<DiscoverResponse> {
-    answer_of(IncarnationId::random(), None)
+    response_of(IncarnationId::random(), None)
 }
 
-fn seed(name: &str, answers: Vec<(&str, Option<DiscoverResponse>)>) -> Seed {
+fn seed(name: &str, responses: Vec<(&str, Option<DiscoverResponse>)>) -> Seed {
     let mut seed = Seed::new(name);
-    for (at, answer) in answers {
-        seed.answers.insert(at.parse().unwrap(), answer);
+    for (at, response) in responses {
+        seed.responses.insert(at.parse().unwrap(), response);
     }
     seed
 }
@@ -40,21 +40,21 @@ fn seed(name: &str, answers: Vec<(&str, Option<DiscoverResponse>)>) -> Seed {
 const ADDRESSES: [&str; 3] = ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"];
 
 /// Seeds that are addresses.
-fn listed(answers: &[Option<DiscoverResponse>]) -> Vec<Seed> {
-    let answers = ADDRESSES.into_iter().zip(answers);
-    let seeds = answers.map(|(at, answer)| seed(at, vec![(at, answer.clone())]));
+fn listed(responses: &[Option<DiscoverResponse>]) -> Vec<Seed> {
+    let responses = ADDRESSES.into_iter().zip(responses);
+    let seeds = responses.map(|(at, response)| seed(at, vec![(at, response.clone())]));
     seeds.collect()
 }
 
 /// One name with an address for each answer.
-fn named(answers: &[Option<DiscoverResponse>]) -> Vec<Seed> {
-    let answers = ADDRESSES.into_iter().zip(answers.iter().cloned());
-    vec![seed("brokers:1", answers.collect())]
+fn named(responses: &[Option<DiscoverResponse>]) -> Vec<Seed> {
+    let responses = ADDRESSES.into_iter().zip(responses.iter().cloned());
+    vec![seed("brokers:1", responses.collect())]
 }
 
 #[track_caller]
 fn waits(me: &Newcomer, found: &[Seed], steady: Duration, what: &str) {
-    let Ok(Next::Wait { reason }) = me.judge(found, steady) else {
+    let Ok(Next::Wait { reason }) = me.evaluate(found, steady) else {
         panic!("does not wait for {what}");
     };
     assert!(reason.contains(what), "{reason}");
@@ -73,25 +73,28 @@ fn only_the_first_seed_forms_the_cluster_and_only_when_all_seeds_respond() {
     let me = newcomer(&ADDRESSES);
     let mine = || Some(me.introduction());
     let found = listed(&[mine(), blank(), blank()]);
-    assert_eq!(me.judge(&found, Duration::ZERO), Ok(Next::Form));
-    for (answers, what) in [
+    assert_eq!(me.evaluate(&found, Duration::ZERO), Ok(Next::Form));
+    for (responses, what) in [
         ([mine(), None, blank()], "127.0.0.2:1 to answer"),
         ([blank(), mine(), blank()], "127.0.0.1:1 to form"),
         ([None, mine(), blank()], "127.0.0.1:1 to answer"),
     ] {
-        waits(&me, &listed(&answers), Duration::MAX, what);
+        waits(&me, &listed(&responses), Duration::MAX, what);
     }
 }
 
 #[test]
 fn exactly_one_of_the_brokers_behind_a_shared_dns_name_forms_the_cluster() {
     let brokers = [(); 3].map(|()| newcomer(&["brokers:1"]));
-    let mut answers = brokers.each_ref().map(|one| Some(one.introduction()));
+    let mut responses = brokers.each_ref().map(|one| Some(one.introduction()));
     let mut founders = 0;
     for me in &brokers {
-        answers.rotate_left(1);
-        assert_ne!(me.judge(&named(&answers), Duration::ZERO), Ok(Next::Form));
-        founders += usize::from(me.judge(&named(&answers), STEADY) == Ok(Next::Form));
+        responses.rotate_left(1);
+        assert_ne!(
+            me.evaluate(&named(&responses), Duration::ZERO),
+            Ok(Next::Form)
+        );
+        founders += usize::from(me.evaluate(&named(&responses), STEADY) == Ok(Next::Form));
     }
     assert_eq!(founders, 1);
 }
@@ -109,9 +112,9 @@ fn a_broker_that_discovers_no_other_brokers_waits_before_forming_a_cluster_alone
     let mut me = lowest();
     let alone = named(&[Some(me.introduction())]);
     waits(&me, &alone, STEADY, "further brokers");
-    assert_eq!(me.judge(&alone, STEADY_IN_DOUBT), Ok(Next::Form));
+    assert_eq!(me.evaluate(&alone, STEADY_IN_DOUBT), Ok(Next::Form));
     me.listeners = vec![Listener::for_clients("brokers", 1)];
-    assert_eq!(me.judge(&alone, STEADY), Ok(Next::Form));
+    assert_eq!(me.evaluate(&alone, STEADY), Ok(Next::Form));
 }
 
 #[test]
@@ -119,19 +122,19 @@ fn brokers_need_not_listen_on_both_ipv4_and_ipv6() {
     let me = lowest();
     let mine = || Some(me.introduction());
     for v6 in [None, mine()] {
-        let answers = vec![("127.0.0.1:1", mine()), ("[::1]:1", v6)];
-        let found = [seed("localhost:1", answers)];
+        let responses = vec![("127.0.0.1:1", mine()), ("[::1]:1", v6)];
+        let found = [seed("localhost:1", responses)];
         assert_eq!(brokers_of(&found).len(), 1);
-        assert_eq!(me.judge(&found, STEADY), Ok(Next::Form));
+        assert_eq!(me.evaluate(&found, STEADY), Ok(Next::Form));
     }
-    let answers = vec![
+    let responses = vec![
         ("127.0.0.1:1", mine()),
         ("[::1]:1", None),
         ("[::1]:2", None),
     ];
-    let found = [seed("localhost:1", answers)];
+    let found = [seed("localhost:1", responses)];
     waits(&me, &found, STEADY, "[::1]:2");
-    assert_eq!(me.judge(&found, STEADY_IN_DOUBT), Ok(Next::Form));
+    assert_eq!(me.evaluate(&found, STEADY_IN_DOUBT), Ok(Next::Form));
 }
 
 #[test]
@@ -142,30 +145,33 @@ fn a_new_cluster_forms_after_a_delay_if_one_address_of_a_seed_host_does_not_resp
         seed("b:1", vec![("127.0.0.2:1", blank()), ("127.0.0.3:1", None)]),
     ];
     waits(&me, &found, STEADY, "b:1 (at 127.0.0.3:1) to answer");
-    assert_eq!(me.judge(&found, STEADY_IN_DOUBT), Ok(Next::Form));
+    assert_eq!(me.evaluate(&found, STEADY_IN_DOUBT), Ok(Next::Form));
 }
 
 #[test]
 fn cluster_bootstrap_notices_a_new_seed_address_even_if_that_address_does_not_respond() {
-    let answers = [blank(), None];
-    assert_ne!(view_of(&named(&answers[..1])), view_of(&named(&answers)));
+    let responses = [blank(), None];
+    assert_ne!(
+        view_of(&named(&responses[..1])),
+        view_of(&named(&responses))
+    );
 }
 
 #[test]
 fn a_broker_joins_an_existing_cluster_even_if_some_seeds_do_not_respond() {
     let me = lowest();
-    let member = answer_of(IncarnationId::random(), Some(ClusterId::random()));
-    let answers = [Some(me.introduction()), None, member];
-    for found in [listed(&answers), named(&answers)] {
+    let member = response_of(IncarnationId::random(), Some(ClusterId::random()));
+    let responses = [Some(me.introduction()), None, member];
+    for found in [listed(&responses), named(&responses)] {
         let (through, quorum) = (ADDRESSES[2].to_owned(), QuorumGeneration::ZERO);
-        let next = me.judge(&found, Duration::ZERO);
+        let next = me.evaluate(&found, Duration::ZERO);
         assert_eq!(next, Ok(Next::Join { through, quorum }));
     }
 }
 
 #[test]
 fn a_broker_joins_through_a_seed_that_has_a_controller() {
-    let waiting = answer_of(IncarnationId::random(), Some(ClusterId::random()));
+    let waiting = response_of(IncarnationId::random(), Some(ClusterId::random()));
     let mut led = waiting.clone().unwrap();
     led.controller = Some(highwater_protocol::messages::BrokerEndpoint {
         node_id: NODE_ID_FIRST,
@@ -174,16 +180,16 @@ fn a_broker_joins_through_a_seed_that_has_a_controller() {
         rack: None,
     });
     let (through, quorum) = (ADDRESSES[1].to_owned(), QuorumGeneration::ZERO);
-    let next = lowest().judge(&listed(&[waiting, Some(led)]), Duration::ZERO);
+    let next = lowest().evaluate(&listed(&[waiting, Some(led)]), Duration::ZERO);
     assert_eq!(next, Ok(Next::Join { through, quorum }));
 }
 
 #[test]
 fn a_broker_refuses_to_join_if_its_seed_brokers_belong_to_different_clusters() {
-    let member = || answer_of(IncarnationId::random(), Some(ClusterId::random()));
-    let answers = [member(), member()];
-    for found in [listed(&answers), named(&answers)] {
-        let error = lowest().judge(&found, Duration::ZERO).unwrap_err();
+    let member = || response_of(IncarnationId::random(), Some(ClusterId::random()));
+    let responses = [member(), member()];
+    for found in [listed(&responses), named(&responses)] {
+        let error = lowest().evaluate(&found, Duration::ZERO).unwrap_err();
         let text = error.to_string();
         assert!(ADDRESSES[..2].iter().all(|at| text.contains(at)), "{text}");
     }
@@ -218,12 +224,12 @@ async fn brokers_with_partly_overlapping_dns_results_form_only_one_cluster() {
         };
         let formed = formed.clone();
         spawn::here(async move {
-            let asked = NewcomerListeners {
+            let requested = NewcomerListeners {
                 plain: Some(&listener),
                 secured: None,
             };
             let (_, brokers) = broker
-                .settle_with(asked, &resolver, &Readiness::default())
+                .settle_with(requested, &resolver, &Readiness::default())
                 .await
                 .unwrap();
             formed.send(brokers).unwrap();
@@ -248,22 +254,26 @@ fn a_failed_join_is_reported_with_its_actual_cause() {
             message: "why".to_owned(),
         })
     };
-    let judged = |error: RequestError, has_certificate| {
-        judge_failed_join("a:1", &error, has_certificate).map_err(|error| error.to_string())
+    let evaluated = |error: RequestError, has_certificate| {
+        evaluate_failed_join("a:1", &error, has_certificate).map_err(|error| error.to_string())
     };
-    let waits = judged(of_request(ErrorCode::NotController), true).unwrap();
+    let waits = evaluated(of_request(ErrorCode::NotController), true).unwrap();
     assert_eq!(waits, "the cluster of a:1 to have a controller");
-    let waits = judged(of_hello(ErrorCode::Busy), true).unwrap();
+    let waits = evaluated(of_hello(ErrorCode::Busy), true).unwrap();
     assert_eq!(waits, "a:1 to admit this node (why)");
     let tls = ConnectError::Tls {
         address: "a:1".into(),
         reason: "revoked".to_owned(),
     };
-    assert!(judged(tls.into(), true).unwrap().contains("revoked"));
+    assert!(evaluated(tls.into(), true).unwrap().contains("revoked"));
     let code = ErrorCode::NodeRefused;
     for error in [of_request(code), of_hello(code)] {
-        let open = judged(error.clone(), false).unwrap_err();
+        let open = evaluated(error.clone(), false).unwrap_err();
         assert_eq!(open, "the cluster rejected this node: why");
-        assert!(judged(error, true).unwrap_err().contains("security issue"));
+        assert!(
+            evaluated(error, true)
+                .unwrap_err()
+                .contains("security issue")
+        );
     }
 }

@@ -160,20 +160,20 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
         let mut pause = interval.min(session / HEARTBEATS_PER_SESSION_MIN);
         let timeout = shared.config.cluster.session_timeout / HEARTBEAT_TIMEOUTS_PER_SESSION;
         match client.call(request, timeout).await {
-            Ok(answer) => {
-                shared.clock.take_answer(sent.moment(), &answer);
+            Ok(response) => {
+                shared.clock.take_response(sent.moment(), &response);
                 shared
                     .cluster
                     .health
-                    .on_answer(&answer, &shared.cluster.metadata);
+                    .on_response(&response, &shared.cluster.metadata);
                 // With a lease, the broker would stamp by a clock that nothing has checked.
                 let may_serve = !shared.clock.awaits_second_clock();
                 if !may_serve {
                     pause = pause.min(SECOND_CLOCK_PAUSE);
                 }
-                renew(&shared, sent, &answer, timeout, may_serve).await;
+                renew(&shared, sent, &response, timeout, may_serve).await;
                 reported = None;
-                let fenced = answer.fenced;
+                let fenced = response.fenced;
                 if was_fenced.replace(fenced) != Some(fenced) {
                     info!(fenced, "the controller answered a heartbeat");
                 }
@@ -254,31 +254,31 @@ fn heartbeat(shared: &Shared) -> BrokerHeartbeatRequest {
 async fn renew(
     shared: &Shared,
     sent: BootTime,
-    answer: &BrokerHeartbeatResponse,
+    response: &BrokerHeartbeatResponse,
     within: Duration,
     may_serve: bool,
 ) {
     // The lease need not wait for new roles, which may take longer: it covers all other partitions, too.
     let mut given_up = shared.cluster.metadata.watch_leaderships_given_up();
-    let is_known = given_up.wait_for(|index| *index >= answer.metadata_index);
+    let is_known = given_up.wait_for(|index| *index >= response.metadata_index);
     if tokio::time::timeout(within, is_known).await.is_err() {
         debug!("the metadata is too far behind for a lease");
     }
     let session_ms = millis(shared.config.cluster.session_timeout);
     let gave_up_at = *given_up.borrow();
-    let change = match after_heartbeat(sent.moment(), answer, session_ms, gave_up_at) {
+    let change = match after_heartbeat(sent.moment(), response, session_ms, gave_up_at) {
         LeaseChange::ValidUntil(_) if !may_serve => LeaseChange::None,
         change => change,
     };
     if matches!(change, LeaseChange::ValidUntil(_)) {
-        shared.cluster.lease.vouched(sent);
+        shared.cluster.lease.on_granted(sent);
     }
     shared
         .membership
         .heartbeats
-        .note_answer(sent, answer.metadata_index);
+        .note_response(sent, response.metadata_index);
     shared
         .membership
         .heartbeats
-        .take_answer(&shared.cluster.lease, change, answer);
+        .take_response(&shared.cluster.lease, change, response);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::liveness::lease::lease_ms;
-use highwater_cluster::liveness::witness::ROUNDS_PER_TIMEOUT;
+use highwater_cluster::liveness::peer_lease::ROUNDS_PER_TIMEOUT;
 use highwater_protocol::codec::Reserved;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::WitnessRequest;
@@ -33,12 +33,12 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
         reserved: Reserved,
     };
     loop {
-        let nodes = shared.membership.witness.watched().await;
+        let nodes = shared.membership.peer_leases.watched().await;
         // The others must give up a broker that serves nothing any more.
         if shared.membership.heartbeats.has_ended() {
             return;
         }
-        shared.membership.witness.on_round();
+        shared.membership.peer_leases.on_round();
         if shared.cluster.lease.on_round() {
             warn!(
                 "this broker serves no clients: neither the controller nor enough other brokers vouch for it"
@@ -64,17 +64,17 @@ async fn ping(shared: Arc<Shared>, node: NodeId, request: WitnessRequest) {
     // A later vouch would be worth nothing.
     let within = Duration::from_millis(lease_ms(request.timeout_ms.into()));
     let sent = BootTime::now();
-    let Ok(answer) = shared.cluster.peers.call(node, &request, within).await else {
+    let Ok(response) = shared.cluster.peers.call(node, &request, within).await else {
         return;
     };
     shared
         .membership
-        .witness
-        .on_answer((node, answer.broker_epoch));
-    if answer.agrees {
+        .peer_leases
+        .on_response((node, response.broker_epoch));
+    if response.agrees {
         shared
             .membership
-            .witness
-            .on_vouch(&shared.cluster.lease, node, sent);
+            .peer_leases
+            .on_grant(&shared.cluster.lease, node, sent);
     }
 }

@@ -114,10 +114,10 @@ async fn call(
 ) {
     let from = cluster.node_id;
     let request = ProbeLinkRequest { from, probe };
-    let answer = peers.call(node, &request, within).await;
+    let response = peers.call(node, &request, within).await;
     let mut monitor = cluster.health.monitor();
-    match answer.ok().map(|answer| answer.probe) {
-        Some(answer) => monitor.on_answer(node, answer, due, now()),
+    match response.ok().map(|response| response.probe) {
+        Some(response) => monitor.on_response(node, response, due, now()),
         None => monitor.on_failure(node),
     }
 }

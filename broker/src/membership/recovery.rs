@@ -49,7 +49,7 @@ use crate::membership::{relocation, stale_copy};
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The codes of the errors of a node that runs, but does not accept this one or is not accepted by it.
-const REFUSALS: [&str; 3] = ["TlsFailed", "AuthenticationRequired", "NotAuthorized"];
+const ERRORS: [&str; 3] = ["TlsFailed", "AuthenticationRequired", "NotAuthorized"];
 
 /// The previous identity of a node that was recovered.
 const IDENTITY_BEFORE: &str = "identity.before-recovery";
@@ -71,12 +71,12 @@ pub enum QuorumRecoveryError {
     NoMetadata(PathBuf),
     /// A majority of the voters is available.
     #[error(
-        "the metadata quorum is not lost: {answering} of {voters} voters are available, including this node; start \
+        "the metadata quorum is not lost: {responding} of {voters} voters are available, including this node; start \
          this broker again. A new quorum would stop all other brokers, and no partition would have a leader"
     )]
     NotLost {
         /// The voters that respond, and this node.
-        answering: usize,
+        responding: usize,
         /// All voters.
         voters: usize,
     },
@@ -243,7 +243,7 @@ impl LostQuorum {
             incarnation: IncarnationId::random(),
         };
         let others = self.image.brokers().filter(|(node, _)| *node != me);
-        let asked = others.map(|(node, broker)| {
+        let requested = others.map(|(node, broker)| {
             let at = broker.for_brokers().filter(|_| is_secured);
             let at = at.unwrap_or_else(|| broker.for_clients());
             let address = crate::cluster::addresses::address(&at.host, at.port);
@@ -253,42 +253,42 @@ impl LostQuorum {
                 let _ = highwater_transport::names::look_up(&address).await;
                 let timeout = dialing.stretch.of(ASK_TIMEOUT);
                 match dialing.call_at(&address, request, timeout).await {
-                    Err(error) if REFUSALS.contains(&error.code()) => {
+                    Err(error) if ERRORS.contains(&error.code()) => {
                         let reason = error.to_string();
                         Err(QuorumRecoveryError::Refused { node, reason })
                     }
-                    answer => Ok((node, address, answer.ok())),
+                    response => Ok((node, address, response.ok())),
                 }
             }
         });
-        let answers = futures_util::future::join_all(asked).await;
-        self.judge(answers.into_iter().collect::<Result<_, _>>()?)
+        let responses = futures_util::future::join_all(requested).await;
+        self.evaluate(responses.into_iter().collect::<Result<_, _>>()?)
     }
 
-    fn judge(
+    fn evaluate(
         &self,
-        answers: Vec<(NodeId, String, Option<DiscoverResponse>)>,
+        responses: Vec<(NodeId, String, Option<DiscoverResponse>)>,
     ) -> Result<(), QuorumRecoveryError> {
         let own = self.identity;
         let mut voters_there = 0;
-        for (node, address, answer) in answers {
-            let Some(answer) = answer.filter(|answer| {
+        for (node, address, response) in responses {
+            let Some(response) = response.filter(|response| {
                 // Another broker may have the address by now.
-                answer.cluster_id == Some(own.cluster_id) && answer.node_id == Some(node)
+                response.cluster_id == Some(own.cluster_id) && response.node_id == Some(node)
             }) else {
                 continue;
             };
-            if answer.quorum.number() > own.quorum.number() {
+            if response.quorum.number() > own.quorum.number() {
                 return Err(QuorumRecoveryError::RecoveredAlready { node, address });
             }
-            if answer.quorum == own.quorum && self.voters.contains(&node) {
+            if response.quorum == own.quorum && self.voters.contains(&node) {
                 voters_there += 1;
             }
         }
-        let answering = voters_there + usize::from(self.voters.contains(&own.node_id));
+        let responding = voters_there + usize::from(self.voters.contains(&own.node_id));
         let voters = self.voters.len();
-        if voters_there > 0 && answering * 2 > voters {
-            return Err(QuorumRecoveryError::NotLost { answering, voters });
+        if voters_there > 0 && responding * 2 > voters {
+            return Err(QuorumRecoveryError::NotLost { responding, voters });
         }
         Ok(())
     }

@@ -215,20 +215,23 @@ async fn discover(
     let request = DiscoverRequest {
         incarnation: IncarnationId::random(),
     };
-    let asked = addresses.iter();
-    let asked = asked.map(|at| dialing.call_at(at, &request, dialing.stretch.of(ASK_TIMEOUT)));
+    let requested = addresses.iter();
+    let requested =
+        requested.map(|at| dialing.call_at(at, &request, dialing.stretch.of(ASK_TIMEOUT)));
     let mut members: Vec<(&String, DiscoverResponse)> = Vec::new();
     let mut failures = Vec::new();
-    for (at, answer) in addresses.iter().zip(join_all(asked).await) {
-        match answer {
-            Ok(answer) if answer.cluster_id == Some(own.cluster_id) => members.push((at, answer)),
+    for (at, response) in addresses.iter().zip(join_all(requested).await) {
+        match response {
+            Ok(response) if response.cluster_id == Some(own.cluster_id) => {
+                members.push((at, response))
+            }
             Ok(_) => failures.push(format!("{at} does not belong to its cluster")),
             Err(error) => failures.push(error.to_string()),
         }
     }
     let mut found: BTreeMap<NodeId, String> = BTreeMap::new();
-    for (at, answer) in &members {
-        found.extend(answer.node_id.map(|node| (node, (*at).clone())));
+    for (at, response) in &members {
+        found.extend(response.node_id.map(|node| (node, (*at).clone())));
     }
     if let Some(address) = found.remove(&own.node_id) {
         let node = own.node_id;
@@ -240,12 +243,12 @@ async fn discover(
         return Err(RejoinError::NoQuorum(reason));
     }
     // A quorum that was replaced may still be running.
-    let known = members.iter().map(|(_, answer)| answer.quorum);
+    let known = members.iter().map(|(_, response)| response.quorum);
     let known = known.chain([own.quorum]).chain(own.successor);
     let newest = known.map(QuorumGeneration::number).max();
-    let led = members.iter().find_map(|(_, answer)| {
-        let controller = answer.controller.as_ref()?;
-        (Some(answer.quorum.number()) == newest).then_some((answer.quorum, controller))
+    let led = members.iter().find_map(|(_, response)| {
+        let controller = response.controller.as_ref()?;
+        (Some(response.quorum.number()) == newest).then_some((response.quorum, controller))
     });
     let Some((quorum, controller)) = led.filter(|(_, at)| at.node_id != own.node_id) else {
         let reason = "the nodes that answer have no controller";
@@ -301,35 +304,36 @@ async fn ask_voters(
     }
     let peers = peers_at(addresses);
     let others = voters.iter().copied().filter(|voter| *voter != me);
-    let asked = others.map(|target| {
+    let requested = others.map(|target| {
         let peers = &peers;
         async move {
             let request = RaftProbeRequest { target, from: me };
-            let answer = peers
+            let response = peers
                 .call(target, &request, peers.stretched(ASK_TIMEOUT))
                 .await;
-            answer.ok().map(|answer| (target, answer))
+            response.ok().map(|response| (target, response))
         }
     });
-    let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-    floor_of(controller, voters.len(), &answers).map_err(RejoinError::NoQuorum)
+    let responses: BTreeMap<_, _> = join_all(requested).await.into_iter().flatten().collect();
+    floor_of(controller, voters.len(), &responses).map_err(RejoinError::NoQuorum)
 }
 
 /// Judges the answers of the other voters. An error is the reason why they prove nothing.
 fn floor_of(
     controller: NodeId,
     voters: usize,
-    answers: &BTreeMap<NodeId, RaftProbeResponse>,
+    responses: &BTreeMap<NodeId, RaftProbeResponse>,
 ) -> Result<RaftLogId, String> {
-    let last = answers.get(&controller).and_then(|answer| {
-        let is_own = |last: &&RaftLogId| (last.term, last.node) == (answer.term, controller);
-        let last = answer.last.as_ref().filter(is_own)?;
-        (answer.leader == Some(controller)).then(|| last.clone())
+    let last = responses.get(&controller).and_then(|response| {
+        let is_own = |last: &&RaftLogId| (last.term, last.node) == (response.term, controller);
+        let last = response.last.as_ref().filter(is_own)?;
+        (response.leader == Some(controller)).then(|| last.clone())
     });
     let last = last.ok_or_else(|| format!("node {controller} does not lead any more"))?;
-    let follows =
-        |answer: &&RaftProbeResponse| answer.term == last.term && answer.leader == Some(controller);
-    let following = answers.values().filter(follows).count();
+    let follows = |response: &&RaftProbeResponse| {
+        response.term == last.term && response.leader == Some(controller)
+    };
+    let following = responses.values().filter(follows).count();
     if following * 2 <= voters {
         return Err(format!(
             "only {following} of {voters} voters answer and follow node {controller}"
@@ -419,7 +423,7 @@ mod tests {
             node: leader,
             index: 77,
         };
-        let answer = |term, leader| RaftProbeResponse {
+        let response = |term, leader| RaftProbeResponse {
             term,
             leader,
             last: Some(last.clone()),
@@ -427,14 +431,14 @@ mod tests {
             required: None,
         };
         let floor = |voters, own, other| {
-            let answers = BTreeMap::from([(leader, own), (NodeId::new(3), other)]);
-            floor_of(leader, voters, &answers).ok()
+            let responses = BTreeMap::from([(leader, own), (NodeId::new(3), other)]);
+            floor_of(leader, voters, &responses).ok()
         };
-        let led = || answer(5, Some(leader));
+        let led = || response(5, Some(leader));
         assert_eq!(floor(3, led(), led()), Some(last.clone()));
         assert_eq!(floor(5, led(), led()), None);
-        assert_eq!(floor(3, led(), answer(6, Some(leader))), None);
-        assert_eq!(floor(3, led(), answer(5, None)), None);
-        assert_eq!(floor(3, answer(5, None), led()), None);
+        assert_eq!(floor(3, led(), response(6, Some(leader))), None);
+        assert_eq!(floor(3, led(), response(5, None)), None);
+        assert_eq!(floor(3, response(5, None), led()), None);
     }
 }

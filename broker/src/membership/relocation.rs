@@ -41,41 +41,41 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// The registered address of each node.
-type Places = BTreeMap<NodeId, String>;
+type Addresses = BTreeMap<NodeId, String>;
 
 /// The answers of this cluster's brokers, by address.
-type Answers = BTreeMap<String, DiscoverResponse>;
+type Responses = BTreeMap<String, DiscoverResponse>;
 
 /// This process, as it asks others who they are.
-struct Asker<'a> {
+struct Requester<'a> {
     own: &'a Identity,
     incarnation: IncarnationId,
     dialing: &'a Dialing,
     config: &'a BrokerConfig,
 }
 
-impl Asker<'_> {
-    async fn ask(&self, addresses: &BTreeSet<String>) -> Answers {
+impl Requester<'_> {
+    async fn ask(&self, addresses: &BTreeSet<String>) -> Responses {
         let incarnation = self.incarnation;
         let request = DiscoverRequest { incarnation };
         let timeout = self.config.cluster.election_timeout.max(ASK_TIMEOUT_MIN);
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for at in addresses {
-            asked.push(self.dialing.call_at(at, &request, timeout));
+            requested.push(self.dialing.call_at(at, &request, timeout));
         }
-        let outcomes = join_all(asked).await;
-        let mut answers = Answers::new();
+        let outcomes = join_all(requested).await;
+        let mut responses = Responses::new();
         for (at, outcome) in addresses.iter().zip(outcomes) {
-            if let Ok(answer) = outcome
-                && answer.cluster_id == Some(self.own.cluster_id)
+            if let Ok(response) = outcome
+                && response.cluster_id == Some(self.own.cluster_id)
             {
-                answers.insert(at.clone(), answer);
+                responses.insert(at.clone(), response);
             }
         }
-        answers
+        responses
     }
 
-    fn places(&self, image: &ClusterImage) -> Places {
+    fn places(&self, image: &ClusterImage) -> Addresses {
         let is_secured = self.dialing.certificates.is_some();
         let places = image.brokers().map(|(node, broker)| {
             let at = broker.for_brokers().filter(|_| is_secured);
@@ -108,33 +108,33 @@ pub(crate) async fn check(
     {
         return Ok(());
     }
-    let asker = Asker {
+    let requester = Requester {
         own,
         incarnation: newcomer.incarnation,
         dialing: &newcomer.dialing,
         config,
     };
-    let places = asker.places(&stored.image);
+    let places = requester.places(&stored.image);
     // This process does not answer yet.
     let here: BTreeSet<String> = listeners.iter().map(place).collect();
     let mut former: BTreeSet<String> = places.values().cloned().collect();
     former.retain(|at| !here.contains(at));
     let mut reported = None;
     loop {
-        let mut answers = asker.ask(&former).await;
-        if let Some(at) = twin(&answers, me, asker.incarnation) {
+        let mut responses = requester.ask(&former).await;
+        if let Some(at) = twin(&responses, me, requester.incarnation) {
             return Err(copy_of(me, at));
         }
-        answers.retain(|at, answer| {
-            answer.quorum == own.quorum && has_stayed(at, answer, &places, &stored.voters)
+        responses.retain(|at, response| {
+            response.quorum == own.quorum && has_stayed(at, response, &places, &stored.voters)
         });
-        if answers.is_empty() || config.seeds.iter().any(|seed| answers.contains_key(seed)) {
+        if responses.is_empty() || config.seeds.iter().any(|seed| responses.contains_key(seed)) {
             break;
         }
         let found = seeds::addresses(&config.seeds, config.cluster.session_timeout).await;
         let found: BTreeSet<String> = found.into_iter().filter(|at| !here.contains(at)).collect();
-        let of_seeds = asker.ask(&found).await;
-        let Some(at) = apart_from_seeds(&answers, &of_seeds) else {
+        let of_seeds = requester.ask(&found).await;
+        let Some(at) = apart_from_seeds(&responses, &of_seeds) else {
             break;
         };
         let reason = format!(
@@ -162,7 +162,7 @@ pub(crate) async fn check(
 /// Returns the reason if a running broker turns out to be a copy, and otherwise never.
 pub(crate) async fn until_exposed(shared: &Shared) -> String {
     let config = &shared.config;
-    let asker = Asker {
+    let requester = Requester {
         own: &shared.cluster.identity,
         incarnation: shared.membership.incarnation,
         dialing: &shared.cluster.dialing,
@@ -174,7 +174,7 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
             &shared.config,
             &shared.cluster,
             &shared.membership,
-            &asker,
+            &requester,
             &former,
         )
         .await
@@ -183,7 +183,8 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
         }
     } else if config.advertised_listen.is_some()
         && !config.seeds.is_empty()
-        && let Some(reason) = watch_own_address(&shared.cluster, &shared.membership, &asker).await
+        && let Some(reason) =
+            watch_own_address(&shared.cluster, &shared.membership, &requester).await
     {
         return reason;
     }
@@ -195,15 +196,17 @@ pub(crate) async fn until_exposed(shared: &Shared) -> String {
 async fn watch_own_address(
     cluster: &Cluster,
     membership: &Membership,
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
 ) -> Option<String> {
     let (me, mut pause) = (cluster.node_id, PAUSE);
     loop {
-        let advertised = asker.places(&cluster.quorum.applied().image).remove(&me)?;
-        let answers = asker.ask(&BTreeSet::from([advertised])).await;
-        match twin(&answers, me, membership.incarnation) {
-            Some(at) if answers[at].controller.is_some() => return Some(copy_of(me, at)),
-            None if !answers.is_empty() => return None,
+        let advertised = requester
+            .places(&cluster.quorum.applied().image)
+            .remove(&me)?;
+        let responses = requester.ask(&BTreeSet::from([advertised])).await;
+        match twin(&responses, me, membership.incarnation) {
+            Some(at) if responses[at].controller.is_some() => return Some(copy_of(me, at)),
+            None if !responses.is_empty() => return None,
             _ => tokio::time::sleep(pause).await,
         }
         pause = (pause * 2).min(PAUSE_MAX);
@@ -215,18 +218,18 @@ async fn watch(
     config: &BrokerConfig,
     cluster: &Cluster,
     membership: &Membership,
-    asker: &Asker<'_>,
+    requester: &Requester<'_>,
     former: &BTreeSet<String>,
 ) -> Option<String> {
     let me = cluster.node_id;
     loop {
-        let places = asker.places(&cluster.quorum.applied().image);
+        let places = requester.places(&cluster.quorum.applied().image);
         let all: BTreeSet<String> = former.iter().chain(places.values()).cloned().collect();
-        let answers = asker.ask(&all).await;
-        if let Some((node, at)) = original(&answers, &places, me, membership.incarnation) {
+        let responses = requester.ask(&all).await;
+        if let Some((node, at)) = original(&responses, &places, me, membership.incarnation) {
             return Some(copy_of(node, at));
         }
-        if is_complete(&answers, &places, me) {
+        if is_complete(&responses, &places, me) {
             let path = config.data_dir.join(FILE);
             // If this fails, the next start asks again.
             let _ = spawn::blocking(move || fs::remove_file(reach(path))).await;
@@ -249,24 +252,29 @@ fn has_moved(registered: &BrokerImage, listeners: &[Listener]) -> bool {
 }
 
 /// Where another process than `incarnation` answers as `node`.
-fn twin(answers: &Answers, node: NodeId, incarnation: IncarnationId) -> Option<&String> {
-    let mut answers = answers.iter();
+fn twin(responses: &Responses, node: NodeId, incarnation: IncarnationId) -> Option<&String> {
+    let mut responses = responses.iter();
     let found =
-        answers.find(|(_, one)| one.node_id == Some(node) && one.incarnation != incarnation);
+        responses.find(|(_, one)| one.node_id == Some(node) && one.incarnation != incarnation);
     found.map(|(at, _)| at)
 }
 
 /// Whether a broker shows that the cluster is still where it was. A learner without a controller does not, because its
 /// voters may all be moving.
-fn has_stayed(at: &str, answer: &DiscoverResponse, places: &Places, voters: &[NodeId]) -> bool {
-    answer.node_id.is_some_and(|node| {
+fn has_stayed(
+    at: &str,
+    response: &DiscoverResponse,
+    places: &Addresses,
+    voters: &[NodeId],
+) -> bool {
+    response.node_id.is_some_and(|node| {
         places.get(&node).is_some_and(|registered| registered == at)
-            && (answer.controller.is_some() || voters.contains(&node))
+            && (response.controller.is_some() || voters.contains(&node))
     })
 }
 
 /// The address of a broker that has stayed, unless a seed is one of them or has their controller.
-fn apart_from_seeds<'a>(stayed: &'a Answers, seeds: &Answers) -> Option<&'a String> {
+fn apart_from_seeds<'a>(stayed: &'a Responses, seeds: &Responses) -> Option<&'a String> {
     let is_linked = stayed.values().any(|one| {
         let mut seeds = seeds.values();
         seeds.any(|seed| seed.incarnation == one.incarnation || share_controller(one, seed))
@@ -281,41 +289,43 @@ fn share_controller(one: &DiscoverResponse, other: &DiscoverResponse) -> bool {
 /// A node of this cluster that also runs elsewhere, under another controller. Without one, that process is only an old disk
 /// that was started again, and must not stop the brokers that have moved.
 fn original<'a>(
-    answers: &'a Answers,
-    places: &Places,
+    responses: &'a Responses,
+    places: &Addresses,
     me: NodeId,
     incarnation: IncarnationId,
 ) -> Option<(NodeId, &'a String)> {
-    let own = answers.values().find(|one| one.incarnation == incarnation);
-    answers.iter().find_map(|(at, answer)| {
-        let node = answer.node_id?;
+    let own = responses
+        .values()
+        .find(|one| one.incarnation == incarnation);
+    responses.iter().find_map(|(at, response)| {
+        let node = response.node_id?;
         let ours = if node == me {
             incarnation
         } else {
-            at_place(answers, places, node)?.incarnation
+            at_place(responses, places, node)?.incarnation
         };
-        let is_apart =
-            answer.controller.is_some() && !own.is_some_and(|own| share_controller(own, answer));
-        (answer.incarnation != ours && is_apart).then_some((node, at))
+        let is_apart = response.controller.is_some()
+            && !own.is_some_and(|own| share_controller(own, response));
+        (response.incarnation != ours && is_apart).then_some((node, at))
     })
 }
 
 /// Whether every node follows this one's controller. Then no registered address leads to another cluster.
-fn is_complete(answers: &Answers, places: &Places, me: NodeId) -> bool {
-    at_place(answers, places, me).is_some_and(|own| {
-        let mut all = places.keys().map(|node| at_place(answers, places, *node));
+fn is_complete(responses: &Responses, places: &Addresses, me: NodeId) -> bool {
+    at_place(responses, places, me).is_some_and(|own| {
+        let mut all = places.keys().map(|node| at_place(responses, places, *node));
         all.all(|one| one.is_some_and(|one| share_controller(own, one)))
     })
 }
 
 /// The answer of a node at its registered address.
 fn at_place<'a>(
-    answers: &'a Answers,
-    places: &Places,
+    responses: &'a Responses,
+    places: &Addresses,
     node: NodeId,
 ) -> Option<&'a DiscoverResponse> {
-    let answer = answers.get(places.get(&node)?)?;
-    (answer.node_id == Some(node)).then_some(answer)
+    let response = responses.get(places.get(&node)?)?;
+    (response.node_id == Some(node)).then_some(response)
 }
 
 fn remembered(data_dir: &Path) -> BTreeSet<String> {
@@ -353,9 +363,9 @@ mod tests {
         IncarnationId::from_bytes([at.as_bytes()[0]; 16])
     }
 
-    fn answers(rows: &[Row]) -> Answers {
-        let answers = rows.iter().map(|&(at, node, controller)| {
-            let answer = DiscoverResponse {
+    fn responses(rows: &[Row]) -> Responses {
+        let responses = rows.iter().map(|&(at, node, controller)| {
+            let response = DiscoverResponse {
                 incarnation: process_at(at),
                 directory: DirectoryId::random(),
                 cluster_id: None,
@@ -368,12 +378,12 @@ mod tests {
                 }),
                 quorum: QuorumGeneration::ZERO,
             };
-            (at.to_owned(), answer)
+            (at.to_owned(), response)
         });
-        answers.collect()
+        responses.collect()
     }
 
-    fn places(addresses: [&str; 3]) -> Places {
+    fn places(addresses: [&str; 3]) -> Addresses {
         (1..)
             .map(NodeId::new)
             .zip(addresses.map(str::to_owned))
@@ -382,7 +392,7 @@ mod tests {
 
     #[test]
     fn a_broker_is_a_copy_if_another_process_answers_with_its_node_id() {
-        let is_copy = |row: Row| twin(&answers(&[row]), ME, process_at("x")).is_some();
+        let is_copy = |row: Row| twin(&responses(&[row]), ME, process_at("x")).is_some();
         assert!(is_copy(("a", 1, None)));
         assert!(!is_copy(("a", 2, None)), "the addresses were swapped");
         assert!(!is_copy(("x", 1, None)), "it has reached itself");
@@ -401,9 +411,9 @@ mod tests {
     fn a_moved_broker_waits_while_no_seed_leads_to_the_brokers_that_have_stayed() {
         let (places, voters) = (places(["a", "b", "c"]), [ME, NodeId::new(2)]);
         let waits = |former: Row, seeds: &[Row]| {
-            let mut stayed = answers(&[former]);
-            stayed.retain(|at, answer| has_stayed(at, answer, &places, &voters));
-            apart_from_seeds(&stayed, &answers(seeds)).is_some()
+            let mut stayed = responses(&[former]);
+            stayed.retain(|at, response| has_stayed(at, response, &places, &voters));
+            apart_from_seeds(&stayed, &responses(seeds)).is_some()
         };
         assert!(waits(("b", 2, None), &[("z", 3, None)]));
         assert!(waits(("c", 3, Some("b")), &[("y", 2, Some("y"))]));
@@ -416,15 +426,15 @@ mod tests {
     #[test]
     fn a_running_broker_is_a_copy_if_a_node_also_runs_under_another_controller() {
         let places = places(["x", "y", "c"]);
-        let judge = |row: Row| {
-            let all = answers(&[("x", 1, Some("y")), ("y", 2, Some("y")), row]);
+        let evaluate = |row: Row| {
+            let all = responses(&[("x", 1, Some("y")), ("y", 2, Some("y")), row]);
             let is_copy = original(&all, &places, ME, process_at("x")).is_some();
             (is_copy, is_complete(&all, &places, ME))
         };
-        assert_eq!(judge(("a", 1, Some("b"))), (true, false));
-        assert_eq!(judge(("b", 2, Some("b"))), (true, false));
-        assert_eq!(judge(("a", 1, None)), (false, false), "an old disk");
-        assert_eq!(judge(("c", 3, Some("b"))), (false, false));
-        assert_eq!(judge(("c", 3, Some("y"))), (false, true));
+        assert_eq!(evaluate(("a", 1, Some("b"))), (true, false));
+        assert_eq!(evaluate(("b", 2, Some("b"))), (true, false));
+        assert_eq!(evaluate(("a", 1, None)), (false, false), "an old disk");
+        assert_eq!(evaluate(("c", 3, Some("b"))), (false, false));
+        assert_eq!(evaluate(("c", 3, Some("y"))), (false, true));
     }
 }

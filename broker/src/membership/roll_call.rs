@@ -41,12 +41,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut explained = Instant::now();
     loop {
         tokio::time::sleep(PAUSE).await;
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         if shared.cluster.quorum.leader().is_none() {
             let image = Arc::clone(&shared.cluster.quorum.applied().image);
             for (node, broker) in image.brokers() {
                 if node != shared.cluster.node_id {
-                    asked.push(who_is_at(
+                    requested.push(who_is_at(
                         &shared.cluster,
                         &shared.membership,
                         node,
@@ -55,11 +55,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 }
             }
         }
-        let answers = join_all(asked).await;
-        if answers.is_empty() || answers.iter().any(|one| *one != Found::Leaderless) {
+        let responses = join_all(requested).await;
+        if responses.is_empty() || responses.iter().any(|one| *one != Found::Leaderless) {
             explained = Instant::now();
         }
-        let strangers = answers.into_iter().filter_map(|one| match one {
+        let strangers = responses.into_iter().filter_map(|one| match one {
             Found::Stranger(text) => Some(text),
             Found::Leaderless | Found::Other => None,
         });
@@ -97,12 +97,12 @@ async fn who_is_at(
     let (request, peers) = (DiscoverRequest { incarnation }, &cluster.peers);
     let timeout = peers.stretched(ASK_TIMEOUT);
     match peers.call(node, &request, timeout).await {
-        Ok(answer) if answer.directory != expected => Found::Stranger(format!(
+        Ok(response) if response.directory != expected => Found::Stranger(format!(
             "node {node} runs on the data directory {}, but this broker knows it with {expected}, so one of the two has replaced \
              the other",
-            answer.directory
+            response.directory
         )),
-        Ok(answer) if answer.controller.is_none() => Found::Leaderless,
+        Ok(response) if response.controller.is_none() => Found::Leaderless,
         Err(RequestError::Connect(ConnectError::WrongCluster { .. })) => Found::Stranger(format!(
             "the broker at the address of node {node} has the data directory of another cluster or quorum, or this one has"
         )),

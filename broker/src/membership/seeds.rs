@@ -115,18 +115,21 @@ fn place_of(seed: &str, addresses: &[SocketAddr], at: SocketAddr) -> String {
 }
 
 /// The answers from the addresses of a seed, each as soon as it arrives.
-fn answers_of(shared: &Arc<Shared>, seed: &str) -> BoxStream<'static, (String, DiscoverResponse)> {
+fn responses_of(
+    shared: &Arc<Shared>,
+    seed: &str,
+) -> BoxStream<'static, (String, DiscoverResponse)> {
     let (shared, name) = (Arc::clone(shared), seed.to_owned());
-    let asked = resolve(seed, DISCOVER_TIMEOUT).map(move |addresses| {
-        let asked = FuturesUnordered::new();
+    let requested = resolve(seed, DISCOVER_TIMEOUT).map(move |addresses| {
+        let requested = FuturesUnordered::new();
         for at in &addresses {
             let place = place_of(&name, &addresses, *at);
-            asked.push(ask(Arc::clone(&shared), at.to_string(), place));
+            requested.push(ask(Arc::clone(&shared), at.to_string(), place));
         }
-        asked
+        requested
     });
-    let answers = asked.flatten_stream();
-    answers.filter_map(std::future::ready).boxed()
+    let responses = requested.flatten_stream();
+    responses.filter_map(std::future::ready).boxed()
 }
 
 /// The answer from `address`, together with `place`; `None` unless a broker of this cluster answers.
@@ -140,8 +143,8 @@ async fn ask(
     };
     let timeout = shared.cluster.dialing.stretch.of(DISCOVER_TIMEOUT);
     let asking = shared.cluster.dialing.call_at(&address, &request, timeout);
-    let answer = asking.await.ok()?;
-    (answer.cluster_id == Some(shared.cluster.cluster_id)).then_some((place, answer))
+    let response = asking.await.ok()?;
+    (response.cluster_id == Some(shared.cluster.cluster_id)).then_some((place, response))
 }
 
 /// Asks the seeds for other nodes while this broker has no leader. Never returns.
@@ -150,28 +153,35 @@ pub(crate) async fn search(shared: Arc<Shared>) {
     loop {
         let is_led = shared.cluster.quorum.leader().is_some();
         if !is_led && !seeds.is_empty() {
-            let asked: Vec<_> = seeds.iter().map(|seed| answers_of(&shared, seed)).collect();
-            let mut asked = select_all(asked);
-            let mut answers = Vec::new();
-            while let Some((address, answer)) = asked.next().await {
-                let names_controller = answer.controller.is_some();
-                answers.push((address, answer));
+            let requested: Vec<_> = seeds
+                .iter()
+                .map(|seed| responses_of(&shared, seed))
+                .collect();
+            let mut requested = select_all(requested);
+            let mut responses = Vec::new();
+            while let Some((address, response)) = requested.next().await {
+                let names_controller = response.controller.is_some();
+                responses.push((address, response));
                 // A seed that hangs must not delay the news.
                 if names_controller {
-                    take_answers(&shared.cluster, &answers);
+                    take_responses(&shared.cluster, &responses);
                 }
             }
-            take_answers(&shared.cluster, &answers);
+            take_responses(&shared.cluster, &responses);
         }
         let pause = if is_led { LED_PAUSE } else { SEARCH_PAUSE };
         tokio::time::sleep(pause).await;
     }
 }
 
-fn take_answers(cluster: &Cluster, answers: &[(String, DiscoverResponse)]) {
-    let answers = answers.iter().map(|(at, answer)| (at, answer.clone()));
-    let answers: Vec<_> = answers.collect();
-    cluster.addresses.take_answers(&answers, cluster.node_id);
+fn take_responses(cluster: &Cluster, responses: &[(String, DiscoverResponse)]) {
+    let responses = responses
+        .iter()
+        .map(|(at, response)| (at, response.clone()));
+    let responses: Vec<_> = responses.collect();
+    cluster
+        .addresses
+        .take_responses(&responses, cluster.node_id);
 }
 
 #[cfg(test)]

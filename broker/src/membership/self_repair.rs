@@ -45,7 +45,7 @@ use tracing::warn;
 
 use crate::cluster::identity::{Identity, Stage};
 use crate::membership::formation::{
-    FormationError, Join, NOT_A_MEMBER, Newcomer, NewcomerListeners, Offer, answering,
+    FormationError, Join, NOT_A_MEMBER, Newcomer, NewcomerListeners, Offer, responding,
 };
 use crate::membership::rejoin::{self, Consent, RejoinError, Rejoined, Replicas};
 use crate::shared::readiness::Readiness;
@@ -106,7 +106,7 @@ impl Repair<'_> {
     pub(crate) async fn run(
         self,
         flaw: Flaw,
-        asked: NewcomerListeners<'_>,
+        requested: NewcomerListeners<'_>,
     ) -> Result<Rejoined, Unrepairable> {
         let (newcomer, data_dir) = (self.newcomer, &self.config.data_dir);
         let lock = DirectoryLock::take(data_dir).map_err(RejoinError::from)?;
@@ -150,7 +150,7 @@ impl Repair<'_> {
             Flaw::Metadata => NOT_A_MEMBER,
             Flaw::Replaced => WAS_REPLACED,
         };
-        let consent = answering(asked, me, error, waiting).await?;
+        let consent = responding(requested, me, error, waiting).await?;
         Ok(rejoin::replace_files(data_dir, &consent, replicas, &lock)?)
     }
 

@@ -33,7 +33,7 @@ use crate::membership::seeds::addresses;
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The time limit of a running broker, which nothing waits for: up to three round trips of a slow link.
-const PATIENT_ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const LONG_ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which a running broker asks its seeds.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,14 +113,14 @@ async fn ask_seeds(
 ) -> Result<Option<Successor>, FormationError> {
     let request = DiscoverRequest { incarnation };
     let seeds = addresses(seeds, timeout).await;
-    let asked = seeds.iter();
-    let asked = asked.map(|seed| dialing.call_at(seed, &request, timeout));
-    let answers = futures_util::future::join_all(asked).await;
+    let requested = seeds.iter();
+    let requested = requested.map(|seed| dialing.call_at(seed, &request, timeout));
+    let responses = futures_util::future::join_all(requested).await;
     let mut found = Vec::with_capacity(seeds.len());
-    for (seed, answer) in seeds.iter().zip(answers) {
-        let Ok(answer) = answer else { continue };
-        match answer.cluster_id {
-            Some(cluster) if cluster == own.cluster_id => found.push((seed, answer.quorum)),
+    for (seed, response) in seeds.iter().zip(responses) {
+        let Ok(response) = response else { continue };
+        match response.cluster_id {
+            Some(cluster) if cluster == own.cluster_id => found.push((seed, response.quorum)),
             Some(other) => {
                 return Err(FormationError::OtherCluster {
                     own: own.cluster_id,
@@ -144,7 +144,7 @@ pub(crate) async fn until_given_up(
     let mut was_logged = false;
     loop {
         tokio::time::sleep(ASK_INTERVAL).await;
-        let timeout = dialing.stretch.of(PATIENT_ASK_TIMEOUT);
+        let timeout = dialing.stretch.of(LONG_ASK_TIMEOUT);
         match ask_seeds(dialing, seeds, own, incarnation, timeout).await {
             Ok(Some(successor)) => return GivenUp::For(successor),
             Ok(None) => {}

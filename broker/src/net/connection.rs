@@ -45,7 +45,7 @@ use self::memory::ResponseMemory;
 use self::outbox::Outbox;
 use self::protocol::Protocol;
 use self::throttle::Throttle;
-use self::wire::{Reader, Wire, Writer};
+use self::wire::{SocketReader, SocketWriter, Wire};
 use crate::api::nodes::is_removed;
 use crate::api::{Peer, Response, login};
 use crate::auth::certificates::Credential;
@@ -223,8 +223,8 @@ pub(crate) async fn serve(
 struct Connection<'a> {
     shared: &'a Arc<Shared>,
     slot: &'a Slot,
-    reader: Reader<'a>,
-    writer: Writer<'a>,
+    reader: SocketReader<'a>,
+    writer: SocketWriter<'a>,
     /// The certificate of the other end.
     credential: Option<Credential>,
     inbox: Inbox,
@@ -313,7 +313,7 @@ impl Connection<'_> {
             tokio::select! {
                 biased;
                 Some(first) = self.in_flight.next(), if !self.in_flight.is_empty() => {
-                    if let Err(end) = self.answer_finished(first) {
+                    if let Err(end) = self.queue_finished(first) {
                         let _ = self.outbox.write(&self.writer, &self.shared.metrics);
                         return end;
                     }
@@ -382,7 +382,7 @@ impl Connection<'_> {
 
     /// Queues the response to a request in flight, and those that are ready with it: one sync or one fetch of a follower
     /// often finishes several requests.
-    fn answer_finished(&mut self, first: (Response, usize)) -> Result<(), End> {
+    fn queue_finished(&mut self, first: (Response, usize)) -> Result<(), End> {
         let mut finished = Some(first);
         while let Some((response, bytes)) = finished.take() {
             self.memory.in_flight_bytes -= bytes;
@@ -391,7 +391,7 @@ impl Connection<'_> {
                 self.peer.caller = caller;
                 self.admit();
             }
-            self.answer(response, bytes)?;
+            self.queue_response(response, bytes)?;
             if self.outbox.bytes < SHARED_WRITE_BYTES {
                 finished = self.in_flight.try_next();
             }
@@ -442,7 +442,7 @@ impl Connection<'_> {
                     self.is_closing |= response.closes;
                     let held = response.held();
                     match self.in_flight.after_others(response) {
-                        Some(response) => self.answer(response, frame_bytes)?,
+                        Some(response) => self.queue_response(response, frame_bytes)?,
                         None => {
                             self.memory.in_flight_bytes += held;
                             self.adjust_reservation();
@@ -590,7 +590,7 @@ impl Connection<'_> {
     /// Queues a response if there is memory to hold it until the client reads it, otherwise `Busy`.
     /// If the request must not be repeated, its response is queued without memory, too, unless it
     /// holds more than the request did.
-    fn answer(&mut self, response: Response, request_bytes: usize) -> Result<(), End> {
+    fn queue_response(&mut self, response: Response, request_bytes: usize) -> Result<(), End> {
         self.is_closing |= response.closes;
         let held = self.memory.in_flight_bytes + self.outbox.held + response.held();
         let is_reserved = self.memory.try_reserve(held) || {

@@ -183,7 +183,7 @@ impl Slot {
     }
 
     /// Waits until this connection's address may begin another TLS handshake.
-    pub(crate) async fn handshake_turn(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn handshake_permit(&self) -> Option<SemaphorePermit<'_>> {
         self.handshakes.as_ref()?.acquire().await.ok()
     }
 

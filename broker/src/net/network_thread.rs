@@ -74,7 +74,7 @@ impl NetworkThread {
         let runtime = build_runtime(&mut builder, 0)?;
         shared
             .membership
-            .witness
+            .peer_leases
             .add_network_thread(runtime.handle().clone());
         let (connections, mut accepted) = mpsc::channel(HANDOVERS_MAX);
         let builder = std::thread::Builder::new().name(format!("hw-net-{index}"));
@@ -126,7 +126,7 @@ async fn serve_all(
     stop: &CancellationToken,
 ) {
     let (wake_queue, activity) = (WakeQueue::new(), Arc::<Activity>::default());
-    tokio::spawn(Arc::clone(&wake_queue).answer());
+    tokio::spawn(Arc::clone(&wake_queue).respond());
     let turns = Arc::new(Notify::new());
     spawn::here(keep_near_timer(Arc::clone(&turns)));
     if shared.config.network.spin == Switch::On && own_cores(&shared.config, cores()) > 1 {
@@ -161,7 +161,7 @@ async fn serve_all(
                     let noted = pin!(poll_fn(|context| {
                         activity.note();
                         turns.notify_one();
-                        stalls.time_turn(&mut latest, || served.as_mut().poll(context))
+                        stalls.time_poll(&mut latest, || served.as_mut().poll(context))
                     }));
                     wake_queue.relay(noted, &is_consumer).await;
                     drop(open);

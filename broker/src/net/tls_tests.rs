@@ -111,7 +111,7 @@ impl Closed {
     }
 
     /// Opens a connection that must fail.
-    async fn refusal(
+    async fn rejection(
         &self,
         address: SocketAddr,
         holder: &Holder,
@@ -155,7 +155,7 @@ async fn until_closed(connection: &Connection) {
 async fn anonymous_clients_and_users_cannot_act_as_brokers() {
     let closed = Closed::start().await;
     let (clients, brokers) = (closed.broker.address(), closed.for_brokers());
-    let refused = closed.refusal(clients, &alice(), Some(TWO)).await;
+    let refused = closed.rejection(clients, &alice(), Some(TWO)).await;
     assert_eq!(refused.code(), "NotAuthorized", "{refused}");
     let user = closed.connect(clients, &alice()).await;
     let refused = user.call(&joining(Some(TWO)), DEADLINE).await.unwrap_err();
@@ -168,7 +168,7 @@ async fn anonymous_clients_and_users_cannot_act_as_brokers() {
     let refused = ask(&address, tls.as_ref(), &discover, DEADLINE).await;
     assert_says(&refused.unwrap_err(), "broker.listen");
 
-    let refused = closed.refusal(brokers, &alice(), Some(TWO)).await;
+    let refused = closed.rejection(brokers, &alice(), Some(TWO)).await;
     assert_says(&refused, "does not trust the authority");
     let (address, mut stranger) = (brokers.to_string().into(), closed.dialer(None, Some(TWO)));
     let refused = stranger.open(&address).await.unwrap_err();
@@ -177,7 +177,7 @@ async fn anonymous_clients_and_users_cannot_act_as_brokers() {
     let refused = stranger.open(&address).await.unwrap_err();
     assert_says(&refused, "this port is for brokers");
     // A node is no user, either.
-    let refused = closed.refusal(clients, &Holder::Node(TWO), None).await;
+    let refused = closed.rejection(clients, &Holder::Node(TWO), None).await;
     assert_says(&refused, "does not trust the authority");
     assert_eq!(closed.nodes(), 1);
 }
@@ -186,7 +186,7 @@ async fn anonymous_clients_and_users_cannot_act_as_brokers() {
 async fn a_node_certificate_is_valid_only_for_its_own_node_id() {
     let closed = Closed::start().await;
     let (two, three) = (Holder::Node(TWO), Some(NodeId::new(3)));
-    let refused = closed.refusal(closed.for_brokers(), &two, three).await;
+    let refused = closed.rejection(closed.for_brokers(), &two, three).await;
     let words = "the certificate of node 2 is not valid for another node";
     assert_says(&refused, words);
     let newcomer = closed.connect(closed.for_brokers(), &two).await;
@@ -277,8 +277,8 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
         };
         tokio::spawn(async move {
             let stream = acceptor.accept(listener.accept().await?.0).await?;
-            let lie = crate::membership::formation::Answerer::new(lie);
-            crate::membership::formation::answer(stream, &lie).await
+            let lie = crate::membership::formation::DiscoveryResponder::new(lie);
+            crate::membership::formation::respond(stream, &lie).await
         });
         let request = DiscoverRequest { incarnation };
         let refused = dialing.call_at(&seed, &request, DEADLINE).await;
@@ -305,9 +305,9 @@ async fn a_connection_is_closed_when_its_certificate_expires_or_is_revoked() {
         until_closed(connection).await;
     }
     assert!(innocent.is_live());
-    assert_says(&closed.refusal(clients, &alice(), None).await, "revoked");
-    assert_says(&closed.refusal(brokers, &two, Some(TWO)).await, "revoked");
-    assert_says(&closed.refusal(clients, &bob, None).await, "expired");
+    assert_says(&closed.rejection(clients, &alice(), None).await, "revoked");
+    assert_says(&closed.rejection(brokers, &two, Some(TWO)).await, "revoked");
+    assert_says(&closed.rejection(clients, &bob, None).await, "expired");
 }
 
 #[tokio::test]

@@ -77,20 +77,20 @@ impl Clock {
     }
 
     /// Takes the cluster's time from the answer to a heartbeat, which has just arrived.
-    pub(crate) fn take_answer(&self, sent: Moment, answer: &BrokerHeartbeatResponse) {
-        let Some(medians) = answer.medians.clone() else {
+    pub(crate) fn take_response(&self, sent: Moment, response: &BrokerHeartbeatResponse) {
+        let Some(medians) = response.medians.clone() else {
             return;
         };
         let exchange = Exchange {
             sent,
             received: since_boot(),
             own: self.of_machine(),
-            session_ms: answer.session_timeout_ms.into(),
+            session_ms: response.session_timeout_ms.into(),
             medians,
         };
         let (step_ms, stamper) = {
             let mut cluster = self.cluster.lock();
-            let (step_ms, stamper) = (cluster.on_answer(&exchange), cluster.stamper());
+            let (step_ms, stamper) = (cluster.on_response(&exchange), cluster.stamper());
             self.stamper.store(stamper.to_bits(), Ordering::Relaxed);
             (step_ms, stamper)
         };

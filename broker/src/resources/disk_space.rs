@@ -99,7 +99,7 @@ impl DiskSpace {
     ///
     /// It may use half of the space that producers must leave free. A disk that is full of old versions of records would
     /// otherwise stay full: producers have stopped, and only compaction can free space. Followers go on meanwhile.
-    pub(crate) fn has_room_to_compact(&self, bytes: u64) -> bool {
+    pub(crate) fn has_space_to_compact(&self, bytes: u64) -> bool {
         let written = self.written.load(Ordering::Relaxed);
         let free = self.free_bytes().saturating_sub(written);
         let reserve = self.limit.load(Ordering::Relaxed) / FOLLOWERS_RESUME_PART;
@@ -166,9 +166,9 @@ mod tests {
         let disk = DiskSpace::default();
         disk.note(900, 5000, 1000);
         assert_eq!(disk.writers(), Writers::Followers);
-        assert!(disk.has_room_to_compact(400));
-        assert!(!disk.has_room_to_compact(401), "followers would stop");
+        assert!(disk.has_space_to_compact(400));
+        assert!(!disk.has_space_to_compact(401), "followers would stop");
         disk.written(1);
-        assert!(!disk.has_room_to_compact(400));
+        assert!(!disk.has_space_to_compact(400));
     }
 }

@@ -120,12 +120,12 @@ struct Ledger {
 
 impl Accounts {
     /// Counts a connection for an entity with these limits.
-    pub(crate) fn enter(&self, holder: (QuotaEntity, String), limits: Limits) -> Seat {
+    pub(crate) fn enter(&self, holder: (QuotaEntity, String), limits: Limits) -> AccountConnection {
         let mut ledger = self.ledger.lock();
         if ledger.accounts.len() >= ledger.sweep_at {
-            let (now, has_room) = (Instant::now(), ledger.accounts.len() < ACCOUNTS_MAX);
+            let (now, has_capacity) = (Instant::now(), ledger.accounts.len() < ACCOUNTS_MAX);
             ledger.accounts.retain(|_, account| {
-                Arc::strong_count(account) > 1 || has_room && account.has_unpaid(now)
+                Arc::strong_count(account) > 1 || has_capacity && account.has_unpaid(now)
             });
             ledger.sweep_at = 2 * ledger.accounts.len() + 64;
         }
@@ -135,15 +135,15 @@ impl Accounts {
         });
         account.set(limits);
         account.state.lock().connections += 1;
-        Seat(Arc::clone(account))
+        AccountConnection(Arc::clone(account))
     }
 }
 
 /// A connection in an account.
 #[derive(Debug)]
-pub(crate) struct Seat(Arc<Account>);
+pub(crate) struct AccountConnection(Arc<Account>);
 
-impl Seat {
+impl AccountConnection {
     pub(crate) fn is_in_same_account(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -160,7 +160,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for AccountConnection {
     fn drop(&mut self) {
         self.0.state.lock().connections -= 1;
     }
@@ -171,7 +171,7 @@ impl Drop for Seat {
 pub(crate) struct QuotaAccounts(Option<Arc<[Arc<Account>]>>);
 
 impl QuotaAccounts {
-    pub(crate) fn of(seats: &[Seat]) -> Self {
+    pub(crate) fn of(seats: &[AccountConnection]) -> Self {
         Self((!seats.is_empty()).then(|| seats.iter().map(|seat| Arc::clone(&seat.0)).collect()))
     }
 
@@ -240,7 +240,7 @@ impl QuotaAccounts {
 mod tests {
     use super::*;
 
-    fn seat(accounts: &Accounts, name: &str, rate: u64) -> Seat {
+    fn seat(accounts: &Accounts, name: &str, rate: u64) -> AccountConnection {
         let mut limits = Limits::default();
         limits[QuotaLimit::ProduceBytes as usize] = Some(rate);
         accounts.enter((QuotaEntity::User, name.to_owned()), limits)

@@ -151,13 +151,13 @@ impl ClusterTasks {
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         self.spawn(pings::send_pings(Arc::clone(shared)));
         joined.send_replace(true);
-        let (controller, witness) = (
+        let (controller, peer_leases) = (
             Arc::clone(&shared.cluster.controller),
-            Arc::clone(&shared.membership.witness),
+            Arc::clone(&shared.membership.peer_leases),
         );
         self.spawn(silence::fence_silent(
             controller,
-            witness,
+            peer_leases,
             shared.membership.broker_epoch(),
         ));
         shared.membership.heartbeats.wish(Wish::Serve);

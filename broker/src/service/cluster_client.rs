@@ -127,11 +127,11 @@ impl ClusterClient {
             _ => TIMEOUT,
         };
         let timeout = self.peers.stretched(timeout);
-        let answer = match self.on_behalf.as_ref().filter(|_| is_wrapped(R::API)) {
+        let response = match self.on_behalf.as_ref().filter(|_| is_wrapped(R::API)) {
             Some((origin, links)) => forward(links, node, Some(origin), request, timeout).await,
             None => self.peers.call(node, request, timeout).await,
         };
-        answer.map_err(|error| match error {
+        response.map_err(|error| match error {
             RequestError::Refused { code, message } => ApiError { code, message },
             error => ApiError {
                 code: ErrorCode::RequestTimedOut,
@@ -199,8 +199,8 @@ impl ClusterClient {
         for (leader, requests) in plan(wanted, leader) {
             asking.push(self.ask_leader(leader, requests));
         }
-        let answers = join_all(asking).await;
-        let found: HashMap<_, _> = answers.into_iter().flatten().collect();
+        let responses = join_all(asking).await;
+        let found: HashMap<_, _> = responses.into_iter().flatten().collect();
         let results = wanted.iter().map(|lookup| found.get(lookup).cloned());
         results.collect()
     }
@@ -214,10 +214,13 @@ impl ClusterClient {
         let mut found: Vec<(Lookup, ListOffsetsPartitionResult)> = Vec::new();
         for lookups in requests {
             let request = request(&lookups);
-            let Ok(answer) = self.ask(leader, &request).await else {
+            let Ok(response) = self.ask(leader, &request).await else {
                 break;
             };
-            let results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+            let results = response
+                .topics
+                .into_iter()
+                .flat_map(|topic| topic.partitions);
             found.extend(lookups.into_iter().zip(results));
         }
         found.retain(|(_, result)| result.error == ErrorCode::None);

@@ -37,7 +37,7 @@ pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sender of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     /// A client or an administrator.
     Client,
     /// A broker that reports about itself, or forwards a client's request.
@@ -49,7 +49,7 @@ pub(crate) enum Asker {
 pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
     shared: Arc<Shared>,
     request: R,
-    asker: Asker,
+    requester: Requester,
     origin: Origin,
 ) -> impl Future<Output = Result<R::Response, ApiError>>
 where
@@ -67,14 +67,14 @@ where
     });
     let caller = Arc::clone(&origin.caller);
     let mandate = Mandate::new(caller, &shared.cluster.quorum.applied().image, is_allowed);
-    mandate.govern(call_controller(shared, request, asker, Some(origin)))
+    mandate.govern(call_controller(shared, request, requester, Some(origin)))
 }
 
 /// Forwards a request to the controller. Without an origin, this broker vouches for it.
 pub(crate) async fn call_controller<R: ControllerRequest>(
     shared: Arc<Shared>,
     request: R,
-    asker: Asker,
+    requester: Requester,
     origin: Option<Origin>,
 ) -> Result<R::Response, ApiError>
 where
@@ -83,9 +83,9 @@ where
     let image = shared.cluster.metadata.image();
     check_in_force(request.since(), &image)?;
     let is_visible = request.is_visible(&image);
-    let response = match asker {
-        Asker::Broker => shared.cluster.controller_client.here(request).await?,
-        Asker::Client => {
+    let response = match requester {
+        Requester::Broker => shared.cluster.controller_client.here(request).await?,
+        Requester::Client => {
             let client = &shared.cluster.controller_client;
             client
                 .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
@@ -94,7 +94,7 @@ where
     };
     if let Some(is_visible) = is_visible {
         let is_applied = |image: &ClusterImage| is_visible(&response, image);
-        let catches_up = R::CATCHES_UP && asker == Asker::Client;
+        let catches_up = R::CATCHES_UP && requester == Requester::Client;
         until_applied(&shared.readiness, &shared.cluster, catches_up, &is_applied).await;
     }
     Ok(response)

@@ -53,7 +53,7 @@ pub(super) const PARTITION_BYTES: usize = 512;
 
 /// Who fetches, and what the requests of its connection share.
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct FetchCaller {
     pub(crate) origin: Origin,
     pub(crate) quota_accounts: QuotaAccounts,
     /// The number of its connection.
@@ -152,7 +152,7 @@ pub(crate) enum FetchError {
 /// Reads for a consumer.
 pub(crate) fn fetch(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     mut params: FetchParams,
 ) -> Eventual<FetchResult> {
     params.limits.wait_ms_max = params.limits.wait_ms_max.min(WAIT_MS_MAX);
@@ -169,7 +169,7 @@ pub(crate) fn fetch(
 /// Reads for a follower, which has proved that it is the replica in the request.
 pub(crate) fn replicate(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     request: FetchRequest,
 ) -> Eventual<FetchResult> {
     let completion = Completion::Follower(reader.quota_accounts.clone());
@@ -182,7 +182,7 @@ pub(crate) fn replicate(
 /// Reads the partitions with the permissions of this moment. With a session, they are its pending ones.
 fn read(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     params: FetchParams,
     session: Option<Box<Session>>,
 ) -> Eventual<FetchResult> {
@@ -226,7 +226,7 @@ fn read(
     )
 }
 
-impl Reader {
+impl FetchCaller {
     /// Where a consumer is that names this rack, which may be empty.
     fn locality(&self, cluster: &Cluster, config: &BrokerConfig, rack: &str) -> Locality {
         if rack.is_empty() {

@@ -28,7 +28,7 @@ impl Api for OwnRegistry {
             body,
             is_relayed: false,
         };
-        let answer = super::schemas::call(&self.shared, None, request).await;
-        Ok((answer.status, answer.body))
+        let response = super::schemas::call(&self.shared, None, request).await;
+        Ok((response.status, response.body))
     }
 }

@@ -215,7 +215,7 @@ fn begin(
     let origin = producer.origin.clone();
     let permissions =
         (!producer.is_this_broker).then(|| Permissions::of(shared, &origin, Api::Produce.name()));
-    let transaction_right = match (&permissions, &params.transaction) {
+    let transaction_permission = match (&permissions, &params.transaction) {
         (Some(permissions), Some(transaction)) => {
             let resource = (
                 ResourceKind::TransactionalId,
@@ -239,7 +239,7 @@ fn begin(
     };
     let (mut waiting, mut refused) = (Vec::new(), RefusedTopics::default());
     for TopicPartitions { topic, partitions } in params.topics {
-        let topic_id = match (&transaction_right, &permissions) {
+        let topic_id = match (&transaction_permission, &permissions) {
             (Err(error), _) => Err(ProduceError::TransactionalIdNotAuthorized(Arc::new(
                 refused.add(error.clone()),
             ))),

@@ -46,7 +46,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::fields::warning;
 use self::routes::{Plan, resource};
 use super::cluster_client::ClusterClient;
-use super::controller::{Asker, call_controller};
+use super::controller::{Requester, call_controller};
 use super::coordinators::outcomes;
 use super::decisions::{Now, ask};
 use crate::access::Permissions;
@@ -265,7 +265,7 @@ async fn plan(
 
 async fn allocate(shared: &Arc<Shared>, lowest: u32, count: u32) -> Result<u32, Failure> {
     let request = AllocateSchemaIdsRequest { lowest, count };
-    let ids = call_controller(Arc::clone(shared), request, Asker::Client, None).await;
+    let ids = call_controller(Arc::clone(shared), request, Requester::Client, None).await;
     Ok(ids.map_err(failure)?.first)
 }
 

@@ -165,9 +165,9 @@ async fn ask_coordinator(
         };
     }
     let left = deadline.saturating_duration_since(Instant::now());
-    let answer = shared.coordinators.peers()?;
-    let answer = answer.call(coordinator.node_id, request, left).await;
-    answer.map(|_| ()).map_err(api_error_of)
+    let response = shared.coordinators.peers()?;
+    let response = response.call(coordinator.node_id, request, left).await;
+    response.map(|_| ()).map_err(api_error_of)
 }
 
 /// The refusal for the client when a request to another broker has failed.

@@ -91,7 +91,7 @@ impl Table {
         self.slots.insert(id, slot);
     }
 
-    fn has_room(&self, size: Size, bytes_max: usize) -> bool {
+    fn has_capacity(&self, size: Size, bytes_max: usize) -> bool {
         self.slots.len() < SESSIONS_MAX && self.size.bytes + size.bytes <= bytes_max
     }
 }
@@ -107,7 +107,7 @@ impl ConsumerSessions {
     /// Begins a session that will have this size, if there is room. The caller has it until [`Self::keep`].
     pub(crate) fn begin(&self, claim: Claim<'_>, size: Size) -> Option<Box<Session>> {
         let mut table = self.table.lock();
-        if !table.has_room(size, self.bytes_max) {
+        if !table.has_capacity(size, self.bytes_max) {
             return None;
         }
         // Random, so that an id from before a restart does not name another client's session.
@@ -163,7 +163,7 @@ impl ConsumerSessions {
             return Err(SessionError::Emptied);
         }
         let slot = slot
-            .filter(|_| table.has_room(size, self.bytes_max))
+            .filter(|_| table.has_capacity(size, self.bytes_max))
             .ok_or(SessionError::NotFound)?;
         table.insert(session.id(), Slot { size, ..slot });
         Ok(())

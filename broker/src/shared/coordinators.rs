@@ -46,7 +46,7 @@ pub(crate) struct Coordinators {
     pub(crate) arrivals: Arrivals,
     /// Number of requests so far, and the signal of each that ends a rest.
     requests: AtomicU64,
-    asked: Notify,
+    requested: Notify,
     /// Connections to the coordinators and partition leaders on other brokers.
     peers: OnceLock<Arc<Peers>>,
 }
@@ -94,7 +94,7 @@ impl Coordinators {
             lags: LatestLags::new(),
             arrivals: Arrivals::default(),
             requests: AtomicU64::new(0),
-            asked: Notify::new(),
+            requested: Notify::new(),
             peers: OnceLock::new(),
         }
     }
@@ -129,14 +129,14 @@ impl Coordinators {
     /// Counts a request, and ends the rest of the coordinators' tasks.
     pub(crate) fn note_request(&self) {
         self.requests.fetch_add(1, Ordering::SeqCst);
-        self.asked.notify_waiters();
+        self.requested.notify_waiters();
     }
 
     /// The number of requests so far, and the signal of the next one.
     pub(crate) fn watch_requests(&self) -> (u64, Notified<'_>) {
         // Before the count is read, so that no request is missed.
-        let asked = self.asked.notified();
-        (self.requests.load(Ordering::SeqCst), asked)
+        let requested = self.requested.notified();
+        (self.requests.load(Ordering::SeqCst), requested)
     }
 
     pub(crate) fn set_peers(&self, peers: Arc<Peers>) {

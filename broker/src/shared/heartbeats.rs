@@ -40,7 +40,7 @@ pub(crate) struct Standing {
 
 /// The last heartbeat that was answered.
 #[derive(Debug, Clone, Copy)]
-struct Answered {
+struct Responded {
     sent: BootTime,
     /// How far the controller had applied the metadata log.
     metadata_index: u64,
@@ -51,7 +51,7 @@ struct Answered {
 pub(crate) struct Heartbeats {
     wish: watch::Sender<Wish>,
     standing: watch::Sender<Standing>,
-    answered: watch::Sender<Option<Answered>>,
+    answered: watch::Sender<Option<Responded>>,
     nudge: Notify,
     /// The offline replicas when [`Self::nudge_about`] last triggered a heartbeat.
     offline: Mutex<Vec<PartitionsOfTopic>>,
@@ -112,10 +112,10 @@ impl Heartbeats {
         tokio::time::sleep(Duration::from_millis(1)).await;
         self.nudge();
         let mut answered = self.answered.subscribe();
-        let is_later = |last: &Option<Answered>| last.is_some_and(|last| last.sent > began);
+        let is_later = |last: &Option<Responded>| last.is_some_and(|last| last.sent > began);
         // The senders of both channels live as long as the broker.
         let last = answered.wait_for(is_later).await.map(|last| *last);
-        if let Ok(Some(Answered { metadata_index, .. })) = last {
+        if let Ok(Some(Responded { metadata_index, .. })) = last {
             let mut applied = metadata.watch();
             let _ = applied.wait_for(|index| *index >= metadata_index).await;
         }
@@ -132,19 +132,19 @@ impl Heartbeats {
     }
 
     /// Records that the heartbeat that was sent at this time has been answered.
-    pub(crate) fn note_answer(&self, sent: BootTime, metadata_index: u64) {
-        self.answered.send_replace(Some(Answered {
+    pub(crate) fn note_response(&self, sent: BootTime, metadata_index: u64) {
+        self.answered.send_replace(Some(Responded {
             sent,
             metadata_index,
         }));
     }
 
     /// Changes the lease and the standing, unless this incarnation has ended.
-    pub(crate) fn take_answer(
+    pub(crate) fn take_response(
         &self,
         lease: &Lease,
         change: LeaseChange,
-        answer: &BrokerHeartbeatResponse,
+        response: &BrokerHeartbeatResponse,
     ) {
         // Under the lock that `end` takes, so that a lease which it has ended stays ended.
         self.standing.send_modify(|standing| {
@@ -154,8 +154,8 @@ impl Heartbeats {
             lease.change(change);
             *standing = Standing {
                 known: true,
-                fenced: answer.fenced,
-                may_shut_down: answer.may_shut_down,
+                fenced: response.fenced,
+                may_shut_down: response.may_shut_down,
                 is_over: false,
             };
         });
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_late_heartbeat_response_does_not_renew_the_lease_of_a_broker_that_stopped_heartbeating() {
         let (heartbeats, lease) = (Heartbeats::default(), Lease::new(None, Arc::default()));
-        let answer = BrokerHeartbeatResponse {
+        let response = BrokerHeartbeatResponse {
             fenced: false,
             may_shut_down: false,
             session_timeout_ms: 6000,
@@ -215,10 +215,10 @@ mod tests {
             medians: None,
         };
         let later = Moment::from_millis(lease::now().millis() + 60_000);
-        heartbeats.take_answer(&lease, LeaseChange::ValidUntil(later), &answer);
+        heartbeats.take_response(&lease, LeaseChange::ValidUntil(later), &response);
         assert!(lease.is_valid());
         heartbeats.end(&lease);
-        heartbeats.take_answer(&lease, LeaseChange::ValidUntil(later), &answer);
+        heartbeats.take_response(&lease, LeaseChange::ValidUntil(later), &response);
         assert!(!lease.is_valid());
         assert!(heartbeats.has_ended());
     }
@@ -227,9 +227,9 @@ mod tests {
     #[tokio::test]
     async fn waiting_for_current_metadata_ends_only_after_a_new_heartbeat_confirms_it_is_current() {
         let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());
-        let answer = |index| heartbeats.note_answer(BootTime::now(), index);
+        let response = |index| heartbeats.note_response(BootTime::now(), index);
         let publish = |index| metadata.publish(index, Arc::default());
-        answer(3);
+        response(3);
         publish(3);
         let mut catching_up = pin!(heartbeats.catch_up(&metadata));
         let mut is_pending = async || {
@@ -238,7 +238,7 @@ mod tests {
             waited.is_err()
         };
         assert!(is_pending().await, "no heartbeat was sent since");
-        answer(5);
+        response(5);
         publish(4);
         assert!(is_pending().await, "a change is missing");
         publish(5);

@@ -10,7 +10,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use tokio::sync::watch;
 
 use super::heartbeats::{BrokerEpochCell, Heartbeats};
-use crate::cluster::witness::OwnWitness;
+use crate::cluster::peer_lease::OwnPeerLeases;
 
 /// See the module.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Membership {
     pub(crate) listeners: Vec<Listener>,
     /// The versions of the metadata that this build supports.
     pub(crate) metadata_versions: MetadataVersions,
-    pub(crate) witness: Arc<OwnWitness>,
+    pub(crate) peer_leases: Arc<OwnPeerLeases>,
     pub(crate) heartbeats: Heartbeats,
     /// The last node of another cluster that has said Hello, and where from.
     pub(crate) foreign_call: watch::Sender<Option<(NodeId, Option<IpAddr>)>>,

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     /// A broker with the memory for so many sessions without partitions, and two connections.
-    fn with_room(sessions: u64) -> (ShareSessions, OwnSessions, OwnSessions) {
+    fn with_capacity(sessions: u64) -> (ShareSessions, OwnSessions, OwnSessions) {
         let all = ShareSessions::new(8 * sessions * SESSION_BYTES as u64);
         (all, OwnSessions::default(), OwnSessions::default())
     }
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn share_sessions_have_one_memory_limit_and_free_their_memory_when_dropped() {
-        let (all, mut first, mut second) = with_room(1);
+        let (all, mut first, mut second) = with_capacity(1);
         assert_eq!(ask(&all, &mut first, "ann", OPEN), None);
         assert_eq!(ask(&all, &mut first, "ann", OPEN), None);
         let refused = ask(&all, &mut second, "bob", OPEN);
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn another_principal_cannot_use_close_or_replace_a_share_session() {
-        let (all, mut first, mut second) = with_room(2);
+        let (all, mut first, mut second) = with_capacity(2);
         assert_eq!(ask(&all, &mut first, "ann", OPEN), None);
         for epoch in [1, CLOSE] {
             let refused = ask(&all, &mut second, "bob", epoch);
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_share_session_and_its_leases_end_with_the_last_connection_that_has_used_it() {
-        let (all, mut first, mut second) = with_room(1);
+        let (all, mut first, mut second) = with_capacity(1);
         let leases = open(&all, &mut first);
         assert!(open(&all, &mut second).ptr_eq(&leases));
         drop(first);
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn requests_learn_that_their_share_session_was_replaced_closed_or_disconnected() {
         for epoch in [Some(OPEN), Some(CLOSE), None] {
-            let (all, mut first, mut second) = with_room(1);
+            let (all, mut first, mut second) = with_capacity(1);
             let waiting = all.advance(&mut first, key("ann"), OPEN, |_| {}).unwrap();
             assert_eq!(ask(&all, &mut second, "ann", 1), None);
             assert!(!waiting.ended.is_cancelled());
@@ -358,7 +358,7 @@ mod tests {
 
     #[test]
     fn a_share_session_that_outgrows_its_memory_keeps_its_leases_and_must_be_opened_again() {
-        let (all, mut own, _) = with_room(1);
+        let (all, mut own, _) = with_capacity(1);
         let leases = open(&all, &mut own);
         let grown = all.advance(&mut own, key("ann"), 1, |partitions| {
             partitions.insert(TopicPartition {

@@ -227,8 +227,8 @@ impl Worker {
             },
             disk_bytes,
         };
-        let has_room = |bytes| self.shared.replicas.disk.has_room_to_compact(bytes);
-        let permit = self.passes.admit(partition.key(), needs, has_room)?;
+        let has_capacity = |bytes| self.shared.replicas.disk.has_space_to_compact(bytes);
+        let permit = self.passes.admit(partition.key(), needs, has_capacity)?;
         Some(Job {
             partition,
             dirt,
@@ -312,9 +312,9 @@ impl Worker {
         let (shared, partition, reclaims) = (&self.shared, &job.partition, job.reclaims);
         let copy_bytes = job.permit.needs.disk_bytes;
         // A copy that reclaims is sure to free more than it takes, so it may use half of whatever space is left.
-        let has_room = shared.replicas.disk.has_room_to_compact(copy_bytes)
+        let has_capacity = shared.replicas.disk.has_space_to_compact(copy_bytes)
             || (reclaims && copy_bytes <= shared.replicas.disk.free_bytes() / 2);
-        if !has_room {
+        if !has_capacity {
             warn!(
                 topic = %partition.topic(), partition = %partition.partition(),
                 free = shared.replicas.disk.free_bytes(), needed = copy_bytes,

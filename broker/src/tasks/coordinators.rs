@@ -133,7 +133,7 @@ where
                 error!(%error, "the coordinators were not checked");
             }
         }
-        let (count, asked) = shared.coordinators.watch_requests();
+        let (count, requested) = shared.coordinators.watch_requests();
         if std::mem::replace(&mut requests, count) != count {
             busy_at = Instant::now();
         }
@@ -145,7 +145,7 @@ where
         };
         tokio::select! {
             () = sleep_until((ticked_at + pause).into()) => is_due = true,
-            () = asked, if is_resting => {}
+            () = requested, if is_resting => {}
             changed = published.changed() => {
                 if changed.is_err() {
                     return;

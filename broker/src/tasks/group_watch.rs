@@ -36,10 +36,10 @@ const LAG_AFTER_CHANGE: u64 = 3;
 
 /// Takes the room for so many offsets of a group. Returns the number that fits. Every series repeats its group's id, so an
 /// offset counts with the weight of that id.
-fn take_room(room: &mut usize, group_id: &str, offsets: usize) -> usize {
+fn take_capacity(capacity: &mut usize, group_id: &str, offsets: usize) -> usize {
     let weight = long_ids::weight(group_id);
-    let taken = offsets.min(*room / weight);
-    *room -= taken * weight;
+    let taken = offsets.min(*capacity / weight);
+    *capacity -= taken * weight;
     taken
 }
 
@@ -104,7 +104,7 @@ fn choose(clock: &Clock, cluster: &Cluster, coordinators: &Coordinators) -> Chos
         shard.look(|groups| uses.extend(groups.uses().map(|group| (shard, group))));
     }
     uses.sort_by_key(|(_, group)| rank(group));
-    let (mut chosen, mut room) = (Chosen::default(), LAGS_MAX);
+    let (mut chosen, mut capacity) = (Chosen::default(), LAGS_MAX);
     let now = clock.stamp().millis();
     let image = cluster.metadata.image();
     let mut measured = Vec::new();
@@ -115,7 +115,7 @@ fn choose(clock: &Clock, cluster: &Cluster, coordinators: &Coordinators) -> Chos
         let commits =
             positions.map(|(at, offset, time)| ((at.topic_id, at.partition), offset, time));
         let commits: Vec<Commit> = commits.collect();
-        let taken = take_room(&mut room, &id, commits.len());
+        let taken = take_capacity(&mut capacity, &id, commits.len());
         chosen.left_out += (commits.len() - taken) as u64;
         for commit in &commits[..taken] {
             chosen.groups.push(Arc::clone(&id));
@@ -138,7 +138,7 @@ fn choose(clock: &Clock, cluster: &Cluster, coordinators: &Coordinators) -> Chos
     // Last, so that groups that read a few partitions of large topics displace no committed offset.
     for (id, commits) in &measured {
         let others = uncommitted(commits, &image);
-        for origin in others.take_while(|_| take_room(&mut room, id, 1) > 0) {
+        for origin in others.take_while(|_| take_capacity(&mut capacity, id, 1) > 0) {
             chosen.groups.push(Arc::clone(id));
             chosen.origins.push(origin);
         }
@@ -162,9 +162,9 @@ async fn measure(
     origins: &[(Key, OffsetSpec)],
     known: &mut KnownRecords,
 ) -> Vec<Option<Lag>> {
-    let asked = known.starts_to_ask();
-    let starts = client.list_offsets(&asked).await;
-    let starts = asked.iter().map(|(key, _)| *key).zip(starts);
+    let requested = known.starts_to_ask();
+    let starts = client.list_offsets(&requested).await;
+    let starts = requested.iter().map(|(key, _)| *key).zip(starts);
     known.review(starts, shared.clock.stamp(), |topic| {
         may_change(&shared.cluster, &shared.replicas, topic)
     });
@@ -206,8 +206,8 @@ mod tests {
     #[test]
     fn long_group_ids_lower_the_limit_on_the_number_of_consumer_lag_metrics() {
         for (id_bytes, expected) in [(0, 50_000), (255, 50_000), (256, 25_000), (32_767, 387)] {
-            let (mut room, id) = (LAGS_MAX, "g".repeat(id_bytes));
-            let taken = (0..LAGS_MAX).map(|_| take_room(&mut room, &id, 7));
+            let (mut capacity, id) = (LAGS_MAX, "g".repeat(id_bytes));
+            let taken = (0..LAGS_MAX).map(|_| take_capacity(&mut capacity, &id, 7));
             assert_eq!(taken.sum::<usize>(), expected, "{id_bytes}");
         }
     }

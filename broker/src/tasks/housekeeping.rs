@@ -47,7 +47,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
     let mut sealed = 0;
-    let mut has_judged_clock = false;
+    let mut has_checked_clock = false;
     let mut refreshing = FuturesUnordered::new();
     let mut differences = Differences::default();
     let mut reports = DiskReports::new(&shared);
@@ -61,8 +61,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 reports.on_measured(&shared).await;
                 expire_fetch_sessions(&shared.metrics, &shared.replicas);
                 differences.log_changes( &shared.cluster, &shared.replicas);
-                if !has_judged_clock && shared.cluster.lease.is_valid() {
-                    has_judged_clock = true;
+                if !has_checked_clock && shared.cluster.lease.is_valid() {
+                    has_checked_clock = true;
                     warn_if_logs_have_expired(&shared.clock, &shared.replicas);
                 }
                 // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
@@ -210,7 +210,7 @@ pub(crate) fn check_space(config: &BrokerConfig, metrics: &Metrics, replicas: &R
     let limit = config.storage.min_free_bytes;
     let mut space = measure_space(config);
     if let Ok([free, _]) = space
-        && preallocation::fit_to_room(&replicas.engine, free.saturating_sub(limit))
+        && preallocation::fit_to_space(&replicas.engine, free.saturating_sub(limit))
     {
         space = measure_space(config);
     }

@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
 /// A new journal takes at most this fraction of the space that producers may still fill.
-const ROOM_PART: u64 = 16;
+const SPACE_PART: u64 = 16;
 
 /// Runs until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -48,8 +48,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// The most disk space for a new journal. `None`: there must be no journal, because producers need its space.
 fn bytes_max(free: u64, limit: u64, is_paused: bool) -> Option<u64> {
-    let room = free.checked_sub(limit)?;
-    Some(if is_paused { 0 } else { room / ROOM_PART })
+    let space = free.checked_sub(limit)?;
+    Some(if is_paused { 0 } else { space / SPACE_PART })
 }
 
 #[cfg(test)]

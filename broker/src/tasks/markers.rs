@@ -23,7 +23,7 @@ use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
 
 /// Time limit for a response, above the time for which a leader waits until markers are committed.
-const ANSWER_MAX: Duration = Duration::from_secs(8);
+const RESPONSE_MAX: Duration = Duration::from_secs(8);
 
 /// Writes the markers of a coordinator until its leader epoch is over.
 pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions>>) {
@@ -48,14 +48,14 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
             let now = lease::now().millis();
             Duration::from_millis(due.millis().saturating_sub(now))
         });
-        let answer = async {
+        let response = async {
             match &mut poll {
                 Some(poll) => poll.await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            outcome = answer => {
+            outcome = response => {
                 poll = None;
                 let markers = match outcome {
                     Ok(Ok(Reply::Markers(markers))) if shared.cluster.lease.is_valid() => Some(markers),
@@ -64,7 +64,7 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
                 sender.on_markers(markers, lease::now());
             }
             Some((delivery, delivered)) = in_flight.next() => {
-                sender.on_answer(&delivery, &delivered, lease::now());
+                sender.on_response(&delivery, &delivered, lease::now());
             }
             () = sleep(idle.unwrap_or_default()), if idle.is_some() => {}
         }
@@ -74,7 +74,7 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
 async fn deliver(shared: Arc<Shared>, delivery: Delivery) -> (Delivery, Delivered) {
     if delivery.to == shared.cluster.node_id {
         let response = write_markers(&shared, &delivery.request).await;
-        return (delivery, Delivered::Answered(response));
+        return (delivery, Delivered::Responded(response));
     }
     let delivered = send(&shared.cluster, &shared.coordinators, &delivery).await;
     (delivery, delivered)
@@ -84,7 +84,7 @@ async fn send(cluster: &Cluster, coordinators: &Coordinators, delivery: &Deliver
     let Ok(peers) = coordinators.peers() else {
         return Delivered::Refused;
     };
-    let timeout = peers.stretched(ANSWER_MAX);
+    let timeout = peers.stretched(RESPONSE_MAX);
     let leads_none = |image: &ClusterImage| !delivery.is_for_a_leader(image);
     let connection = tokio::select! {
         biased;
@@ -94,14 +94,14 @@ async fn send(cluster: &Cluster, coordinators: &Coordinators, delivery: &Deliver
     let Ok(connection) = connection else {
         return Delivered::Refused;
     };
-    let answer = tokio::select! {
+    let reply = tokio::select! {
         biased;
-        answer = connection.call(&delivery.request, timeout) => answer,
+        reply = connection.call(&delivery.request, timeout) => reply,
         // A leader that is paused or cut off never responds, and its successor can have the markers at once.
         () = cluster.metadata.until(leads_none) => return Delivered::Unknown,
     };
-    match answer {
-        Ok(response) => Delivered::Answered(response),
+    match reply {
+        Ok(response) => Delivered::Responded(response),
         Err(error) => {
             debug!(to = %delivery.to, %error, "markers were not written; trying again");
             match error {

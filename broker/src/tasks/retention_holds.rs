@@ -28,8 +28,8 @@ pub(super) async fn refresh(shared: Arc<Shared>) {
     {
         match gather(peers, &shared.cluster.metadata.image()).await {
             Ok(found) => holds = Some(found),
-            Err(refusal) => warn!(
-                reason = refusal.message,
+            Err(rejection) => warn!(
+                reason = rejection.message,
                 "the default retention deletes nothing until it is known what queues need"
             ),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use highwater_cluster::controller::quotas::judge_storage;
+use highwater_cluster::controller::quotas::evaluate_storage;
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::messages::MeasureStorageRequest;
 use tracing::{debug, info, warn};
@@ -47,7 +47,7 @@ pub(crate) async fn measure_storage(cluster: &Cluster, replicas: &Replicas) {
     }
     let brokers = image.brokers();
     let brokers = brokers.filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
-    let asked = brokers.map(|(node, _)| async move {
+    let requested = brokers.map(|(node, _)| async move {
         match node == cluster.node_id {
             true => Some(measure(replicas, request)),
             false => cluster
@@ -57,18 +57,19 @@ pub(crate) async fn measure_storage(cluster: &Cluster, replicas: &Replicas) {
                 .ok(),
         }
     });
-    let answers = join_all(asked).await;
+    let responses = join_all(requested).await;
     let mut used = BTreeMap::<String, u64>::new();
-    for answer in answers.iter().flatten() {
-        for (prefix, bytes) in request.prefixes.iter().zip(&answer.bytes) {
+    for response in responses.iter().flatten() {
+        for (prefix, bytes) in request.prefixes.iter().zip(&response.bytes) {
             let sum = used.entry(prefix.clone()).or_default();
             *sum = sum.saturating_add(*bytes);
         }
     }
-    let is_complete = answers.iter().all(Option::is_some);
-    let judged = controller.change(move |now| Ok(judge_storage(now.image, &used, is_complete)));
-    let (changes, _) = match judged.await {
-        Ok(judged) => judged,
+    let is_complete = responses.iter().all(Option::is_some);
+    let evaluated =
+        controller.change(move |now| Ok(evaluate_storage(now.image, &used, is_complete)));
+    let (changes, _) = match evaluated.await {
+        Ok(evaluated) => evaluated,
         Err(error) => return debug!(%error, "storage quotas are not judged this time"),
     };
     for (prefix, is_full) in changes {

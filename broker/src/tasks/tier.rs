@@ -31,7 +31,7 @@ use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 
 /// Time limit for the controller's response.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
 /// How long a slow store may delay an orderly stop.
 const LAST_SAVE_MAX: Duration = Duration::from_secs(3);
@@ -40,7 +40,7 @@ const LAST_SAVE_MAX: Duration = Duration::from_secs(3);
 /// that lacks a deletion from a data directory that was restored.
 pub(crate) async fn save_before_stop(shared: &Shared) {
     let (tier, config) = (&shared.replicas.tier, &shared.config);
-    let has_started = tier.owner.doubts.lock().is_some();
+    let has_started = tier.owner.suspect_marks.lock().is_some();
     let is_writer = shared.cluster.controller.term().is_ok() && tier.owner.is_owner();
     // A private store is never compared with the metadata.
     if !has_started || !is_writer || config.has_private_store() {
@@ -99,7 +99,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
                 "cannot start tiered storage; trying again"
             ),
         }
-        tokio::time::sleep(ANSWER_MAX).await;
+        tokio::time::sleep(RESPONSE_MAX).await;
     };
     spawn::on(&runtime, tier_tasks::visit(Arc::clone(shared)));
     spawn::on(&runtime, tier_tasks::tidy(Arc::clone(shared)));
@@ -154,7 +154,7 @@ async fn tell_controller(
         commits,
         purged,
     };
-    cluster.controller_client.call(request, ANSWER_MAX).await
+    cluster.controller_client.call(request, RESPONSE_MAX).await
 }
 
 #[cfg(test)]

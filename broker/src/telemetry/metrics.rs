@@ -63,7 +63,7 @@ pub(crate) use self::scrape::{
 pub(crate) use self::stalls::Stalls;
 pub(crate) use self::tls::TlsMetrics;
 use self::validation::ValidationCounters;
-use super::request_errors::{BusyLog, ErrorLog};
+use super::request_errors::{BusyLog, RecentErrors};
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -99,7 +99,7 @@ pub(crate) struct Metrics {
     http: HttpCounters,
     stalls: Arc<Stalls>,
     schema_requests: Family<[(&'static str, u16); 1], Counter>,
-    refusals: ErrorLog,
+    errors: RecentErrors,
     busy: BusyLog,
 }
 
@@ -176,7 +176,7 @@ impl Metrics {
             http,
             stalls,
             schema_requests,
-            refusals: ErrorLog::default(),
+            errors: RecentErrors::default(),
             busy: BusyLog::default(),
         }
     }
@@ -266,7 +266,7 @@ impl Metrics {
     /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.
     pub(crate) fn batch_refused(&self, topic: &str, client: Option<SocketAddr>, error: &ApiError) {
         self.apis.produce_refused.add(error.code);
-        self.refusals.note(topic, client, error);
+        self.errors.note(topic, client, error);
     }
 
     /// Counts appended record batches.

@@ -20,7 +20,7 @@ const REASON_CHARS_MAX: usize = 1000;
 
 /// The recent lines for each error.
 #[derive(Debug, Default)]
-pub(super) struct ErrorLog(Mutex<HashMap<ErrorCode, Recent>>);
+pub(super) struct RecentErrors(Mutex<HashMap<ErrorCode, Recent>>);
 
 #[derive(Debug, Default)]
 struct Recent {
@@ -42,7 +42,7 @@ impl Recent {
     }
 }
 
-impl ErrorLog {
+impl RecentErrors {
     pub(super) fn note(&self, topic: &str, client: Option<SocketAddr>, error: &ApiError) {
         let is_name = topic.len() <= TopicName::LENGTH_MAX;
         let topic = if is_name { topic } else { "(too long)" };

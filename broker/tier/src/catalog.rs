@@ -26,7 +26,7 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::key::Key;
 
-pub use self::stale_metadata::Doubts;
+pub use self::stale_metadata::SuspectMarks;
 use crate::envelope::{BYTES_MAX, Payload, open, seal, stored};
 use crate::error::TierError;
 use crate::host::Host;

@@ -31,32 +31,32 @@ impl Cache {
         &self,
         manifests: &Manifests,
         reader: Reader<'_>,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
     ) -> Result<Option<EpochEnd>, Miss> {
         let log = reader.partition.log();
         // Read first, so that an eviction in between leads to the store.
-        let local = log.end_offset_for(asked);
+        let local = log.end_offset_for(requested);
         let (start, local_start) = (reader.partition.log_start(), log.log_start());
         let is_local = log
             .epoch_at(local_start)
-            .is_some_and(|first| first <= asked);
+            .is_some_and(|first| first <= requested);
         if local.is_none() || is_local || start >= local_start {
             return Ok(local);
         }
         let manifest = self.manifest(manifests, reader)?;
         let entries = manifest.entries_from(start);
         let (earlier, later) =
-            entries.split_at(entries.partition_point(|entry| entry.last_epoch <= asked));
+            entries.split_at(entries.partition_point(|entry| entry.last_epoch <= requested));
         // A gap may have had records of the very epoch.
         let before = earlier.last().filter(|entry| entry.piece.is_some());
         let mut found = EpochEnd {
-            epoch: before.map_or(asked, |entry| entry.last_epoch),
+            epoch: before.map_or(requested, |entry| entry.last_epoch),
             end_offset: local_start,
         };
         if let Some(entry) = later.first().filter(|entry| entry.first < local_start) {
             found.end_offset = entry.first.max(start);
             if entry.piece.is_some() {
-                found = self.pass_epoch(reader, entry, asked, found)?;
+                found = self.pass_epoch(reader, entry, requested, found)?;
             }
         }
         Ok(Some(found))
@@ -67,11 +67,14 @@ impl Cache {
         &self,
         reader: Reader<'_>,
         entry: &Entry,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         mut found: EpochEnd,
     ) -> Result<EpochEnd, Miss> {
         let index = self.index(reader, entry, found.end_offset)?;
-        let passed = index.blocks.iter().rfind(|block| block.last_epoch <= asked);
+        let passed = index
+            .blocks
+            .iter()
+            .rfind(|block| block.last_epoch <= requested);
         if let Some(block) = passed.filter(|block| block.end > found.end_offset) {
             found = EpochEnd {
                 epoch: block.last_epoch,
@@ -83,7 +86,7 @@ impl Cache {
         }
         let (_, bytes) = self.glance(reader, entry, found.end_offset)?;
         for (header, _) in Batches::new(&bytes).flatten() {
-            let Some(epoch) = header.leader_epoch.filter(|epoch| *epoch <= asked) else {
+            let Some(epoch) = header.leader_epoch.filter(|epoch| *epoch <= requested) else {
                 break;
             };
             let end_offset = header.next_offset();

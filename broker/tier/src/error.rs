@@ -91,7 +91,7 @@ impl From<ReadError> for TierError {
 impl From<TierError> for ApiError {
     fn from(error: TierError) -> Self {
         match error {
-            TierError::Refused(refusal) => refusal,
+            TierError::Refused(rejection) => rejection,
             other => Self {
                 code: ErrorCode::TierUnavailable,
                 message: other.to_string(),

@@ -23,9 +23,9 @@ const BLOCKS_AT_ONCE: usize = 8;
 
 /// The wrong answers to one question.
 #[derive(Default)]
-struct Doubts(Vec<u32>);
+struct WrongResponses(Vec<u32>);
 
-impl Doubts {
+impl WrongResponses {
     /// Notes a wrong answer. Fails if asking again is of no use.
     fn note(&mut self, name: &str, bytes: &[u8], flaw: Flaw) -> Result<(), TierError> {
         let name = name.to_owned();
@@ -49,7 +49,7 @@ pub(crate) async fn verified<T>(
     range: Range<u64>,
     verify: impl Fn(&Bytes) -> Result<T, Flaw>,
 ) -> Result<T, TierError> {
-    let mut doubts = Doubts::default();
+    let mut wrong = WrongResponses::default();
     loop {
         let bytes = get(host, name, range.clone()).await?;
         let whole = require(
@@ -58,7 +58,7 @@ pub(crate) async fn verified<T>(
         );
         match whole.and_then(|()| verify(&bytes)) {
             Ok(value) => return Ok(value),
-            Err(flaw) => doubts.note(name, &bytes, flaw)?,
+            Err(flaw) => wrong.note(name, &bytes, flaw)?,
         }
     }
 }
@@ -226,7 +226,7 @@ pub(crate) async fn discover<T: envelope::Payload>(
     let name = names::name(key, object);
     let end = size.saturating_sub(FOOTER_BYTES);
     let search = async {
-        let mut doubts = Doubts::default();
+        let mut wrong = WrongResponses::default();
         // The footer has no checksum of its own, so it is read again with each attempt.
         loop {
             let footer = get(host, &name, end..size).await?;
@@ -240,7 +240,7 @@ pub(crate) async fn discover<T: envelope::Payload>(
             let bytes = get(host, &name, range.clone()).await?;
             match envelope::open::<T>(key, object, &bytes) {
                 Ok(found) => return Ok((found, place_of(object, range.start, &bytes))),
-                Err(flaw) => doubts.note(&name, &[footer, bytes].concat(), flaw)?,
+                Err(flaw) => wrong.note(&name, &[footer, bytes].concat(), flaw)?,
             }
         }
     };

@@ -12,7 +12,7 @@ highwater_protocol::mutants! {
     /// A new start makes no round due: deleted records stay in the store.
     TrimMakesNoRound,
     /// An object counts as missing or too short although the store lists it in full.
-    OneAnswerProvesLoss,
+    OneResponseProvesLoss,
     /// The checksum of a block is not compared.
     BlockNotVerified,
     /// Reads from the store list no aborted transactions.

@@ -95,10 +95,10 @@ impl Memory {
     }
 
     /// Gives so many of the next answers about an object a fault.
-    pub(crate) fn mislead(&self, name: &str, fault: Fault, answers: usize) {
+    pub(crate) fn mislead(&self, name: &str, fault: Fault, responses: usize) {
         self.world()
             .faults
-            .insert((name.to_owned(), fault), answers);
+            .insert((name.to_owned(), fault), responses);
     }
 
     /// Changes a bit of an object for good.

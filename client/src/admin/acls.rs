@@ -3,8 +3,8 @@
 use highwater_protocol::messages::{self as m, Acl, AclFilter};
 
 use super::Admin;
-use super::lost_answers::Repetition;
-use crate::admin::lost_answers;
+use super::lost_responses::Repetition;
+use crate::admin::lost_responses;
 use crate::error::AdminError;
 
 /// The number of different rules in `wanted` that are not in `before`.
@@ -81,7 +81,7 @@ impl Admin {
             }
             Ok(deleted)
         };
-        let deleted = lost_answers::until_certain(self, repetition, attempt).await?;
+        let deleted = lost_responses::until_certain(self, repetition, attempt).await?;
         Ok(deleted.unwrap_or_default())
     }
 
@@ -91,7 +91,7 @@ impl Admin {
             [only] => only.clone(),
             _ => AclFilter::ALL,
         };
-        let mut acls = lost_answers::glance(self, &m::DescribeAclsRequest { filter })
+        let mut acls = lost_responses::glance(self, &m::DescribeAclsRequest { filter })
             .await?
             .acls;
         acls.retain(|acl| filters.iter().any(|filter| filter.selects(acl)));

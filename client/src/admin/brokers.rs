@@ -103,17 +103,20 @@ impl Admin {
         timeout: Duration,
     ) -> PerBroker<R::Response> {
         let request = &request;
-        let asked = cluster.brokers.iter().map(|broker| async move {
+        let requested = cluster.brokers.iter().map(|broker| async move {
             let (node, address) = (broker.node_id, address(&broker.host, broker.port));
             if let Err(error) = need_runtime() {
                 return (node, Err(AdminError::from(RequestError::from(error))));
             }
             // The metadata for clients leaves out fenced brokers, which are the interesting ones here.
             self.core().brokers.set_address(node, Arc::clone(&address));
-            let asked = tokio::time::timeout(timeout, self.core().ask(node, request)).await;
+            let requested = tokio::time::timeout(timeout, self.core().ask(node, request)).await;
             let timed_out = RequestError::of_call(address, R::API, CallFault::TimedOut(timeout));
-            (node, asked.unwrap_or(Err(timed_out)).map_err(Into::into))
+            (
+                node,
+                requested.unwrap_or(Err(timed_out)).map_err(Into::into),
+            )
         });
-        futures_util::future::join_all(asked).await
+        futures_util::future::join_all(requested).await
     }
 }

@@ -11,7 +11,7 @@ use super::{
     Admin, BalanceStatus, ClusterDescription, Election, PartitionName, PartitionOutcome,
     QuorumDescription, RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove,
 };
-use crate::admin::lost_answers;
+use crate::admin::lost_responses;
 use crate::error::AdminError;
 
 /// Whether a move has left its partition with other replicas than those that it began with.
@@ -149,8 +149,8 @@ impl Admin {
             .collect();
         let before = self.glance_at_partitions(&cancelled).await;
         let request = m::MoveReplicasRequest { moves };
-        let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
-        let mut results = answer.await?.results;
+        let response = self.ask(&request, |a| a.results.first().map(|result| result.error));
+        let mut results = response.await?.results;
         let after = self.glance_at_partitions(&cancelled).await;
         for result in &mut results {
             // The controller has found no move: either an earlier attempt has cancelled it, or it has completed.
@@ -177,8 +177,8 @@ impl Admin {
             return found;
         }
         let topics = Some(topics.iter().cloned().collect());
-        let answer = lost_answers::glance(self, &m::MetadataRequest { topics }).await;
-        for topic in answer.map_or_else(Vec::new, |answer| answer.topics) {
+        let response = lost_responses::glance(self, &m::MetadataRequest { topics }).await;
+        for topic in response.map_or_else(Vec::new, |response| response.topics) {
             for one in topic.partitions {
                 found.insert(format!("{}/{}", topic.name, one.partition), one);
             }
@@ -216,8 +216,8 @@ impl Admin {
             .map(|one| one.topic.clone())
             .collect();
         let before = self.glance_at_partitions(&unclean).await;
-        let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
-        let mut results = answer.await?.results;
+        let response = self.ask(&request, |a| a.results.first().map(|result| result.error));
+        let mut results = response.await?.results;
         let after = self.glance_at_partitions(&unclean).await;
         for result in &mut results {
             // An unclean election that was repeated for a new controller is refused, because of its own winner.

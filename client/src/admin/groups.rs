@@ -54,10 +54,10 @@ impl Admin {
             let kind = m::CoordinatorKind::Group;
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
-                let answer = self.core().ask(node_id, &request).await?;
+                let response = self.core().ask(node_id, &request).await?;
                 handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
-                loading += answer.loading;
-                let of_broker = answer.groups.into_iter();
+                loading += response.loading;
+                let of_broker = response.groups.into_iter();
                 groups.extend(of_broker.map(|group| (group.group_id.clone(), group)));
             }
             Ok(GroupList {
@@ -88,9 +88,9 @@ impl Admin {
                 groups: vec![name.to_owned()],
             };
             let refused =
-                |answer: &m::DescribeGroupsResponse| error_of(answer.groups.first()?.error);
-            let answer = self.core().ask_coordinator(&subject, request, refused);
-            let group = only(answer.await?.groups, name)?;
+                |response: &m::DescribeGroupsResponse| error_of(response.groups.first()?.error);
+            let response = self.core().ask_coordinator(&subject, request, refused);
+            let group = only(response.await?.groups, name)?;
             check(name, group.error, group.message.clone())?;
 
             let owned = group.members.iter();
@@ -422,9 +422,9 @@ impl Admin {
             };
             let subject = Coordinated::group(name);
             let refused =
-                |answer: &m::OffsetCommitResponse| first_error(&answer.topics).map(|e| e.1);
-            let answer = self.core().ask_coordinator(&subject, request, refused);
-            self.check_partitions(answer.await?.topics).await
+                |response: &m::OffsetCommitResponse| first_error(&response.topics).map(|e| e.1);
+            let response = self.core().ask_coordinator(&subject, request, refused);
+            self.check_partitions(response.await?.topics).await
         })
     }
 
@@ -441,9 +441,9 @@ impl Admin {
         let request = || m::DeleteGroupsRequest {
             groups: vec![name.to_owned()],
         };
-        let refused = |answer: &m::DeleteGroupsResponse| error_of(answer.groups.first()?.error);
-        let answer = self.core().ask_coordinator(&subject, request, refused);
-        let result = only(answer.await?.groups, name)?;
+        let refused = |response: &m::DeleteGroupsResponse| error_of(response.groups.first()?.error);
+        let response = self.core().ask_coordinator(&subject, request, refused);
+        let result = only(response.await?.groups, name)?;
         if existed && result.error == ErrorCode::GroupNotFound {
             return Ok(());
         }
@@ -487,7 +487,8 @@ impl Admin {
             topics: topics.clone(),
         };
         let subject = Coordinated::group(name);
-        let refused = |answer: &m::OffsetDeleteResponse| first_error(&answer.topics).map(|e| e.1);
+        let refused =
+            |response: &m::OffsetDeleteResponse| first_error(&response.topics).map(|e| e.1);
         match self
             .core()
             .ask_coordinator(&subject, request, refused)
@@ -497,7 +498,7 @@ impl Admin {
             Err(error) if existed && error.broker_code() == Some(ErrorCode::GroupNotFound) => {
                 Ok(())
             }
-            answer => self.check_partitions(answer?.topics).await,
+            response => self.check_partitions(response?.topics).await,
         }
     }
 

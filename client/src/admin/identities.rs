@@ -12,8 +12,8 @@ use highwater_protocol::messages::{
 use highwater_security::{Secret, scram, token};
 
 use super::Admin;
-use super::lost_answers::Repetition;
-use crate::admin::lost_answers;
+use super::lost_responses::Repetition;
+use crate::admin::lost_responses;
 use crate::error::{AdminError, RequestError};
 use crate::runtimes::need_runtime;
 
@@ -108,19 +108,19 @@ impl Admin {
         let before = self.count_tokens(&request.name).await;
         let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
         let attempt = move |_| self.ask(request, |_| None);
-        let deleted = lost_answers::until_certain(self, repetition, attempt).await?;
-        let tokens = deleted.map(|answer| answer.tokens).or(before);
+        let deleted = lost_responses::until_certain(self, repetition, attempt).await?;
+        let tokens = deleted.map(|response| response.tokens).or(before);
         tokens.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
     }
 
     /// The number of a user's tokens, if a glance shows that the user exists.
     async fn count_tokens(&self, name: &str) -> Option<u32> {
         let names = Some(vec![name.to_owned()]);
-        let users = lost_answers::glance(self, &DescribeUsersRequest { names })
+        let users = lost_responses::glance(self, &DescribeUsersRequest { names })
             .await?
             .users;
         let user = Some(users.into_iter().next()?.name);
-        let tokens = lost_answers::glance(self, &DescribeTokensRequest { user })
+        let tokens = lost_responses::glance(self, &DescribeTokensRequest { user })
             .await?
             .tokens;
         u32::try_from(tokens.len()).ok()
@@ -193,13 +193,13 @@ impl Admin {
         name: impl Into<String>,
     ) -> Result<TokenDescription, AdminError> {
         let request = &RevokeTokenRequest { name: name.into() };
-        let listed = lost_answers::glance(self, &DescribeTokensRequest { user: None }).await;
-        let tokens = listed.map_or_else(Vec::new, |answer| answer.tokens);
+        let listed = lost_responses::glance(self, &DescribeTokensRequest { user: None }).await;
+        let tokens = listed.map_or_else(Vec::new, |response| response.tokens);
         let before = tokens.into_iter().find(|token| token.name == request.name);
         let repetition = Repetition::if_known(before.is_some(), ErrorCode::IdentityNotFound);
         let attempt = move |_| self.ask(request, |_| None);
-        let revoked = lost_answers::until_certain(self, repetition, attempt).await?;
-        let token = revoked.map(|answer| answer.token).or(before);
+        let revoked = lost_responses::until_certain(self, repetition, attempt).await?;
+        let token = revoked.map(|response| response.token).or(before);
         token.ok_or_else(|| AdminError::incomplete(request.name.as_str()))
     }
 

@@ -185,8 +185,8 @@ impl ClientCore {
             }
         }
         for (node, places) in by_leader {
-            let asked = places.iter().map(|place| wanted[*place]).collect();
-            let offsets = self.list_offsets_of(topic, node, asked).await?;
+            let requested = places.iter().map(|place| wanted[*place]).collect();
+            let offsets = self.list_offsets_of(topic, node, requested).await?;
             found.extend(places.into_iter().zip(offsets));
         }
         Ok(())
@@ -210,8 +210,11 @@ impl ClientCore {
                 partitions: partitions.collect(),
             }],
         };
-        let answer = self.ask(node, &request).await?;
-        let results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+        let response = self.ask(node, &request).await?;
+        let results = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
         let offsets = results.map(|result| {
             let subject = format!("{}/{}", topic.name, result.partition);
             super::check(&subject, result.error, result.message)?;
@@ -239,9 +242,12 @@ impl ClientCore {
                     partitions: vec![m::DeleteRecordsPartition { partition, before }],
                 }],
             };
-            let log_start = |answer: m::DeleteRecordsResponse| {
+            let log_start = |response: m::DeleteRecordsResponse| {
                 let subject = format!("{name}/{partition}");
-                let results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+                let results = response
+                    .topics
+                    .into_iter()
+                    .flat_map(|topic| topic.partitions);
                 let result = super::only(results.collect(), &subject)?;
                 super::check(&subject, result.error, result.message)?;
                 result.log_start.ok_or(AdminError::Incomplete { subject })

@@ -198,13 +198,13 @@ impl Admin {
             return Ok(jobs);
         }
         loop {
-            let asked = m::QueuePeek {
+            let requested = m::QueuePeek {
                 at: partition.at,
                 from,
                 states: peek.states.clone(),
                 jobs_max: u32::try_from(wanted - jobs.len()).unwrap_or(u32::MAX),
             };
-            let page = self.ask_to_peek(queue, partition, asked).await?;
+            let page = self.ask_to_peek(queue, partition, requested).await?;
             let after = page.jobs.last().and_then(|job| job.offset.checked_add(1));
             jobs.extend(page.jobs.into_iter().map(|job| QueuedJob {
                 attempts: job.attempts,
@@ -227,13 +227,13 @@ impl Admin {
         &self,
         queue: &str,
         partition: &Partition,
-        asked: m::QueuePeek,
+        requested: m::QueuePeek,
     ) -> Result<m::PeekedPartition, AdminError> {
-        let request = m::PeekQueueRequest::new(queue.to_owned(), asked);
+        let request = m::PeekQueueRequest::new(queue.to_owned(), requested);
         let topic = topic_name(&partition.topic)?;
         let at = (partition.at.topic_id, partition.at.partition);
         match self.core().ask_leader(&topic, at, &request, Ok).await {
-            Ok(answer) => Ok(answer.peeked),
+            Ok(response) => Ok(response.peeked),
             Err(error) => Err(partitions::naming(&partition.to_string(), error)),
         }
     }

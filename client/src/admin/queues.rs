@@ -16,7 +16,7 @@ use highwater_protocol::views::{QueuePartitionView, QueueView};
 use tokio::time::{Instant, sleep};
 
 use super::handovers::Leaders;
-use super::lost_answers::leaves_doubt;
+use super::lost_responses::leaves_doubt;
 use super::offsets::topic_name;
 use super::{Admin, NewTopic, PartitionName, TopicDescription};
 use crate::admin::handovers;
@@ -187,13 +187,13 @@ impl Admin {
         let Some((present, largest)) = present.zip(self.largest_batch(read).await?) else {
             return Ok(());
         };
-        let refusals = [ErrorCode::InvalidConfig, ErrorCode::NotAuthorized].map(Some);
+        let errors = [ErrorCode::InvalidConfig, ErrorCode::NotAuthorized].map(Some);
         let limits = [largest + DEAD_LETTER_HEADERS_BYTES, largest];
         for bytes in limits.into_iter().filter(|bytes| *bytes > present) {
             // A plain number would be Kafka's, which need not fit into a frame or a segment.
             let change = [(SIZE_KEY, Some(format!("{bytes}B")))];
             match self.alter_configs(name.as_str(), change).await {
-                Err(error) if refusals.contains(&error.broker_code()) => {}
+                Err(error) if errors.contains(&error.broker_code()) => {}
                 result => return result,
             }
         }
@@ -227,7 +227,7 @@ impl Admin {
                 || request.positions.is_empty()
                     && !matches!(request.action, QueueAction::Create | QueueAction::Delete);
             let deadline = Instant::now() + core.request_timeout;
-            let refusal_if_made = match request.action {
+            let error_if_made = match request.action {
                 QueueAction::Create => Some(ErrorCode::QueueExists),
                 QueueAction::Delete => Some(ErrorCode::GroupNotFound),
                 _ => None,
@@ -251,13 +251,13 @@ impl Admin {
                         .await;
                     if let Err(error) = &result
                         && error.may_have_committed()
-                        && refusal_if_made.is_some()
+                        && error_if_made.is_some()
                     {
                         doubt = Some((error.clone(), planned));
                     }
                 }
                 let error = match result {
-                    Ok(answer) => return Ok(answer.definition),
+                    Ok(response) => return Ok(response.definition),
                     Err(error) => error,
                 };
                 let goes_on = Instant::now() + bounded(core.backoff.max) < deadline
@@ -266,7 +266,7 @@ impl Admin {
                 if !goes_on {
                     let code = error.broker_code();
                     return match doubt {
-                        Some((_, planned)) if code == refusal_if_made => Ok(planned),
+                        Some((_, planned)) if code == error_if_made => Ok(planned),
                         Some((lost, _)) if leaves_doubt(code) => Err(about(&request.queue, lost)),
                         _ => Err(about(&request.queue, error)),
                     };
@@ -311,10 +311,10 @@ impl Admin {
             let (mut queues, mut loading, mut leaders) = (BTreeMap::new(), 0, Leaders::default());
             for m::BrokerEndpoint { node_id, .. } in cluster.brokers {
                 handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
-                let answer = self.core().ask(node_id, &request).await?;
+                let response = self.core().ask(node_id, &request).await?;
                 handovers::note_leaders(self, kind, node_id, &mut leaders).await?;
-                loading += answer.loading;
-                for one in answer.queues {
+                loading += response.loading;
+                for one in response.queues {
                     queues.insert(one.queue.clone(), one);
                 }
             }
@@ -335,10 +335,10 @@ impl Admin {
     ) -> Call<'_, m::DescribeQueueResponse> {
         Box::pin(async move {
             let subject = Coordinated::group(&request.queue);
-            let answer = self
+            let response = self
                 .core()
                 .ask_coordinator(&subject, || request.clone(), |_| None);
-            answer.await.map_err(|error| about(&request.queue, error))
+            response.await.map_err(|error| about(&request.queue, error))
         })
     }
 

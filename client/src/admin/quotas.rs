@@ -3,7 +3,7 @@
 use highwater_protocol::messages::{self as m, DescribeQuotasResponse as QuotaList, Quota};
 
 use super::Admin;
-use crate::admin::lost_answers;
+use crate::admin::lost_responses;
 use crate::error::AdminError;
 
 impl Admin {
@@ -23,7 +23,7 @@ impl Admin {
             quotas: quotas.into_iter().collect(),
         };
         let describe = m::DescribeQuotasRequest { reserved: false };
-        let before = lost_answers::glance(self, &describe).await;
+        let before = lost_responses::glance(self, &describe).await;
         let changed = self.core().ask_any(&request).await?.changed;
         // A request that was repeated for a new controller finds its own changes, and counts none.
         let Some(before) = before.filter(|_| changed == 0) else {

@@ -43,12 +43,12 @@ impl Admin {
             tokio::time::sleep(HEAD_START).await;
             ask(vec![usual]).await
         };
-        let (_, answer) = tokio::select! {
-            answer = ask(Vec::new()) => answer?,
-            Ok(answer) = another => answer,
+        let (_, response) = tokio::select! {
+            response = ask(Vec::new()) => response?,
+            Ok(response) = another => response,
         };
-        self.core().take_over(&answer);
-        Ok(answer.brokers)
+        self.core().take_over(&response);
+        Ok(response.brokers)
     }
 
     /// Sends a request that every broker can answer, and retries it while that is useful and harmless.
@@ -85,10 +85,10 @@ impl Admin {
         let may_repeat = |body: &[u8]| method != "DELETE" || body.starts_with(NOTHING_DONE);
         let is_away = |it: &m::CallRegistryResponse| it.status == 503 && may_repeat(&it.body);
         let ask = || self.core().ask_until(&request, is_away, Vec::new());
-        let (_, answer) = match ask().await {
+        let (_, response) = match ask().await {
             Err(RequestError::ConnectionLost { .. }) if method != "DELETE" => ask().await?,
-            answer => answer?,
+            response => response?,
         };
-        Ok((answer.status, answer.body))
+        Ok((response.status, response.body))
     }
 }

@@ -244,8 +244,8 @@ impl Admin {
         let at = (upload.topic.topic_id, upload.partition);
         let request = m::FlushTierRequest::new(at.0, at.1, upload.end);
         let name = topic_name(&upload.topic.name)?;
-        let answer = self.core().ask_leader(&name, at, &request, Ok).await?;
-        Ok(answer.progress)
+        let response = self.core().ask_leader(&name, at, &request, Ok).await?;
+        Ok(response.progress)
     }
 
     async fn save_catalog(&self, deadline: Instant) -> Result<Timestamp, AdminError> {

@@ -7,9 +7,9 @@ use highwater_protocol::internal_topics::InternalTopic;
 use highwater_protocol::messages as m;
 use tokio::time::{Instant, sleep};
 
-use super::lost_answers::Repetition;
+use super::lost_responses::Repetition;
 use super::{Admin, ConfigDescription, CreatedTopic, NewTopic, TopicDescription, check, only};
-use crate::admin::lost_answers;
+use crate::admin::lost_responses;
 use crate::error::AdminError;
 
 impl Admin {
@@ -29,7 +29,7 @@ impl Admin {
             let name = topic.topic.name.as_str();
             let exists = ErrorCode::TopicAlreadyExists;
             let was_absent = !topic.validate_only
-                && lost_answers::glance_at_topic(self, name)
+                && lost_responses::glance_at_topic(self, name)
                     .await
                     .is_some_and(|before| before.error == ErrorCode::UnknownTopicOrPartition);
             let repetition = if !was_absent && (topic.validate_only || topic.if_not_exists) {
@@ -42,8 +42,8 @@ impl Admin {
                 validate_only: topic.validate_only,
             };
             let attempt = move |_| async move {
-                let answer = self.ask(request, |a| a.topics.first().map(|t| t.error));
-                let result = only(answer.await?.topics, name)?;
+                let response = self.ask(request, |a| a.topics.first().map(|t| t.error));
+                let result = only(response.await?.topics, name)?;
                 check(name, result.error, result.message)?;
                 Ok::<_, AdminError>(CreatedTopic {
                     name: name.to_owned(),
@@ -53,7 +53,7 @@ impl Admin {
                     created: true,
                 })
             };
-            let is_new = match lost_answers::until_certain(self, repetition, attempt).await {
+            let is_new = match lost_responses::until_certain(self, repetition, attempt).await {
                 Ok(Some(created)) => return Ok(created),
                 Ok(None) => true,
                 Err(error) if topic.if_not_exists && error.broker_code() == Some(exists) => false,
@@ -105,7 +105,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the topic may be deleted nevertheless.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
-        let before = lost_answers::glance_at_topic(self, name).await;
+        let before = lost_responses::glance_at_topic(self, name).await;
         let id = before.and_then(|topic| topic.topic_id);
         let attempt = move |is_repeated: bool| async move {
             let request = m::DeleteTopicsRequest {
@@ -113,12 +113,12 @@ impl Admin {
                 // The id spares a topic that has got the name since the first attempt.
                 ids: if is_repeated { vec![id] } else { Vec::new() },
             };
-            let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
-            let result = only(answer.await?.topics, name)?;
+            let response = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+            let result = only(response.await?.topics, name)?;
             check(name, result.error, result.message)
         };
         let repetition = Repetition::if_known(id.is_some(), ErrorCode::UnknownTopicOrPartition);
-        lost_answers::until_certain(self, repetition, attempt)
+        lost_responses::until_certain(self, repetition, attempt)
             .await
             .map(drop)
     }
@@ -273,8 +273,8 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn list_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
-        let answer = self.core().look_up_topics(None).await?;
-        let topics = answer.topics.into_iter();
+        let response = self.core().look_up_topics(None).await?;
+        let topics = response.topics.into_iter();
         Ok(topics.filter_map(TopicDescription::new).collect())
     }
 
@@ -288,10 +288,15 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn list_all_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
         let internal = InternalTopic::ALL.iter().map(|one| one.name().to_owned());
-        let answer = self.core().look_up_topics(Some(internal.collect())).await?;
+        let response = self.core().look_up_topics(Some(internal.collect())).await?;
         let mut topics = self.list_topics().await?;
         // Those that no client has needed yet do not exist.
-        topics.extend(answer.topics.into_iter().filter_map(TopicDescription::new));
+        topics.extend(
+            response
+                .topics
+                .into_iter()
+                .filter_map(TopicDescription::new),
+        );
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(topics)
     }
@@ -304,8 +309,8 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
-        let answer = self.core().look_up(name).await?;
-        let topic = only(answer.topics, name)?;
+        let response = self.core().look_up(name).await?;
+        let topic = only(response.topics, name)?;
         let message = (topic.error == ErrorCode::UnknownTopicOrPartition)
             .then(|| format!("topic {name} does not exist"));
         check(name, topic.error, message)?;
@@ -394,13 +399,13 @@ impl Admin {
         result_of: fn(&R::Response) -> Option<&m::TopicResult>,
     ) -> Result<(), AdminError> {
         let attempt = move |_| async move {
-            let answer = self
+            let response = self
                 .ask(request, move |a| result_of(a).map(|t| t.error))
                 .await?;
-            let result = result_of(&answer).ok_or_else(|| AdminError::incomplete(name))?;
+            let result = result_of(&response).ok_or_else(|| AdminError::incomplete(name))?;
             check(name, result.error, result.message.clone())
         };
-        lost_answers::until_certain(self, Repetition::Accepted, attempt).await?;
+        lost_responses::until_certain(self, Repetition::Accepted, attempt).await?;
         Ok(())
     }
 }

@@ -177,14 +177,14 @@ impl Admin {
             let request = || m::DescribeTransactionsRequest {
                 transactional_ids: vec![subject.id().to_string()],
             };
-            let refused = |answer: &m::DescribeTransactionsResponse| {
-                error_of(answer.transactions.first()?.error)
+            let refused = |response: &m::DescribeTransactionsResponse| {
+                error_of(response.transactions.first()?.error)
             };
-            let answer = self
+            let response = self
                 .core()
                 .ask_coordinator(subject, request, refused)
                 .await?;
-            let found = only(answer.transactions, subject.id())?;
+            let found = only(response.transactions, subject.id())?;
             check(subject.id(), found.error, found.message.clone())?;
             Ok(found)
         })
@@ -214,8 +214,8 @@ impl Admin {
                 transactional_id: subject.id().to_string(),
                 identity: identity.clone(),
             };
-            let answer = self.core().ask_coordinator(subject, request, |_| None);
-            Ok(answer.await.map(drop)?)
+            let response = self.core().ask_coordinator(subject, request, |_| None);
+            Ok(response.await.map(drop)?)
         })
     }
 
@@ -276,9 +276,9 @@ impl Admin {
         &self,
         topic: Option<&str>,
     ) -> Result<(OpenInPartitions, BTreeMap<TopicId, String>), AdminError> {
-        let asked = topic.map(|topic| vec![topic.to_owned()]);
+        let requested = topic.map(|topic| vec![topic.to_owned()]);
         let (mut names, mut partitions) = (BTreeMap::new(), Vec::new());
-        for topic in self.core().look_up_topics(asked).await?.topics {
+        for topic in self.core().look_up_topics(requested).await?.topics {
             check(&topic.name, topic.error, None)?;
             if let Some(id) = topic.topic_id {
                 names.insert(id, topic.name);

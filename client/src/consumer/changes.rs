@@ -56,7 +56,7 @@ impl Consumer {
                 let owned: Vec<(Key, u64)> = {
                     let member = group.member.lock();
                     keys.iter()
-                        .filter_map(|key| Some((*key, member.tenure(*key)?)))
+                        .filter_map(|key| Some((*key, member.ownership_epoch(*key)?)))
                         .collect()
                 };
                 // A `Stream` cannot tell batches that are being handled from those that are merely kept.

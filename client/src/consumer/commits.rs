@@ -37,7 +37,7 @@ const UNKNOWN_TOPIC_MAX: u32 = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Mark {
     /// The ownership of the partition in which the records were handed out.
-    pub(super) tenure: u64,
+    pub(super) ownership_epoch: u64,
     /// The [era](ReadBatch::era) of those records; 0 for a first position.
     pub(super) era: u64,
     pub(super) offset: Offset,
@@ -48,7 +48,7 @@ impl Mark {
     /// The position after a batch.
     pub(super) fn after(batch: &ReadBatch) -> Self {
         Self {
-            tenure: batch.tenure(),
+            ownership_epoch: batch.ownership_epoch(),
             era: batch.era(),
             offset: batch.next_offset(),
             leader_epoch: batch.header().leader_epoch,
@@ -56,9 +56,9 @@ impl Mark {
     }
 
     /// The position at which an ownership began to read.
-    pub(super) const fn first(tenure: u64, offset: Offset) -> Self {
+    pub(super) const fn first(ownership_epoch: u64, offset: Offset) -> Self {
         Self {
-            tenure,
+            ownership_epoch,
             era: 0,
             offset,
             leader_epoch: None,
@@ -71,7 +71,8 @@ impl Mark {
     }
 
     fn is_before(&self, other: &Self) -> bool {
-        (self.tenure, self.era, self.offset) < (other.tenure, other.era, other.offset)
+        (self.ownership_epoch, self.era, self.offset)
+            < (other.ownership_epoch, other.era, other.offset)
     }
 }
 
@@ -139,7 +140,11 @@ impl Group {
     pub(super) fn set_mark(&self, key: Key, mark: Mark) -> bool {
         let now = Instant::now();
         self.on_sign_of_life(now);
-        if !self.member.lock().may_commit(key, mark.tenure, now) {
+        if !self
+            .member
+            .lock()
+            .may_commit(key, mark.ownership_epoch, now)
+        {
             return false;
         }
         let mut furthest = self.commits.furthest.lock();
@@ -175,21 +180,24 @@ impl Group {
     pub(super) fn uncommitted(&self) -> usize {
         let member = self.member.lock();
         let marks = self.commits.marks.lock();
-        let is_owned = |(key, mark): &(&Key, &Mark)| member.owns(**key, mark.tenure);
+        let is_owned = |(key, mark): &(&Key, &Mark)| member.owns(**key, mark.ownership_epoch);
         marks.iter().filter(is_owned).count()
     }
 
     /// Whether a commit came too late for this ownership of a partition.
-    pub(super) fn was_too_late(&self, key: Key, tenure: u64) -> bool {
+    pub(super) fn was_too_late(&self, key: Key, ownership_epoch: u64) -> bool {
         let lost = self.commits.lost.lock();
-        lost.get(&key).is_some_and(|lost| *lost >= tenure)
+        lost.get(&key).is_some_and(|lost| *lost >= ownership_epoch)
     }
 
     /// Drops a mark that cannot be committed any more. One of a later ownership stays.
     fn lose(&self, key: Key, mark: &Mark) {
-        self.commits.lost.lock().insert(key, mark.tenure);
+        self.commits.lost.lock().insert(key, mark.ownership_epoch);
         let mut marks = self.commits.marks.lock();
-        if marks.get(&key).is_some_and(|now| now.tenure == mark.tenure) {
+        if marks
+            .get(&key)
+            .is_some_and(|now| now.ownership_epoch == mark.ownership_epoch)
+        {
             marks.remove(&key);
         }
     }
@@ -199,7 +207,7 @@ impl Group {
         let member = self.member.lock();
         let epoch = member.epoch();
         let marks = self.commits.marks.lock().clone();
-        let is_owned = |(key, mark): &(Key, Mark)| member.owns(*key, mark.tenure);
+        let is_owned = |(key, mark): &(Key, Mark)| member.owns(*key, mark.ownership_epoch);
         let (owned, lost): (Marks, Marks) = marks.into_iter().partition(is_owned);
         drop(member);
         for (key, mark) in &lost {
@@ -265,7 +273,7 @@ impl Group {
         let _turn = self.commits.turn.lock().await;
         let epoch = {
             let member = self.member.lock();
-            if !member.owns(key, mark.tenure) {
+            if !member.owns(key, mark.ownership_epoch) {
                 return Ok(false);
             }
             member.epoch()
@@ -290,25 +298,25 @@ impl Group {
     ) -> Result<Vec<(Key, RequestError)>, ConsumeError> {
         let request = || self.commit_request(epoch, marks, transaction);
         let mut unknown = 0;
-        let refusal = |answer: &OffsetCommitResponse| {
-            let code = first_refusal(answer)?;
+        let rejection = |response: &OffsetCommitResponse| {
+            let code = first_error(response)?;
             unknown += u32::from(is_unknown_partition(code));
             (unknown < UNKNOWN_TOPIC_MAX).then_some(code)
         };
         let client = self.nearest();
-        let answer = client
-            .ask_coordinator(&self.subject, request, refusal)
+        let response = client
+            .ask_coordinator(&self.subject, request, rejection)
             .await;
-        if answer
+        if response
             .as_ref()
-            .is_ok_and(|answer| first_refusal(answer).is_none())
+            .is_ok_and(|response| first_error(response).is_none())
         {
             client.tally().commits.add(1);
         } else {
             client.tally().commits_failed.add(1);
         }
-        match answer {
-            Ok(answer) => Ok(refusals(answer)),
+        match response {
+            Ok(response) => Ok(rejections(response)),
             Err(error) if has_lost_membership(&error) => {
                 // The next heartbeat finds out, too.
                 self.hurry.notify_one();
@@ -422,13 +430,13 @@ fn is_unknown_partition(code: ErrorCode) -> bool {
 }
 
 /// The first refused partition, for retries.
-fn first_refusal(answer: &OffsetCommitResponse) -> Option<ErrorCode> {
-    let results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+fn first_error(response: &OffsetCommitResponse) -> Option<ErrorCode> {
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut errors = results.map(|result| result.error);
     errors.find(|error| *error != ErrorCode::None)
 }
 
-fn refusals(answer: OffsetCommitResponse) -> Vec<(Key, RequestError)> {
+fn rejections(response: OffsetCommitResponse) -> Vec<(Key, RequestError)> {
     let of_topic = |topic: GroupTopicResult| {
         let topic_id = topic.topic_id;
         let partitions = topic.partitions.into_iter();
@@ -440,5 +448,5 @@ fn refusals(answer: OffsetCommitResponse) -> Vec<(Key, RequestError)> {
             (key, RequestError::Refused { code, message })
         })
     };
-    answer.topics.into_iter().flat_map(of_topic).collect()
+    response.topics.into_iter().flat_map(of_topic).collect()
 }

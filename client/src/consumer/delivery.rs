@@ -34,7 +34,7 @@ impl Delivery {
     /// Its partition, with the ownership in which it was handed out.
     pub(super) fn owned(&self) -> Option<(Key, u64)> {
         let (_, receipt) = self.marker.0.as_ref()?;
-        Some((receipt.key, receipt.tenure))
+        Some((receipt.key, receipt.ownership_epoch))
     }
 
     /// The record and its marker, for example to mark it later without keeping its memory.
@@ -87,10 +87,12 @@ impl Marker {
         }
         match ledger.finish(receipt) {
             Some(position) => group.mark(receipt.key, position),
-            None => group
-                .member
-                .lock()
-                .may_commit(receipt.key, receipt.tenure, Instant::now()),
+            None => {
+                group
+                    .member
+                    .lock()
+                    .may_commit(receipt.key, receipt.ownership_epoch, Instant::now())
+            }
         }
     }
 }
@@ -188,8 +190,9 @@ impl Consumer {
             return None;
         }
         let (mut member, now) = (self.group.member.lock(), Instant::now());
-        self.cursors
-            .retain(|cursor| member.decide_use(cursor.key(), cursor.batch().tenure(), now));
+        self.cursors.retain(|cursor| {
+            member.decide_use(cursor.key(), cursor.batch().ownership_epoch(), now)
+        });
         self.cursors
             .iter()
             .position(|cursor| !member.is_paused(cursor.key()))
@@ -233,7 +236,7 @@ impl Consumer {
             if group
                 .member
                 .lock()
-                .decide_use(key, before.tenure, Instant::now())
+                .decide_use(key, before.ownership_epoch, Instant::now())
             {
                 return Err(ConsumeError::Unmarked {
                     group: group.id(),

@@ -45,12 +45,12 @@ impl Census {
         if !matches!(start, Some(Start::End | Start::FromEnd(_))) {
             return Ok(Self::default());
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         if profile.pattern.is_some() {
-            answers.push(client.look_up_topics(None).await?);
+            responses.push(client.look_up_topics(None).await?);
         }
         for topic in &profile.topics {
-            answers.push(client.look_up(topic.as_str()).await?);
+            responses.push(client.look_up(topic.as_str()).await?);
         }
         let mut oldest_commits = BTreeMap::new();
         // The other starts ask for earlier records, which that time would leave out.
@@ -63,12 +63,12 @@ impl Census {
                 oldest_commits.extend(oldest.map(|time| (topic.topic_id, time)));
             }
         }
-        let topics = answers.iter().flat_map(|answer| &answer.topics);
+        let topics = responses.iter().flat_map(|response| &response.topics);
         let counts = topics.filter_map(|topic| {
             Some((topic.topic_id?, u32::try_from(topic.partitions.len()).ok()?))
         });
         Ok(Self {
-            counts: answers.iter().all(is_complete).then(|| counts.collect()),
+            counts: responses.iter().all(is_complete).then(|| counts.collect()),
             oldest_commits,
         })
     }
@@ -92,9 +92,9 @@ impl Census {
 }
 
 /// Whether a topic that the response lacks really does not exist. Otherwise its whole history would count as new.
-fn is_complete(answer: &MetadataResponse) -> bool {
+fn is_complete(response: &MetadataResponse) -> bool {
     let is_clear = |code| code == ErrorCode::None || code == ErrorCode::UnknownTopicOrPartition;
-    answer.controller.is_some() && answer.topics.iter().all(|topic| is_clear(topic.error))
+    response.controller.is_some() && response.topics.iter().all(|topic| is_clear(topic.error))
 }
 
 /// First positions that wait for the application's first mark; `None` after it, and for a consumer that commits by itself. A
@@ -127,12 +127,12 @@ impl Group {
     }
 
     /// Notes the first position of a partition. Returns whether it has to be committed now.
-    pub(super) fn on_first_position(&self, key: Key, tenure: u64, offset: Offset) -> bool {
+    pub(super) fn on_first_position(&self, key: Key, ownership_epoch: u64, offset: Offset) -> bool {
         if self.member.lock().first_offset(key).is_some() {
             // The application has set a position meanwhile.
             return false;
         }
-        let mark = Mark::first(tenure, offset);
+        let mark = Mark::first(ownership_epoch, offset);
         if let Some(unstored) = &mut *self.unstored.lock() {
             unstored.insert(key, mark);
             return false;

@@ -20,7 +20,7 @@ use super::first_positions::{Census, Unstored};
 use super::ledger::Ledger;
 use super::member::{Change, Member, Profile};
 use super::start::StartPolicy;
-use super::watchdog::Attendance;
+use super::watchdog::LifeSigns;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::{ConsumeError, RequestError};
@@ -44,7 +44,7 @@ pub(super) struct Group {
     pub(super) unstored: Mutex<Unstored>,
     // Locked before `member`, never after it.
     pub(super) ledger: Mutex<Ledger>,
-    pub(super) attendance: Mutex<Attendance>,
+    pub(super) life_signs: Mutex<LifeSigns>,
     /// Until when a consumer that is closing waits for the records that the application holds.
     pub(super) drain_until: Mutex<Option<Instant>>,
     // Locked before the state of the reader, never after it.
@@ -89,7 +89,7 @@ impl Group {
             unstored: Mutex::new((commit_mode == Commit::Manual).then(BTreeMap::new)),
             commit_mode,
             ledger: Mutex::default(),
-            attendance: Mutex::new(Attendance::new(reader.client.callers_runtime())),
+            life_signs: Mutex::new(LifeSigns::new(reader.client.callers_runtime())),
             drain_until: Mutex::default(),
             troubles: Mutex::default(),
             subject: Coordinated::group(&profile.group_id),
@@ -123,7 +123,7 @@ impl Group {
     }
 
     /// For how long the first attempts to join and to find a position are repeated.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn wait_timeout(&self) -> Duration {
         self.client
             .request_timeout
             .max(self.reader.options.retry_timeout)
@@ -150,7 +150,7 @@ impl Group {
     /// The partitions that the application uses, with their names and ownerships.
     pub(super) fn in_use(&self) -> BTreeMap<TopicPartition, (Key, u64)> {
         let member = self.member.lock();
-        let named = |(key, tenure)| (name_of(&member, key), (key, tenure));
+        let named = |(key, ownership_epoch)| (name_of(&member, key), (key, ownership_epoch));
         member.in_use().map(named).collect()
     }
 
@@ -211,7 +211,7 @@ impl Group {
 
     /// Why the consumer could not join within the time limit.
     pub(super) fn cannot_join(&self) -> ConsumeError {
-        let (trouble, after) = (self.trouble.lock().take(), self.patience());
+        let (trouble, after) = (self.trouble.lock().take(), self.wait_timeout());
         let timed_out = || self.subject.timed_out(Api::GroupHeartbeat, after);
         let error = trouble.map_or_else(timed_out, |(error, _)| error);
         self.coordinator_failed(error)
@@ -256,7 +256,7 @@ impl Group {
     fn problem(&self) -> Option<ConsumeError> {
         let member = self.member.lock();
         let mut problems = self.problems.lock();
-        problems.retain(|key, _| member.tenure_in_use(*key).is_some());
+        problems.retain(|key, _| member.ownership_epoch_in_use(*key).is_some());
         let (key, error) = problems.first_key_value()?;
         let (key, error) = (*key, error.clone());
         if error.is_retriable() {

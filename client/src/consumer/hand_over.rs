@@ -30,8 +30,10 @@ impl Group {
         let member = self.member.lock();
         let owned = partitions
             .iter()
-            .filter(|(key, tenure)| member.owns(*key, *tenure));
-        owned.map(|(key, tenure)| ledger.held(*key, *tenure)).sum()
+            .filter(|(key, ownership_epoch)| member.owns(*key, *ownership_epoch));
+        owned
+            .map(|(key, ownership_epoch)| ledger.held(*key, *ownership_epoch))
+            .sum()
     }
 
     /// Waits until the application holds no record of these ownerships, or until it is time to commit.
@@ -54,7 +56,7 @@ impl Group {
         // A commit also succeeds by leaving out the partitions that others have got meanwhile.
         let too_late = partitions
             .iter()
-            .filter(|(key, tenure)| self.was_too_late(*key, *tenure));
+            .filter(|(key, ownership_epoch)| self.was_too_late(*key, *ownership_epoch));
         let uncommitted = too_late.count() + if is_committed { 0 } else { self.uncommitted() };
         if uncommitted > 0 {
             self.given_up_uncommitted
@@ -66,7 +68,7 @@ impl Group {
             let member = self.member.lock();
             let owned = partitions
                 .iter()
-                .filter(|(key, tenure)| member.owns(*key, *tenure));
+                .filter(|(key, ownership_epoch)| member.owns(*key, *ownership_epoch));
             owned.map(|(key, _)| *key).collect()
         };
         self.forget_progress(&keys);

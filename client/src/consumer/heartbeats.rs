@@ -42,17 +42,17 @@ async fn run(group: &Arc<Group>) {
     let mut failures = 0;
     loop {
         group.wait_for_application().await;
-        let (request, patience, expires_at) = {
+        let (request, wait_timeout, expires_at) = {
             let mut member = group.member.lock();
             let Some(request) = member.heartbeat(Instant::now()) else {
                 break;
             };
-            (request, member.patience(), member.expires_at())
+            (request, member.wait_timeout(), member.expires_at())
         };
         let client = &group.keeper;
-        let asking = client.ask_coordinator_once(&group.subject, &request, patience);
-        let answer = tokio::select! {
-            answer = asking => answer,
+        let asking = client.ask_coordinator_once(&group.subject, &request, wait_timeout);
+        let reply = tokio::select! {
+            reply = asking => reply,
             // The next heartbeat takes the place of this one, whose response will be ignored.
             () = group.hurry.notified() => continue,
             () = until(expires_at) => {
@@ -64,7 +64,7 @@ async fn run(group: &Arc<Group>) {
         };
 
         let now = Instant::now();
-        let next = match answer {
+        let next = match reply {
             Ok(response) => {
                 failures = 0;
                 group.set_trouble(None);

@@ -15,7 +15,7 @@ use crate::reader::Key;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Receipt {
     pub(super) key: Key,
-    pub(super) tenure: u64,
+    pub(super) ownership_epoch: u64,
     serial: u64,
 }
 
@@ -75,7 +75,7 @@ impl Ledger {
             end,
         };
         let account = self.accounts.entry(key).or_insert_with(new);
-        if account.end.tenure != end.tenure {
+        if account.end.ownership_epoch != end.ownership_epoch {
             *account = new();
             self.with_failed.remove(&key);
         }
@@ -86,7 +86,7 @@ impl Ledger {
             .insert(self.serials, Entry { before, since: now });
         Receipt {
             key,
-            tenure: end.tenure,
+            ownership_epoch: end.ownership_epoch,
             serial: self.serials,
         }
     }
@@ -94,7 +94,8 @@ impl Ledger {
     /// Passes offsets without records. Returns the new position if it has moved.
     pub(super) fn pass(&mut self, key: Key, end: Mark) -> Option<Mark> {
         let account = self.accounts.get_mut(&key);
-        let account = account.filter(|account| account.end.tenure == end.tenure)?;
+        let account =
+            account.filter(|account| account.end.ownership_epoch == end.ownership_epoch)?;
         account.change(|account| account.end = end)
     }
 
@@ -148,9 +149,9 @@ impl Ledger {
     }
 
     /// The number of entries that the application holds of this ownership.
-    pub(super) fn held(&self, key: Key, tenure: u64) -> usize {
+    pub(super) fn held(&self, key: Key, ownership_epoch: u64) -> usize {
         let account = self.accounts.get(&key);
-        let account = account.filter(|account| account.end.tenure == tenure);
+        let account = account.filter(|account| account.end.ownership_epoch == ownership_epoch);
         account.map_or(0, |account| account.open.len())
     }
 
@@ -182,7 +183,7 @@ mod tests {
 
     fn at(offset: u64) -> Mark {
         Mark {
-            tenure: 1,
+            ownership_epoch: 1,
             era: 1,
             offset: Offset::new(offset),
             leader_epoch: None,

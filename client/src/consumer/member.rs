@@ -24,7 +24,7 @@ use crate::moment::millis;
 use crate::reader::Key;
 
 /// Time for the response to a heartbeat, after the time for which the coordinator may hold it, with the default session.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// The description that a member gives of itself.
 #[derive(Debug, Clone, Default)]
@@ -68,7 +68,7 @@ enum Stage {
 #[derive(Debug, Default)]
 struct Owned {
     /// Identifies this ownership. The same partition may be owned again later.
-    tenure: u64,
+    ownership_epoch: u64,
     stage: Stage,
     /// Whether its records are being fetched.
     is_read: bool,
@@ -119,7 +119,7 @@ pub(super) struct Member {
     /// Number of the last heartbeat. Responses to earlier ones are ignored.
     heartbeats: u32,
     commits: u32,
-    tenures: u64,
+    ownership_epochs: u64,
     owned: BTreeMap<Key, Owned>,
     /// Whether a partition may be new or revoked. The application asks at every call, and must not pay for a search each time.
     may_have_changes: bool,
@@ -133,7 +133,7 @@ pub(super) struct Member {
     sent_at: Option<Instant>,
     /// When the first heartbeat since the last response was sent. The coordinator has decided nothing before that the
     /// member does not know.
-    asked_since: Option<Instant>,
+    requested_since: Option<Instant>,
     /// Whether the last heartbeat has failed. Then the next one is not held: the session would end if it failed too.
     has_failed: bool,
     session_until: Option<Instant>,
@@ -174,7 +174,7 @@ impl Member {
         self.has_sent_leave = self.phase == Phase::Leaving;
         self.heartbeats += 1;
         self.sent_at = Some(now);
-        self.asked_since.get_or_insert(now);
+        self.requested_since.get_or_insert(now);
         self.sent = self.owned.keys().copied().collect();
         self.has_sent_revoked = self.owned.values().any(Owned::has_to_go);
         let reported = self.reported.take();
@@ -210,19 +210,19 @@ impl Member {
     }
 
     /// Maximum time for the response to the next heartbeat.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn wait_timeout(&self) -> Duration {
         let session = self.profile.session_timeout;
-        self.wait_max() + ANSWER_WITHIN.clamp(session / 9, session / 6)
+        self.wait_max() + RESPONSE_WITHIN.clamp(session / 9, session / 6)
     }
 
     /// Takes in the response to the last heartbeat.
     pub(super) fn on_response(&mut self, response: GroupHeartbeatResponse, now: Instant) -> Next {
         self.has_failed = false;
         if let Phase::Leaving | Phase::Over = self.phase {
-            return self.on_answer_while_leaving();
+            return self.on_response_while_leaving();
         }
         let sent_at = self.sent_at.unwrap_or(now);
-        let asked_since = self.asked_since.take().unwrap_or(sent_at);
+        let requested_since = self.requested_since.take().unwrap_or(sent_at);
         self.reported = Some(std::mem::take(&mut self.sent));
         self.session_until = Some(sent_at + self.profile.session_timeout);
         if !self.has_sent_revoked {
@@ -234,7 +234,7 @@ impl Member {
         self.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {
             is_news = true;
-            self.assign(&flat(&assignment), asked_since);
+            self.assign(&flat(&assignment), requested_since);
         }
         let interval = Duration::from_millis(response.heartbeat_interval_ms.into());
         let pause = (sent_at + interval).saturating_duration_since(now);
@@ -242,14 +242,14 @@ impl Member {
     }
 
     /// Only the answer to the leave itself ends the membership.
-    fn on_answer_while_leaving(&mut self) -> Next {
+    fn on_response_while_leaving(&mut self) -> Next {
         if self.has_sent_leave {
             self.phase = Phase::Over;
         }
         Next::Heartbeat(Duration::ZERO)
     }
 
-    fn assign(&mut self, assigned: &BTreeSet<Key>, asked_since: Instant) {
+    fn assign(&mut self, assigned: &BTreeSet<Key>, requested_since: Instant) {
         self.may_have_changes = true;
         self.owned.retain(|key, owned| {
             owned.stage = match (owned.stage, assigned.contains(key)) {
@@ -263,12 +263,12 @@ impl Member {
         });
         for key in assigned {
             if !self.is_closing && !self.owned.contains_key(key) {
-                self.tenures += 1;
-                self.owned.entry(*key).or_default().tenure = self.tenures;
+                self.ownership_epochs += 1;
+                self.owned.entry(*key).or_default().ownership_epoch = self.ownership_epochs;
             }
         }
         if self.owned.values().any(Owned::has_to_go) {
-            let until = asked_since + self.profile.rebalance_timeout;
+            let until = requested_since + self.profile.rebalance_timeout;
             self.revoked_until.get_or_insert(until);
         }
         let used: BTreeSet<TopicId> = self.owned.keys().chain(&self.lost).map(|k| k.0).collect();
@@ -289,11 +289,11 @@ impl Member {
                     Next::Heartbeat(Duration::ZERO)
                 }
                 Phase::Joining => Next::Retry,
-                Phase::Leaving | Phase::Over => self.on_answer_while_leaving(),
+                Phase::Leaving | Phase::Over => self.on_response_while_leaving(),
             },
             // The successor may join before a repeated leave arrives. For a member that stays, the error is final.
             Some(ErrorCode::FencedInstance) if self.phase == Phase::Leaving => {
-                self.on_answer_while_leaving()
+                self.on_response_while_leaving()
             }
             // After a crash, the session of the earlier process has to end first.
             _ if self.has_tried_to_leave(now) => {
@@ -459,42 +459,43 @@ impl Member {
     /// The partitions that the application uses, with their ownerships.
     pub(super) fn in_use(&self) -> impl Iterator<Item = (Key, u64)> + '_ {
         let in_use = self.owned.iter().filter(|(_, owned)| owned.is_in_use());
-        in_use.map(|(key, owned)| (*key, owned.tenure))
+        in_use.map(|(key, owned)| (*key, owned.ownership_epoch))
     }
 
     /// The ownership of a partition, if the application uses it.
-    pub(super) fn tenure_in_use(&self, key: Key) -> Option<u64> {
+    pub(super) fn ownership_epoch_in_use(&self, key: Key) -> Option<u64> {
         let owned = self.owned.get(&key)?;
-        owned.is_in_use().then_some(owned.tenure)
+        owned.is_in_use().then_some(owned.ownership_epoch)
     }
 
     /// A partition that the application uses, with its ownership.
     pub(super) fn find(&self, topic: &str, partition: PartitionId) -> Option<(Key, u64)> {
         let mut keys = self.ids.get(topic)?.iter().rev().map(|id| (*id, partition));
-        keys.find_map(|key| Some((key, self.tenure_in_use(key)?)))
+        keys.find_map(|key| Some((key, self.ownership_epoch_in_use(key)?)))
     }
 
     /// Whether records of a partition may be handed out. `tenure` is the ownership in which they were fetched.
-    pub(super) fn may_use(&self, key: Key, tenure: u64, now: Instant) -> bool {
-        self.expires_at().is_none_or(|at| now < at) && self.tenure_in_use(key) == Some(tenure)
+    pub(super) fn may_use(&self, key: Key, ownership_epoch: u64, now: Instant) -> bool {
+        self.expires_at().is_none_or(|at| now < at)
+            && self.ownership_epoch_in_use(key) == Some(ownership_epoch)
     }
 
     /// Like [`Self::may_use`], but a refusal is final. If a late response could revive the ownership, the refused records would
     /// be skipped.
-    pub(super) fn decide_use(&mut self, key: Key, tenure: u64, now: Instant) -> bool {
+    pub(super) fn decide_use(&mut self, key: Key, ownership_epoch: u64, now: Instant) -> bool {
         self.expire(now);
-        self.may_use(key, tenure, now)
+        self.may_use(key, ownership_epoch, now)
     }
 
     /// Whether offsets of a partition may be committed. A process that was suspended may ask before anybody has found that
     /// its session is over.
-    pub(super) fn may_commit(&self, key: Key, tenure: u64, now: Instant) -> bool {
-        self.expires_at().is_none_or(|at| now < at) && self.owns(key, tenure)
+    pub(super) fn may_commit(&self, key: Key, ownership_epoch: u64, now: Instant) -> bool {
+        self.expires_at().is_none_or(|at| now < at) && self.owns(key, ownership_epoch)
     }
 
     /// The present ownership of a partition.
-    pub(super) fn tenure(&self, key: Key) -> Option<u64> {
-        self.owned.get(&key).map(|owned| owned.tenure)
+    pub(super) fn ownership_epoch(&self, key: Key) -> Option<u64> {
+        self.owned.get(&key).map(|owned| owned.ownership_epoch)
     }
 
     pub(super) fn is_paused(&self, key: Key) -> bool {
@@ -502,15 +503,24 @@ impl Member {
     }
 
     /// Whether a partition is still owned as it was.
-    pub(super) fn owns(&self, key: Key, tenure: u64) -> bool {
-        self.owned.get(&key).is_some_and(|o| o.tenure == tenure)
+    pub(super) fn owns(&self, key: Key, ownership_epoch: u64) -> bool {
+        self.owned
+            .get(&key)
+            .is_some_and(|o| o.ownership_epoch == ownership_epoch)
     }
 
     /// Marks a partition as being read from an offset on. Returns whether it is paused; `None` if it was read already, or if
     /// the ownership has ended.
-    pub(super) fn begin_to_read(&mut self, key: Key, tenure: u64, from: Offset) -> Option<bool> {
+    pub(super) fn begin_to_read(
+        &mut self,
+        key: Key,
+        ownership_epoch: u64,
+        from: Offset,
+    ) -> Option<bool> {
         let owned = self.owned.get_mut(&key)?;
-        let is_new = owned.tenure == tenure && owned.stage != Stage::Ending && !owned.is_read;
+        let is_new = owned.ownership_epoch == ownership_epoch
+            && owned.stage != Stage::Ending
+            && !owned.is_read;
         if is_new {
             owned.first.get_or_insert(from);
         }

@@ -122,7 +122,7 @@ impl World {
     /// Sends the next heartbeat of a member, and returns the response.
     fn exchange(&mut self, member: &mut Member) -> GroupHeartbeatResponse {
         let ticket = self.ask(member.heartbeat(self.now).unwrap());
-        let Some(GroupReply::Heartbeat(response)) = self.shard.answer(ticket) else {
+        let Some(GroupReply::Heartbeat(response)) = self.shard.respond(ticket) else {
             panic!("no response");
         };
         response
@@ -137,7 +137,7 @@ impl World {
             client.beat_at(now);
         }
         if let Some((ticket, is_lost)) = client.waiting {
-            let next = match self.shard.answer(ticket) {
+            let next = match self.shard.respond(ticket) {
                 None => return,
                 Some(_) if is_lost => {
                     let lost = RequestError::ConnectionLost {
@@ -148,12 +148,12 @@ impl World {
                     client.member.on_error(&lost, now)
                 }
                 Some(GroupReply::Heartbeat(response)) => client.member.on_response(response, now),
-                Some(GroupReply::Refused(refusal)) => {
+                Some(GroupReply::Refused(error)) => {
                     let refused = RequestError::Refused {
-                        code: refusal.code,
-                        message: refusal.message,
+                        code: error.code,
+                        message: error.message,
                     };
-                    assert_ne!(refusal.code, ErrorCode::InvalidRequest, "{refused}");
+                    assert_ne!(error.code, ErrorCode::InvalidRequest, "{refused}");
                     client.member.on_error(&refused, now)
                 }
                 Some(other) => panic!("{other:?}"),
@@ -186,7 +186,7 @@ impl World {
     /// The application of a client asks for the next batch. It may take its time.
     fn next_batch(&mut self, chosen: usize) {
         let now = self.now;
-        let patience = (self.source.below(4) * self.source.below(8000)) as u64;
+        let wait_timeout = (self.source.below(4) * self.source.below(8000)) as u64;
         let client = &mut self.clients[chosen];
         if let Some((keys, done_at)) = &client.giving_up {
             if now < *done_at {
@@ -213,7 +213,7 @@ impl World {
                 for key in &keys {
                     assert!(client.using.remove(key), "revoked, but not owned");
                 }
-                client.giving_up = Some((keys, now + Duration::from_millis(patience)));
+                client.giving_up = Some((keys, now + Duration::from_millis(wait_timeout)));
             }
             None => {}
         }
@@ -269,8 +269,8 @@ impl World {
     fn check(&self) {
         let mut users = BTreeMap::new();
         for (number, client) in self.clients.iter().enumerate() {
-            for (key, tenure) in client.member.in_use() {
-                if client.member.may_use(key, tenure, self.now) {
+            for (key, ownership_epoch) in client.member.in_use() {
+                if client.member.may_use(key, ownership_epoch, self.now) {
                     let other = users.insert(key, number);
                     assert_eq!(other, None, "{key:?} has two owners, one is {number}");
                 }
@@ -317,10 +317,10 @@ fn a_member_may_not_commit_once_its_session_timeout_has_elapsed() {
     let (world, mut member) = joined();
     member.name(topic_id(), topic_name());
     member.next_change(world.now);
-    let (key, tenure) = member.in_use().next().unwrap();
+    let (key, ownership_epoch) = member.in_use().next().unwrap();
     let end = world.now + SESSION;
-    assert!(member.may_commit(key, tenure, end - Duration::from_millis(1)));
-    assert!(!member.may_commit(key, tenure, end));
+    assert!(member.may_commit(key, ownership_epoch, end - Duration::from_millis(1)));
+    assert!(!member.may_commit(key, ownership_epoch, end));
 }
 
 #[test]
@@ -388,8 +388,8 @@ fn the_cost_of_a_call_does_not_grow_with_the_partitions_that_a_member_owns() {
     );
     for key in keys {
         assert_eq!(member.next_change(world.now), None);
-        let (found, tenure) = member.find("orders", key.1).unwrap();
-        assert!(found == key && member.may_use(key, tenure, world.now));
+        let (found, ownership_epoch) = member.find("orders", key.1).unwrap();
+        assert!(found == key && member.may_use(key, ownership_epoch, world.now));
     }
     assert_eq!(member.find("orders", PartitionId::new(OWNED)), None);
     assert_eq!(member.find("refunds", PartitionId::new(0)), None);

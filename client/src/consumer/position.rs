@@ -46,18 +46,25 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::NotAssigned`] if the consumer does not own the partition.
     pub fn seek(&mut self, partition: &TopicPartition, offset: Offset) -> Result<(), ConsumeError> {
-        let (key, tenure) = self.group.find(partition)?;
-        self.restart(key, tenure, partition, offset);
+        let (key, ownership_epoch) = self.group.find(partition)?;
+        self.restart(key, ownership_epoch, partition, offset);
         Ok(())
     }
 
-    fn restart(&mut self, key: Key, tenure: u64, partition: &TopicPartition, offset: Offset) {
+    fn restart(
+        &mut self,
+        key: Key,
+        ownership_epoch: u64,
+        partition: &TopicPartition,
+        offset: Offset,
+    ) {
         self.handed_out.take_if(|last| last.key == key);
         self.cursors.retain(|cursor| cursor.key() != key);
         self.committing.take_if(|(batch, _)| batch.key() == key);
         self.group.unmark(key);
         if !self.intake.seek(key, offset) {
-            self.group.read_from(key, tenure, &partition.topic, offset);
+            self.group
+                .read_from(key, ownership_epoch, &partition.topic, offset);
         }
     }
 
@@ -80,9 +87,9 @@ impl Consumer {
         for (key, start) in found.await? {
             starts.insert(key, start?.assigned.start);
         }
-        for (name, (key, tenure)) in owned {
+        for (name, (key, ownership_epoch)) in owned {
             if let Some(offset) = starts.get(&key) {
-                self.restart(key, tenure, &name, *offset);
+                self.restart(key, ownership_epoch, &name, *offset);
             }
         }
         Ok(())
@@ -115,9 +122,9 @@ impl Consumer {
         self.group.reader.set_paused(keys, is_paused);
     }
 
-    pub(super) fn set_paused_while_owned(&self, key: Key, tenure: u64, is_paused: bool) {
+    pub(super) fn set_paused_while_owned(&self, key: Key, ownership_epoch: u64, is_paused: bool) {
         let mut member = self.group.member.lock();
-        if member.owns(key, tenure) {
+        if member.owns(key, ownership_epoch) {
             member.set_paused(key, is_paused);
             self.group.reader.set_paused([key], is_paused);
         }
@@ -136,11 +143,11 @@ impl Consumer {
         for of_topic in positions.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
             let name = TopicName::new(&of_topic[0].0.topic)?;
             let end = self.group.reader.options.end();
-            let asked = of_topic.iter().flat_map(|(at, position)| {
+            let requested = of_topic.iter().flat_map(|(at, position)| {
                 [end, OffsetSpec::FromOffset(*position)].map(|spec| (at.partition, spec))
             });
-            let asked: Vec<_> = asked.collect();
-            let found = self.group.client.list_offsets(&name, &asked).await;
+            let requested: Vec<_> = requested.collect();
+            let found = self.group.client.list_offsets(&name, &requested).await;
             let found =
                 found.map_err(|error| ReadError::request(&name, error.into_request_error()))?;
             for ((partition, position), found) in of_topic.iter().zip(found.chunks(2)) {

@@ -90,7 +90,7 @@ impl<T> Schedule<T> {
         }
     }
 
-    pub(super) const fn has_room(&self) -> bool {
+    pub(super) const fn has_capacity(&self) -> bool {
         self.bytes < self.bytes_max
     }
 
@@ -279,11 +279,11 @@ mod tests {
             schedule.finish(ticket);
         }
         assert_eq!(schedule.take_pauses(), [(partition(0), true)]);
-        assert!(schedule.has_room());
+        assert!(schedule.has_capacity());
         schedule.add(partition(1), None, 490, 51);
-        assert!(!schedule.has_room());
+        assert!(!schedule.has_capacity());
         schedule.finish(slow);
-        assert!(schedule.has_room());
+        assert!(schedule.has_capacity());
         assert_eq!(
             schedule.take_pauses(),
             [(partition(1), true), (partition(0), false)]

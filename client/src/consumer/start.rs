@@ -59,8 +59,8 @@ impl ClientCore {
                 }],
                 stable_only: unstable != Unstable::Ignore,
             };
-            let refused = |answer: &OffsetFetchResponse| {
-                let of_group = answer.groups.first()?;
+            let refused = |response: &OffsetFetchResponse| {
+                let of_group = response.groups.first()?;
                 let partitions = of_group.topics.iter().flat_map(|topic| &topic.partitions);
                 let mut errors = partitions.map(|partition| partition.error);
                 let in_partition = errors.find(|error| match error {
@@ -70,9 +70,9 @@ impl ClientCore {
                 let in_group = Some(of_group.error).filter(|error| *error != ErrorCode::None);
                 in_group.or(in_partition)
             };
-            let answer = self.ask_coordinator(group, request, refused).await?;
-            let error = refused(&answer);
-            let found = answer.groups.into_iter().next();
+            let response = self.ask_coordinator(group, request, refused).await?;
+            let error = refused(&response);
+            let found = response.groups.into_iter().next();
             let refused = |code, message: Option<String>| RequestError::Refused {
                 code,
                 message: message.unwrap_or_else(|| format!("cannot read the offsets of {group}")),
@@ -99,8 +99,9 @@ fn is_deleted(error: &ConsumeError) -> bool {
 impl Group {
     /// Starts to read partitions, in a task of its own. `chosen` has positions that the application has set.
     pub(super) fn start(self: &Arc<Self>, partitions: &[Key], chosen: BTreeMap<Key, Offset>) {
-        let with_tenure = |key: &Key| Some((*key, self.member.lock().tenure_in_use(*key)?));
-        let partitions: Vec<_> = partitions.iter().filter_map(with_tenure).collect();
+        let with_ownership_epoch =
+            |key: &Key| Some((*key, self.member.lock().ownership_epoch_in_use(*key)?));
+        let partitions: Vec<_> = partitions.iter().filter_map(with_ownership_epoch).collect();
         let group = Arc::clone(self);
         self.client
             .spawn(move || Arc::clone(&group).start_all(partitions.clone(), chosen.clone()));
@@ -112,10 +113,11 @@ impl Group {
         chosen: BTreeMap<Key, Offset>,
     ) {
         let mut failures = 0;
-        let patience = self.patience();
-        let mut patient_until = Instant::now() + patience;
+        let wait_timeout = self.wait_timeout();
+        let mut waits_until = Instant::now() + wait_timeout;
         loop {
-            waiting.retain(|(key, tenure)| self.member.lock().owns(*key, *tenure));
+            waiting
+                .retain(|(key, ownership_epoch)| self.member.lock().owns(*key, *ownership_epoch));
             if waiting.is_empty() {
                 return;
             }
@@ -124,20 +126,23 @@ impl Group {
             let found = self.find_starts(&keys, &chosen, Unstable::LeaveOut).await;
             let fail_all =
                 |error: ConsumeError| keys.iter().map(|key| (*key, Err(error.clone()))).collect();
-            let tenures: BTreeMap<Key, u64> = waiting.iter().copied().collect();
+            let ownership_epochs: BTreeMap<Key, u64> = waiting.iter().copied().collect();
             let (mut starts, mut must_commit) = (Vec::new(), false);
             for (key, start) in found.unwrap_or_else(fail_all) {
-                match (start, tenures.get(&key)) {
+                match (start, ownership_epochs.get(&key)) {
                     (
                         Ok(Found {
                             assigned,
                             is_moving,
                         }),
-                        Some(&tenure),
+                        Some(&ownership_epoch),
                     ) => {
-                        must_commit |=
-                            is_moving && self.on_first_position(key, tenure, assigned.start);
-                        starts.push(Assigned { tenure, ..assigned });
+                        must_commit |= is_moving
+                            && self.on_first_position(key, ownership_epoch, assigned.start);
+                        starts.push(Assigned {
+                            ownership_epoch,
+                            ..assigned
+                        });
                     }
                     (Ok(_), None) => {}
                     (Err(error), _) => drop(problems.insert(key, error)),
@@ -150,15 +155,15 @@ impl Group {
             self.read(starts);
             let is_retried = |error: &ConsumeError| error.is_retriable() || is_deleted(error);
             waiting.retain(|(key, _)| problems.get(key).is_some_and(is_retried));
-            let is_patient = Instant::now() < patient_until;
-            if !is_patient {
-                patient_until = Instant::now() + patience;
+            let may_wait = Instant::now() < waits_until;
+            if !may_wait {
+                waits_until = Instant::now() + wait_timeout;
             }
             for (key, problem) in problems {
                 // Other failures have taken a request timeout already.
                 let is_repeated = is_unstable(&problem)
-                    || problem.is_retriable() && patience > self.client.request_timeout;
-                let may_pass = is_deleted(&problem) || is_patient && is_repeated;
+                    || problem.is_retriable() && wait_timeout > self.client.request_timeout;
+                let may_pass = is_deleted(&problem) || may_wait && is_repeated;
                 if !may_pass {
                     self.set_problem(key, Some(problem));
                 }
@@ -172,14 +177,14 @@ impl Group {
     }
 
     /// Reads a partition from an offset on, if it is still owned as it was and is not read yet.
-    pub(super) fn read_from(&self, key: Key, tenure: u64, topic: &str, start: Offset) {
+    pub(super) fn read_from(&self, key: Key, ownership_epoch: u64, topic: &str, start: Offset) {
         if let Ok(topic) = TopicName::new(topic) {
             let assigned = Assigned {
                 topic,
                 key,
                 start,
                 until: None,
-                tenure,
+                ownership_epoch,
             };
             self.read(vec![assigned]);
         }
@@ -192,7 +197,7 @@ impl Group {
         let mut paused = Vec::new();
         partitions.retain(|one| {
             self.set_problem(one.key, None);
-            let is_paused = member.begin_to_read(one.key, one.tenure, one.start);
+            let is_paused = member.begin_to_read(one.key, one.ownership_epoch, one.start);
             if is_paused == Some(true) {
                 paused.push(one.key);
             }

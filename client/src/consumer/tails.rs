@@ -34,7 +34,7 @@ impl Tails {
     /// Whether the position after a hidden batch may be committed now.
     pub(super) fn on_hidden(&mut self, key: Key, until: Mark) -> bool {
         match self.0.get_mut(&key) {
-            Some(tail) if tail.end.tenure == until.tenure => {
+            Some(tail) if tail.end.ownership_epoch == until.ownership_epoch => {
                 tail.hidden_until = Some(until);
                 tail.is_handled
             }
@@ -75,7 +75,7 @@ mod tests {
 
     fn at(offset: u64) -> Mark {
         Mark {
-            tenure: 1,
+            ownership_epoch: 1,
             era: 1,
             offset: Offset::new(offset),
             leader_epoch: None,
@@ -108,6 +108,12 @@ mod tests {
         assert_eq!(tails.on_marked(key(), at(5)), at(5));
 
         tails.on_handed_out(key(), at(12));
-        assert!(tails.on_hidden(key(), Mark { tenure: 2, ..at(6) }));
+        assert!(tails.on_hidden(
+            key(),
+            Mark {
+                ownership_epoch: 2,
+                ..at(6)
+            }
+        ));
     }
 }

@@ -18,7 +18,7 @@ use crate::runtimes::has_ended;
 
 /// The signs of life of an application.
 #[derive(Debug)]
-pub(super) struct Attendance {
+pub(super) struct LifeSigns {
     last_call: Instant,
     runtime: Handle,
     /// An empty task on that runtime.
@@ -28,7 +28,7 @@ pub(super) struct Attendance {
     warnings: Reminder,
 }
 
-impl Attendance {
+impl LifeSigns {
     pub(super) fn new(runtime: Handle) -> Self {
         Self {
             last_call: Instant::now(),
@@ -58,19 +58,19 @@ impl Group {
     /// The application has asked for records.
     pub(super) fn on_call(&self, now: Instant) {
         if let Ok(runtime) = Handle::try_current() {
-            let mut attendance = self.attendance.lock();
-            if attendance.runtime.id() != runtime.id() {
-                attendance.runtime = runtime;
-                attendance.probe = None;
+            let mut life_signs = self.life_signs.lock();
+            if life_signs.runtime.id() != runtime.id() {
+                life_signs.runtime = runtime;
+                life_signs.probe = None;
             }
         }
         self.on_sign_of_life(now);
     }
 
     pub(super) fn on_sign_of_life(&self, now: Instant) {
-        let mut attendance = self.attendance.lock();
-        attendance.last_call = now;
-        if std::mem::take(&mut attendance.is_absent) {
+        let mut life_signs = self.life_signs.lock();
+        life_signs.last_call = now;
+        if std::mem::take(&mut life_signs.is_absent) {
             self.hurry.notify_one();
         }
     }
@@ -78,16 +78,16 @@ impl Group {
     /// Returns when the next heartbeat may be sent.
     pub(super) async fn wait_for_application(self: &Arc<Self>) {
         loop {
-            let last_call = self.attendance.lock().last_call;
+            let last_call = self.life_signs.lock().last_call;
             let Some(reason) = self.absence(last_call).await else {
                 return;
             };
             {
-                let mut attendance = self.attendance.lock();
-                if attendance.last_call != last_call {
+                let mut life_signs = self.life_signs.lock();
+                if life_signs.last_call != last_call {
                     return;
                 }
-                if !std::mem::replace(&mut attendance.is_absent, true) {
+                if !std::mem::replace(&mut life_signs.is_absent, true) {
                     warn!(group = %self.id(), "{reason}, so the consumer lets its session end and other members get its partitions");
                 }
             }
@@ -104,7 +104,7 @@ impl Group {
             }
             member.profile().rebalance_timeout
         };
-        if self.attendance.lock().has_runtime_ended() {
+        if self.life_signs.lock().has_runtime_ended() {
             return Some("the application's runtime was shut down");
         }
         let now = Instant::now();
@@ -116,7 +116,7 @@ impl Group {
         if self.has_other_members().await {
             return Some(reason);
         }
-        if self.attendance.lock().warnings.is_due(now) {
+        if self.life_signs.lock().warnings.is_due(now) {
             let seconds = (now - last_call).as_secs();
             warn!(group = %self.id(), seconds, "{reason}");
         }
@@ -127,7 +127,7 @@ impl Group {
         let oldest = self.ledger.lock().oldest();
         if let Some((key, offset, since)) = oldest
             && now - since >= limit
-            && self.attendance.lock().warnings.is_due(now)
+            && self.life_signs.lock().warnings.is_due(now)
         {
             let (partition, seconds) = (self.name_of(key), (now - since).as_secs());
             warn!(group = %self.id(), %partition, %offset, seconds, "a record that is not marked holds back the commits of its partition");
@@ -144,11 +144,11 @@ impl Group {
         let asking = self
             .keeper
             .ask_coordinator_once(&self.subject, &request, within);
-        let Ok(Ok(answer)) = tokio::time::timeout(within, asking).await else {
+        let Ok(Ok(response)) = tokio::time::timeout(within, asking).await else {
             return false;
         };
         let own = self.member.lock().profile().member_id.clone();
-        let mut members = answer.groups.iter().flat_map(|group| &group.members);
+        let mut members = response.groups.iter().flat_map(|group| &group.members);
         members.any(|member| member.member_id != own)
     }
 }

@@ -142,14 +142,16 @@ impl<'a> Workers<'a> {
             if self.start_handlers() {
                 continue;
             }
-            for ((key, tenure), is_paused) in self.schedule.take_pauses() {
-                self.consumer.set_paused_while_owned(key, tenure, is_paused);
+            for ((key, ownership_epoch), is_paused) in self.schedule.take_pauses() {
+                self.consumer
+                    .set_paused_while_owned(key, ownership_epoch, is_paused);
             }
             if self.is_stopping && self.running.is_empty() {
                 return Poll::Ready(());
             }
-            let has_room = self.running.len() < self.limits.handlers && self.schedule.has_room();
-            if has_room && !self.is_stopping {
+            let has_capacity =
+                self.running.len() < self.limits.handlers && self.schedule.has_capacity();
+            if has_capacity && !self.is_stopping {
                 match ready!(self.poll_delivery(cx)) {
                     Ok(Some(delivery)) => self.add(delivery),
                     Ok(None) => self.is_stopping = true,
@@ -214,11 +216,11 @@ impl<'a> Workers<'a> {
     fn start_handlers(&mut self) -> bool {
         let before = self.running.len();
         let (group, is_stopping) = (&self.consumer.group, self.is_stopping);
-        let starting = |(key, tenure): Owned| {
+        let starting = |(key, ownership_epoch): Owned| {
             let (mut member, now) = (group.member.lock(), Instant::now());
-            if member.decide_use(key, tenure, now) && !is_stopping {
+            if member.decide_use(key, ownership_epoch, now) && !is_stopping {
                 Starting::Everything
-            } else if member.owns(key, tenure) {
+            } else if member.owns(key, ownership_epoch) {
                 Starting::Gaps
             } else {
                 Starting::Nothing

@@ -48,7 +48,7 @@ impl OpenBatch {
 
     /// Whether a record of up to `bytes` fits. An empty batch accepts any record.
     #[inline]
-    pub(super) fn has_room(&self, bytes: usize, limits: &BatchLimits) -> bool {
+    pub(super) fn has_capacity(&self, bytes: usize, limits: &BatchLimits) -> bool {
         self.builder.is_empty()
             || (self.builder.len_bytes() + bytes <= limits.bytes
                 && self.builder.count() < limits.records)

@@ -222,8 +222,8 @@ impl ProducerCore {
 
     fn try_take_buffer(&self, bytes: usize) -> bool {
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.buffer.try_acquire_many(permits);
-        room.map(SemaphorePermit::forget).is_ok()
+        let capacity = self.buffer.try_acquire_many(permits);
+        capacity.map(SemaphorePermit::forget).is_ok()
     }
 
     /// Waits for buffer space. The caller owns it until a record is enqueued with it.
@@ -238,7 +238,7 @@ impl ProducerCore {
         // Only sending the batches in the buffer makes space for the waiting caller.
         let _hurry = Hurry::begin(self);
         loop {
-            let mut given_back = std::pin::pin!(partition.room.notified());
+            let mut given_back = std::pin::pin!(partition.capacity.notified());
             given_back.as_mut().enable();
             self.check_open()?;
             if partition.queue.lock().charged() < share {
@@ -250,10 +250,10 @@ impl ProducerCore {
             return Ok(());
         }
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self.buffer.acquire_many(permits).await;
-        let room = room.map_err(|_| self.why_closed())?;
+        let capacity = self.buffer.acquire_many(permits).await;
+        let capacity = capacity.map_err(|_| self.why_closed())?;
         self.check_open()?;
-        room.forget();
+        capacity.forget();
         Ok(())
     }
 
@@ -270,7 +270,7 @@ impl ProducerCore {
         self.buffer.close();
         self.look_ups.end_all(&self.why_closed());
         for partition in self.all_partitions() {
-            partition.room.notify_waiters();
+            partition.capacity.notify_waiters();
         }
     }
 
@@ -383,7 +383,7 @@ impl ProducerCore {
             drop(batch.bytes);
             self.builders.give_back(batch.builder, batch.charged);
         }
-        partition.room.notify_waiters();
+        partition.capacity.notify_waiters();
         if self.handles.load(Ordering::Acquire) == 0 {
             self.periodic_work.wake();
         }

@@ -16,7 +16,7 @@ use highwater_protocol::messages::{
     Acks, MetadataRequest, ProducePartition, ProducePartitionResult, ProduceRequest,
     ProduceResponse, ProduceTopic,
 };
-use highwater_transport::{Answer, Connection};
+use highwater_transport::{Connection, ResponseBody};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ use crate::retry::may_have_moved;
 const REQUEST_BYTES_TARGET: usize = 256 << 10;
 /// The time limit of the broker is this much shorter than the client's, so that the broker's
 /// response arrives in time.
-const ANSWER_MARGIN: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 /// Metadata is refreshed after this time if the producer is active, to find new partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(60);
@@ -318,7 +318,7 @@ impl ProducerCore {
         let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
         let timeout = load.deadline.map_or(self.request_timeout, left);
         let timeout = timeout.min(self.request_timeout);
-        let broker_timeout = timeout.saturating_sub(ANSWER_MARGIN.min(timeout / 4));
+        let broker_timeout = timeout.saturating_sub(RESPONSE_MARGIN.min(timeout / 4));
         let request = ProduceRequest {
             transactional_id: self.transactional_id.as_deref().map(str::to_owned),
             acks: self.acks,
@@ -339,20 +339,20 @@ impl ProducerCore {
             connection.submit_unanswered(&request, Box::new(written));
             return;
         }
-        let completion = move |answer| core.on_answer(&broker_queue, &carried, answer);
+        let completion = move |response| core.on_response(&broker_queue, &carried, response);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
     }
 
     /// Processes a response, or the reason why there is none. Runs in the connection's read task.
-    fn on_answer(
+    fn on_response(
         self: &Arc<Self>,
         broker_queue: &Arc<BrokerQueue>,
         carried: &[Carried],
-        answer: Result<Answer, RequestError>,
+        reply: Result<ResponseBody, RequestError>,
     ) {
-        let response = answer.and_then(Answer::decode::<ProduceRequest>);
+        let response = reply.and_then(ResponseBody::decode::<ProduceRequest>);
         self.settle_all(broker_queue, carried, |item| match &response {
             Ok(response) => match result_for(response, item) {
                 Some(result) => self.attempt_of_result(item, result, response),

@@ -80,7 +80,7 @@ struct Bench {
     /// What was sent on connections that are lost, each in order.
     late: Vec<VecDeque<Bytes>>,
     /// Answers under way.
-    answers: VecDeque<(u64, Attempt)>,
+    responses: VecDeque<(u64, Attempt)>,
     outcomes: Vec<(u64, Outcome)>,
 }
 
@@ -106,7 +106,7 @@ impl Bench {
             next_id: 1,
             sent: VecDeque::new(),
             late: Vec::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             outcomes: Vec::new(),
         }
     }
@@ -170,7 +170,7 @@ impl Bench {
             None => match self.log.append(&sent.bytes) {
                 Ok(base) => Attempt::Appended(Some(base)),
                 Err(code @ ErrorCode::SchemaMismatch) => {
-                    Attempt::AtFault(tests::refusal(code), self.log.at_fault(&sent.bytes))
+                    Attempt::AtFault(tests::rejection(code), self.log.at_fault(&sent.bytes))
                 }
                 Err(ErrorCode::DuplicateSequence) if !self.is_part(&sent) => {
                     panic!("more batches were in flight than the broker remembers")
@@ -178,7 +178,7 @@ impl Bench {
                 Err(code) => refused(code),
             },
         };
-        self.answers.push_back((sent.number, attempt));
+        self.responses.push_back((sent.number, attempt));
     }
 
     fn is_part(&self, sent: &Sent) -> bool {
@@ -186,8 +186,8 @@ impl Bench {
         in_flight.any(|batch| batch.number == sent.number && batch.is_part)
     }
 
-    fn answer(&mut self) {
-        if let Some((number, attempt)) = self.answers.pop_front() {
+    fn respond(&mut self) {
+        if let Some((number, attempt)) = self.responses.pop_front() {
             self.attempt(number, attempt);
         }
     }
@@ -195,7 +195,7 @@ impl Bench {
     /// The broker reads one request, and the next answer arrives.
     fn exchange(&mut self, refuse: Option<ErrorCode>) {
         self.deliver(refuse);
-        self.answer();
+        self.respond();
     }
 
     /// The pause after a failure is over.
@@ -232,7 +232,7 @@ impl Bench {
         let unread = self.sent.drain(..).map(|sent| sent.bytes);
         self.late.push(unread.collect());
         let open: Vec<u64> = self.queue.in_flight.iter().map(|b| b.number).collect();
-        self.answers.clear();
+        self.responses.clear();
         for number in open {
             self.attempt(number, refused(ErrorCode::RequestTimedOut));
         }
@@ -304,7 +304,7 @@ impl Bench {
 }
 
 fn refused(code: ErrorCode) -> Attempt {
-    let error = tests::refusal(code);
+    let error = tests::rejection(code);
     match code {
         ErrorCode::OutOfOrderSequence => Attempt::OutOfOrder(error),
         ErrorCode::InvalidProducerEpoch | ErrorCode::DuplicateSequence => Attempt::Fenced(error),
@@ -354,8 +354,8 @@ fn retried_batches_stay_in_order_when_the_new_leader_has_no_producer_state() {
     while !bench.sent.is_empty() {
         bench.deliver(None);
     }
-    while !bench.answers.is_empty() {
-        bench.answer();
+    while !bench.responses.is_empty() {
+        bench.respond();
     }
     bench.settle();
     assert_eq!(bench.log.values, [1, 2, 3]);
@@ -383,7 +383,7 @@ fn batches_after_a_refused_batch_are_retried_in_sequence_order() {
     bench.take_all();
     bench.deliver(Some(ErrorCode::DiskFull));
     (0..3).for_each(|_| bench.deliver(None));
-    (0..4).for_each(|_| bench.answer());
+    (0..4).for_each(|_| bench.respond());
     bench.retry();
     assert_eq!(sequences(&bench), [(0, 1), (0, 2), (0, 3), (0, 4)]);
     bench.ends_with(&[0, 1, 2, 3, 4]);
@@ -395,7 +395,7 @@ fn a_permanently_failed_batch_restarts_the_sequence_in_the_next_epoch() {
     bench.take_all();
     bench.deliver(Some(ErrorCode::BatchTooLarge));
     (0..2).for_each(|_| bench.deliver(None));
-    (0..3).for_each(|_| bench.answer());
+    (0..3).for_each(|_| bench.respond());
     bench.ends_with(&[0, 2, 3]);
     assert!(!bench.outcome(1).as_ref().unwrap_err().may_have_committed());
     bench.push();
@@ -445,7 +445,7 @@ fn the_producer_writes_no_duplicates_if_requests_of_a_lost_connection_arrive_lat
     // Now both requests of the lost connection come after all.
     bench.arrive_late(0);
     bench.arrive_late(0);
-    bench.answer();
+    bench.respond();
     bench.ends_with(&[0, 1, 2, 3]);
     assert!(bench.outcome(2).as_ref().unwrap_err().may_have_committed());
     assert!(bench.outcome(3).is_ok());
@@ -637,8 +637,8 @@ enum Step {
     Release,
     Deliver,
     Refuse(ErrorCode),
-    Answer,
-    AnswerLast,
+    Respond,
+    RespondLast,
     LoseConnection,
     ArriveLate(usize),
     GiveUpFirst,
@@ -654,8 +654,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => Just(Step::Refuse(ErrorCode::NotLeader)),
         1 => Just(Step::Refuse(ErrorCode::RequestTimedOut)),
         1 => Just(Step::Refuse(ErrorCode::BatchTooLarge)),
-        7 => Just(Step::Answer),
-        2 => Just(Step::AnswerLast),
+        7 => Just(Step::Respond),
+        2 => Just(Step::RespondLast),
         1 => Just(Step::LoseConnection),
         3 => (0_usize..8).prop_map(Step::ArriveLate),
         1 => Just(Step::GiveUpFirst),
@@ -674,9 +674,9 @@ fn endure(mut bench: Bench, steps: Vec<Step>) {
             Step::Release => bench.queue.release(),
             Step::Deliver => bench.deliver(None),
             Step::Refuse(code) => bench.deliver(Some(code)),
-            Step::Answer => bench.answer(),
-            Step::AnswerLast => {
-                if let Some((number, attempt)) = bench.answers.pop_back() {
+            Step::Respond => bench.respond(),
+            Step::RespondLast => {
+                if let Some((number, attempt)) = bench.responses.pop_back() {
                     bench.attempt(number, attempt);
                 }
             }

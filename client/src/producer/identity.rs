@@ -58,11 +58,11 @@ pub(super) fn ask(core: &Arc<ProducerCore>) {
 async fn request_id(core: Arc<ProducerCore>) {
     let request = InitProducerIdRequest { reserved: false };
     match core.client.ask_any(&request).await {
-        Ok(answer) => {
-            debug!(producer = %answer.producer_id, "got a producer id");
+        Ok(response) => {
+            debug!(producer = %response.producer_id, "got a producer id");
             core.identity.set(Some(Identity {
-                id: answer.producer_id,
-                epoch: answer.producer_epoch,
+                id: response.producer_id,
+                epoch: response.producer_epoch,
             }));
         }
         Err(error) => failed(&core, &error).await,

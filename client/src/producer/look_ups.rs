@@ -25,7 +25,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Callers that do not wait start look-ups of at most this many topics at a time. Answers are forgotten to make room.
 const TOPICS_MAX: usize = 1024;
 
-type Answer = Result<Arc<ProducerTopic>, SendError>;
+type LookUpResult = Result<Arc<ProducerTopic>, SendError>;
 
 /// The latest look-up of each topic.
 #[derive(Debug, Default)]
@@ -36,36 +36,36 @@ struct LookUp {
     begun: Instant,
     /// The refusal of the look-up before this one, which holds until there is an answer.
     refused_before: Option<SendError>,
-    answer: OnceLock<Answer>,
+    response: OnceLock<LookUpResult>,
     /// Wakes callers in the order in which they came, so that their records keep that order.
     answered: Notify,
 }
 
 impl LookUp {
     fn is_running(&self) -> bool {
-        self.answer.get().is_none()
+        self.response.get().is_none()
     }
 
-    fn end(&self, answer: Answer) {
-        if self.answer.set(answer).is_ok() {
+    fn end(&self, response: LookUpResult) {
+        if self.response.set(response).is_ok() {
             self.answered.notify_waiters();
         }
     }
 
     /// Why the topic cannot be used, as far as that is known and will not pass by itself.
-    fn refusal(&self) -> Option<SendError> {
-        let Some(answer) = self.answer.get() else {
+    fn rejection(&self) -> Option<SendError> {
+        let Some(response) = self.response.get() else {
             return self.refused_before.clone();
         };
-        let error = answer.as_ref().err();
+        let error = response.as_ref().err();
         error.filter(|error| !error.is_retriable()).cloned()
     }
 
-    async fn wait(&self) -> Answer {
+    async fn wait(&self) -> LookUpResult {
         loop {
             let answered = self.answered.notified();
-            if let Some(answer) = self.answer.get() {
-                return answer.clone();
+            if let Some(response) = self.response.get() {
+                return response.clone();
             }
             answered.await;
         }
@@ -88,7 +88,7 @@ impl ProducerCore {
         self: &'a Arc<Self>,
         name: &'a str,
         partition: Option<PartitionId>,
-    ) -> BoxFuture<'a, Answer> {
+    ) -> BoxFuture<'a, LookUpResult> {
         Box::pin(async move {
             let name = TopicName::new(name)?;
             let holds = &self.options.holds;
@@ -102,15 +102,15 @@ impl ProducerCore {
                 is_recent |= is_new;
                 let waiting = pin!(look_up.wait());
                 let waiting = holds.timeout_at(deadline, mark, waiting);
-                let Ok(answer) = self.client.with_timers(waiting).await else {
+                let Ok(response) = self.client.with_timers(waiting).await else {
                     return Err(last_failure.unwrap_or_else(|| self.no_metadata(&name)));
                 };
-                match answer {
+                match response {
                     Ok(topic) if partition.is_none_or(|id| id.get() < topic.count()) => {
                         return Ok(topic);
                     }
                     Err(error) if error.is_retriable() => last_failure = Some(error),
-                    answer if is_recent => return answer,
+                    response if is_recent => return response,
                     _ => {}
                 }
                 is_recent = true;
@@ -128,11 +128,11 @@ impl ProducerCore {
         }
         let look_up = Arc::new(LookUp {
             begun: Instant::now(),
-            refused_before: all.get(name).and_then(|before| before.refusal()),
-            answer: OnceLock::new(),
+            refused_before: all.get(name).and_then(|before| before.rejection()),
+            response: OnceLock::new(),
             answered: Notify::new(),
         });
-        make_room(&mut all, name);
+        make_space(&mut all, name);
         all.insert(name.clone(), Arc::clone(&look_up));
         drop(all);
         if self.options.numbering != Numbering::None {
@@ -148,31 +148,34 @@ impl ProducerCore {
     /// Starts a look-up for a caller that does not wait, unless there is a recent one. Returns why the topic cannot be used, if
     /// that is known.
     pub(super) fn look_up_meanwhile(self: &Arc<Self>, name: &TopicName) -> Option<SendError> {
-        let (is_due, refusal) = {
+        let (is_due, error) = {
             let mut all = self.look_ups.0.lock();
-            let has_room = make_room(&mut all, name);
+            let has_capacity = make_space(&mut all, name);
             let last = all.get(name);
             let is_old = last.is_none_or(|last| last.begun.elapsed() >= ASK_AGAIN_AFTER);
-            (has_room && is_old, last.and_then(|last| last.refusal()))
+            (
+                has_capacity && is_old,
+                last.and_then(|last| last.rejection()),
+            )
         };
         if is_due && let Err(closed) = self.join_look_up(name) {
             return Some(closed);
         }
-        refusal
+        error
     }
 
     /// The error of a caller whose time is over before the first look-up has ended.
     fn no_metadata(&self, name: &TopicName) -> SendError {
         let source = self
             .client
-            .no_answer(Api::Metadata, self.options.delivery_timeout);
+            .no_response(Api::Metadata, self.options.delivery_timeout);
         let topic = name.clone();
         SendError::Metadata { topic, source }
     }
 }
 
 /// Whether the topic has a place, if need be that of an answered look-up.
-fn make_room(all: &mut HashMap<TopicName, Arc<LookUp>>, name: &TopicName) -> bool {
+fn make_space(all: &mut HashMap<TopicName, Arc<LookUp>>, name: &TopicName) -> bool {
     if all.len() < TOPICS_MAX || all.contains_key(name) {
         return true;
     }
@@ -182,13 +185,13 @@ fn make_room(all: &mut HashMap<TopicName, Arc<LookUp>>, name: &TopicName) -> boo
 
 /// Asks a broker even if the client knows the topic: that may be from long ago, and keys would go to the wrong partitions.
 async fn ask(core: Arc<ProducerCore>, name: TopicName, look_up: Arc<LookUp>) {
-    let answer = match core.client.refresh_cached(&name).await {
+    let response = match core.client.refresh_cached(&name).await {
         Ok(found) => Ok(core.adopt(&found)),
         Err(error) => Err(lookup_failed(&name, error)),
     };
-    if answer.as_ref().is_err_and(SendError::is_retriable) {
+    if response.as_ref().is_err_and(SendError::is_retriable) {
         // The callers that still wait start the next look-up at once.
         tokio::time::sleep(core.options.backoff.wait(2)).await;
     }
-    look_up.end(answer);
+    look_up.end(response);
 }

@@ -26,16 +26,16 @@ struct Source<'r, I> {
 struct Target<'a> {
     core: &'a Arc<ProducerCore>,
     topic: &'a Arc<ProducerTopic>,
-    asked: Option<PartitionId>,
+    requested: Option<PartitionId>,
 }
 
 /// Reserved buffer space, which is returned at the end of the call.
-struct Room<'a> {
+struct BufferReservation<'a> {
     core: &'a ProducerCore,
     bytes: usize,
 }
 
-impl Drop for Room<'_> {
+impl Drop for BufferReservation<'_> {
     fn drop(&mut self) {
         self.core.give_back(self.bytes);
     }
@@ -44,7 +44,7 @@ impl Drop for Room<'_> {
 impl Target<'_> {
     fn choose(&self, record: &RecordSlices<'_>) -> Result<Arc<Partition>, SendError> {
         self.topic
-            .choose(self.asked, record.key, &*self.core.partitioner)
+            .choose(self.requested, record.key, &*self.core.partitioner)
     }
 
     /// Enqueues records while they belong to this partition, there is space, and the batch is not
@@ -53,7 +53,7 @@ impl Target<'_> {
         &self,
         partition: &Partition,
         source: &mut Source<'r, impl Iterator<Item = RecordSlices<'r>>>,
-        room: &mut usize,
+        capacity: &mut usize,
         segments: &mut Vec<Segment>,
         time: Timestamp,
     ) -> Result<bool, SendError> {
@@ -61,16 +61,20 @@ impl Target<'_> {
         let (count, partitioner) = (self.topic.count(), &*core.partitioner);
         // If only one partition is possible, there is no need to call the partitioner for every
         // record.
-        let fixed = self.asked.is_some() || count == 1;
+        let fixed = self.requested.is_some() || count == 1;
         let stays = |record: &RecordSlices<'_>| {
-            fixed || self.topic.pick(self.asked, record.key, count, partitioner) == partition.id
+            fixed
+                || self
+                    .topic
+                    .pick(self.requested, record.key, count, partitioner)
+                    == partition.id
         };
         let with = (&core.options, &core.builders);
         let Source { next, rest } = source;
         let mut queue = partition.queue.lock();
         // Under the lock, so that `close` finds every record that was accepted.
         core.check_open()?;
-        let run = queue.push_run(next, rest, room, time, with, stays);
+        let run = queue.push_run(next, rest, capacity, time, with, stays);
         drop(queue);
         segments.extend(run.segment);
         Ok(run.full)
@@ -129,7 +133,7 @@ impl Producer {
         let target = Target {
             core,
             topic: &topic,
-            asked: partition,
+            requested: partition,
         };
         let mut rest = records.into_iter().map(Into::into);
         let next = rest.next();
@@ -152,7 +156,7 @@ async fn fill_all<'r, I: Iterator<Item = RecordSlices<'r>>>(
 ) -> Result<(), SendError> {
     let core = target.core;
     let time = now();
-    let mut room = Room { core, bytes: 0 };
+    let mut capacity = BufferReservation { core, bytes: 0 };
     // At least two chunks must fit into one partition's share of the buffer.
     let chunk_bytes = CHUNK_BYTES.min(core.share_bytes() / 2);
     let share = core.bulk_share_bytes();
@@ -171,18 +175,19 @@ async fn fill_all<'r, I: Iterator<Item = RecordSlices<'r>>>(
             }
             Err(error) => return Err(error),
         };
-        if room.bytes < charge {
+        if capacity.bytes < charge {
             let wanted = charge.max(chunk_bytes);
-            if !core.try_reserve(&partition, wanted - room.bytes, share) {
+            if !core.try_reserve(&partition, wanted - capacity.bytes, share) {
                 // Callers that kept their rests while they wait could hold the whole buffer between them.
-                core.give_back(std::mem::take(&mut room.bytes));
+                core.give_back(std::mem::take(&mut capacity.bytes));
                 core.reserve(&partition, wanted, share).await?;
             }
-            room.bytes = wanted;
+            capacity.bytes = wanted;
             // Otherwise the task would never yield while the buffer has space.
             tokio::task::consume_budget().await;
         }
-        let closed_one = target.fill(&partition, &mut source, &mut room.bytes, segments, time)?;
+        let closed_one =
+            target.fill(&partition, &mut source, &mut capacity.bytes, segments, time)?;
         if closed_one {
             target.topic.move_on(partition.id);
         }

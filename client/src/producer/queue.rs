@@ -219,7 +219,7 @@ impl PartitionQueue {
         builders: &Builders,
     ) -> Placed {
         let limits = self.limits(options);
-        let is_full = |open: &OpenBatch| !open.has_room(charge, &limits);
+        let is_full = |open: &OpenBatch| !open.has_capacity(charge, &limits);
         let closed_one = self.open.as_ref().is_some_and(is_full);
         if closed_one {
             self.close_open();
@@ -243,7 +243,7 @@ impl PartitionQueue {
         &mut self,
         next: &mut Option<RecordSlices<'r>>,
         rest: &mut impl Iterator<Item = RecordSlices<'r>>,
-        room: &mut usize,
+        capacity: &mut usize,
         time: Timestamp,
         (options, builders): (&QueueOptions, &Builders),
         mut stays: impl FnMut(&RecordSlices<'r>) -> bool,
@@ -254,17 +254,17 @@ impl PartitionQueue {
             None => self.open_batch(options, builders),
         };
         let first_index = open.builder.count();
-        let room_before = *room;
-        let mut left = room_before;
+        let capacity_before = *capacity;
+        let mut left = capacity_before;
         let mut full = false;
         let mut at_hand = next.take();
         while let Some(record) = &at_hand {
             let charge = record.charge();
             // The first record belongs here, because the caller chose the partition for it.
-            if charge > left || (left < room_before && !stays(record)) {
+            if charge > left || (left < capacity_before && !stays(record)) {
                 break;
             }
-            if !open.has_room(charge, &limits) {
+            if !open.has_capacity(charge, &limits) {
                 full = true;
                 break;
             }
@@ -275,8 +275,8 @@ impl PartitionQueue {
             at_hand = rest.next();
         }
         *next = at_hand;
-        *room = left;
-        let charged = room_before - left;
+        *capacity = left;
+        let charged = capacity_before - left;
         open.charged += charged;
         let records = open.builder.count() - first_index;
         let segment = (records > 0).then(|| Segment {
@@ -326,7 +326,8 @@ impl PartitionQueue {
         if self.hold_until.is_some() {
             return Readiness::Blocked;
         }
-        if !self.in_flight.is_empty() && (self.next_goes_alone() || self.must_wait_for_answers()) {
+        if !self.in_flight.is_empty() && (self.next_goes_alone() || self.must_wait_for_responses())
+        {
             return Readiness::Later;
         }
         if !self.ready.is_empty() {
@@ -361,7 +362,7 @@ impl PartitionQueue {
 
     /// Whether the next batch must wait until those in flight are resolved, because of the
     /// sequence.
-    fn must_wait_for_answers(&self) -> bool {
+    fn must_wait_for_responses(&self) -> bool {
         let (Some(sequences), Some(oldest)) = (&self.sequences, self.in_flight.front()) else {
             return false;
         };

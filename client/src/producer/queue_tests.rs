@@ -68,22 +68,22 @@ impl Bench {
         sent.map(|sent| sent.number)
     }
 
-    fn answer(&mut self, number: u64, attempt: Attempt) -> Vec<(u64, Outcome)> {
+    fn respond(&mut self, number: u64, attempt: Attempt) -> Vec<(u64, Outcome)> {
         let finished = self.queue.on_attempt(number, attempt, &self.options);
         let numbered = |(batch, outcome): Finished| (batch.number, outcome);
         finished.into_iter().map(numbered).collect()
     }
 
     fn appended(&mut self, number: u64) -> Vec<(u64, Outcome)> {
-        self.answer(number, Attempt::Appended(Some(Offset::new(number))))
+        self.respond(number, Attempt::Appended(Some(Offset::new(number))))
     }
 
     fn refused(&mut self, number: u64) -> Vec<(u64, Outcome)> {
-        self.answer(number, returned(ErrorCode::Busy))
+        self.respond(number, returned(ErrorCode::Busy))
     }
 
     fn in_doubt(&mut self, number: u64) -> Vec<(u64, Outcome)> {
-        self.answer(number, returned(ErrorCode::RequestTimedOut))
+        self.respond(number, returned(ErrorCode::RequestTimedOut))
     }
 
     fn readiness(&self) -> Readiness {
@@ -97,7 +97,7 @@ impl Bench {
     }
 }
 
-pub(super) fn refusal(code: ErrorCode) -> SendError {
+pub(super) fn rejection(code: ErrorCode) -> SendError {
     SendError::Refused {
         topic: TopicName::new("t").unwrap(),
         partition: PartitionId::new(0),
@@ -108,7 +108,7 @@ pub(super) fn refusal(code: ErrorCode) -> SendError {
 
 fn returned(code: ErrorCode) -> Attempt {
     Attempt::Returned {
-        error: refusal(code),
+        error: rejection(code),
         needs_newer: None,
     }
 }
@@ -177,7 +177,7 @@ fn a_failed_retry_reports_that_the_first_attempt_may_have_committed_the_batch() 
     bench.in_doubt(0);
     assert_eq!(bench.retry(), [0]);
     let refused = SendError::Closed;
-    let finished = bench.answer(0, Attempt::Failed(refused));
+    let finished = bench.respond(0, Attempt::Failed(refused));
     let [(0, Err(error))] = &finished[..] else {
         panic!("{finished:?}")
     };

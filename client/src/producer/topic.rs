@@ -22,7 +22,7 @@ pub(super) struct Partition {
     pub(super) id: PartitionId,
     pub(super) queue: Mutex<PartitionQueue>,
     /// Notified when the partition returns buffer space.
-    pub(super) room: Notify,
+    pub(super) capacity: Notify,
     /// Batches wait for the resolution of a failure. Records without a key avoid this partition.
     pub(super) unwell: AtomicBool,
 }
@@ -94,7 +94,7 @@ impl ProducerTopic {
                 topic: self.name.clone(),
                 id,
                 queue: Mutex::new(queue),
-                room: Notify::new(),
+                capacity: Notify::new(),
                 unwell: AtomicBool::new(false),
             }));
         }
@@ -112,12 +112,12 @@ impl ProducerTopic {
     /// Chooses the partition of a record.
     pub(super) fn choose(
         &self,
-        asked: Option<PartitionId>,
+        requested: Option<PartitionId>,
         key: Option<&[u8]>,
         partitioner: &dyn Partitioner,
     ) -> Result<Arc<Partition>, SendError> {
         let count = self.count();
-        let id = self.pick(asked, key, count, partitioner);
+        let id = self.pick(requested, key, count, partitioner);
         let partitions = self.partitions.read();
         // Partitions beyond the count no longer exist.
         let found = partitions
@@ -134,12 +134,12 @@ impl ProducerTopic {
     #[inline]
     pub(super) fn pick(
         &self,
-        asked: Option<PartitionId>,
+        requested: Option<PartitionId>,
         key: Option<&[u8]>,
         count: u32,
         partitioner: &dyn Partitioner,
     ) -> PartitionId {
-        let picked = match asked {
+        let picked = match requested {
             Some(id) => Some(id),
             None if count <= 1 => None,
             None => partitioner.pick(&self.name, key, count),

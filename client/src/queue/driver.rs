@@ -298,13 +298,13 @@ impl<'a> Driver<'a> {
                     since: now,
                     leases,
                 };
-                let room = if response.is_alone && state.jobs() > 0 {
+                let capacity = if response.is_alone && state.jobs() > 0 {
                     self.awaited = Some((id, leased.at, term.until));
                     0
                 } else {
-                    self.worker.room(state)
+                    self.worker.capacity(state)
                 };
-                admit(self.worker, state, Arc::new(grant), found, room, term);
+                admit(self.worker, state, Arc::new(grant), found, capacity, term);
                 self.worker.arrived.notify_waiters();
             }
         }
@@ -316,15 +316,15 @@ impl<'a> Driver<'a> {
 
     fn settle(&mut self, state: &mut State, now: Instant) {
         let worker = self.worker;
-        let mut patience = worker.core.request_timeout;
+        let mut wait_timeout = worker.core.request_timeout;
         // An outage must not keep a closing worker for ever.
         if !state.is_closing {
-            patience = patience.max(worker.retry_timeout);
+            wait_timeout = wait_timeout.max(worker.retry_timeout);
         }
         let mut due = BTreeMap::new();
         for mut pending in std::mem::take(&mut state.outbox) {
             let topic_id = pending.grant.at.topic_id;
-            if now - pending.outcome.since >= patience {
+            if now - pending.outcome.since >= wait_timeout {
                 let unsent = || RequestError::Refused {
                     code: ErrorCode::RequestTimedOut,
                     message: "the partition's leader cannot be reached".to_owned(),
@@ -477,11 +477,11 @@ fn admit(
     state: &mut State,
     grant: Arc<Grant>,
     found: Vec<Found>,
-    room: usize,
+    capacity: usize,
     term: Term,
 ) {
     let untried = Outcome::new(Decision::new(Verdict::Return), 0);
-    let (mut is_open, full) = (vec![false; found.len()], state.buffer.len() + room);
+    let (mut is_open, full) = (vec![false; found.len()], state.buffer.len() + capacity);
     for (index, found) in found.into_iter().enumerate() {
         match found {
             Ok(record) if state.buffer.len() < full => {
@@ -625,9 +625,9 @@ impl Worker {
             partitions,
             reserved: Reserved,
         };
-        let patience = self.core.request_timeout + Duration::from_millis(WAIT_MS.into());
+        let wait_timeout = self.core.request_timeout + Duration::from_millis(WAIT_MS.into());
         let sent = Instant::now();
-        let response = connection.call(&request, patience).await?;
+        let response = connection.call(&request, wait_timeout).await?;
         let began = sent + Duration::from_millis(response.waited_ms.into());
         let term = Term::new(began, response.lease_ms, connection.id());
         let mut unpacked = Vec::new();
@@ -651,7 +651,7 @@ impl Worker {
             leaving,
         };
         let sent = Instant::now();
-        let (answers, lease_ms, missing) =
+        let (responses, lease_ms, missing) =
             match connection.call(&request, self.core.request_timeout).await {
                 Ok(response) => (
                     response.partitions,
@@ -660,7 +660,7 @@ impl Worker {
                 ),
                 Err(error) => (Vec::new(), 0, Err(error)),
             };
-        let results = answers
+        let results = responses
             .into_iter()
             .map(|one| check(one.error, one.message).map(|()| one.lost));
         let mut results: Vec<_> = results.collect();

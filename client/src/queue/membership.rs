@@ -126,22 +126,22 @@ impl Worker {
                 continue;
             }
             let began = Instant::now();
-            let mut answer = self.beat(epoch, false).await;
-            let code = answer.as_ref().err().and_then(RequestError::broker_code);
+            let mut response = self.beat(epoch, false).await;
+            let code = response.as_ref().err().and_then(RequestError::broker_code);
             if matches!(
                 code,
                 Some(ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch)
             ) {
-                answer = self.beat(GroupEpoch::ZERO, false).await;
+                response = self.beat(GroupEpoch::ZERO, false).await;
             }
-            match answer {
-                Ok(answer) => {
+            match response {
+                Ok(response) => {
                     // An application that was busy need not hear of an outage that is over.
                     self.state
                         .lock()
                         .error
                         .take_if(|error| error.is_retriable());
-                    assign.send_replace(answer);
+                    assign.send_replace(response);
                     failing_since = None;
                 }
                 Err(error) => {

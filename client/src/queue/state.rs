@@ -445,7 +445,7 @@ impl Worker {
         self.troubles.log_all();
     }
 
-    pub(super) fn room(&self, state: &State) -> usize {
+    pub(super) fn capacity(&self, state: &State) -> usize {
         if state.is_closing || state.is_deserted || state.has_suspect {
             0
         } else {
@@ -455,8 +455,12 @@ impl Worker {
 
     /// The number of jobs to lease now. Waiting until the buffer is half empty keeps the leases large.
     pub(super) fn wanted(&self, state: &State) -> usize {
-        let room = self.room(state);
-        if room < state.buffer.len() { 0 } else { room }
+        let capacity = self.capacity(state);
+        if capacity < state.buffer.len() {
+            0
+        } else {
+            capacity
+        }
     }
 
     pub(super) fn close(&self) {

@@ -59,7 +59,7 @@ impl Added {
             key: (topic.id, PartitionId::new(number)),
             start: Offset::ZERO,
             until: None,
-            tenure: 0,
+            ownership_epoch: 0,
         });
         assigned.collect()
     }

@@ -22,7 +22,7 @@ pub(crate) type Hold = dyn Debug + Send + Sync + RefUnwindSafe;
 pub(super) struct Frame {
     pub(super) topic: TopicName,
     pub(super) key: Key,
-    pub(super) tenure: u64,
+    pub(super) ownership_epoch: u64,
     pub(super) era: u64,
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
@@ -41,7 +41,7 @@ pub(super) struct Frame {
 pub struct ReadBatch {
     topic: TopicName,
     key: Key,
-    tenure: u64,
+    ownership_epoch: u64,
     era: u64,
     records: BatchRecords,
     raw: Bytes,
@@ -57,7 +57,7 @@ impl ReadBatch {
         Self {
             topic: frame.topic,
             key: frame.key,
-            tenure: frame.tenure,
+            ownership_epoch: frame.ownership_epoch,
             era: frame.era,
             records,
             raw: frame.bytes,
@@ -170,8 +170,8 @@ impl ReadBatch {
     }
 
     /// The ownership of the partition by a consumer in which the batch was fetched.
-    pub(crate) const fn tenure(&self) -> u64 {
-        self.tenure
+    pub(crate) const fn ownership_epoch(&self) -> u64 {
+        self.ownership_epoch
     }
 
     /// Grows whenever the partition starts over, for example at a seek. Within an era, offsets only grow.

@@ -58,7 +58,7 @@ impl ReadBatch {
                 TopicId::from_bytes([0; 16]),
                 first.partition.unwrap_or(PartitionId::new(0)),
             ),
-            tenure: 0,
+            ownership_epoch: 0,
             era: 0,
             header,
             bytes,

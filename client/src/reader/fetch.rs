@@ -13,7 +13,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, TopicName};
 use highwater_protocol::messages::{
     FetchPartition, FetchPartitionResult, FetchRequest, FetchTopic, Isolation,
 };
-use highwater_transport::{Answer, Connection};
+use highwater_transport::{Connection, ResponseBody};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
@@ -63,7 +63,7 @@ pub(super) struct PartitionRequest {
 #[derive(Debug)]
 struct Flight {
     fetch_group: FetchGroup,
-    asked: Vec<PartitionRequest>,
+    requested: Vec<PartitionRequest>,
     extent: Extent,
     session: Option<Box<Session>>,
 }
@@ -126,14 +126,14 @@ impl ReaderCore {
             self.look_for_partitions(now);
             state = self.state.lock();
         }
-        let had_room = self.has_room(&state);
+        let had_capacity = self.has_capacity(&state);
         let next = state.next(now, self.options.retry_timeout);
-        let made_room = !had_room && self.has_room(&state);
+        let freed_capacity = !had_capacity && self.has_capacity(&state);
         let is_due = state.is_pump_due(now);
         drop(state);
         // Not for every batch, because a pump visits all partitions that are not parked. But after an error: the next
         // call must find progress.
-        if made_room || is_due || !matches!(next, Ok(Next::Frame(_))) {
+        if freed_capacity || is_due || !matches!(next, Ok(Next::Frame(_))) {
             self.pump();
         }
         if let Ok(Next::Wait(_)) = next
@@ -145,7 +145,7 @@ impl ReaderCore {
         next
     }
 
-    fn has_room(&self, state: &State) -> bool {
+    fn has_capacity(&self, state: &State) -> bool {
         state.buffered_bytes < self.options.prefetch_bytes
     }
 
@@ -161,11 +161,11 @@ impl ReaderCore {
                 return;
             }
             state.pumped_at = now;
-            let room = self.has_room(&state);
+            let capacity = self.has_capacity(&state);
             let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
             let busy: Vec<FetchGroup> = busy.map(|(fetch_group, _)| *fetch_group).collect();
             for (fetch_group, sessions) in &state.sessions {
-                if room && sessions.resting.is_some() && !busy.contains(fetch_group) {
+                if capacity && sessions.resting.is_some() && !busy.contains(fetch_group) {
                     fetches.insert(*fetch_group, Vec::new());
                 }
             }
@@ -188,7 +188,7 @@ impl ReaderCore {
                     }
                     partition.trouble = None;
                 }
-                if !room || !partition.may_fetch() {
+                if !capacity || !partition.may_fetch() {
                     continue;
                 }
                 let Some(route) = leaders.route(&partition.topic, key.1) else {
@@ -222,24 +222,25 @@ impl ReaderCore {
         for topic in ask {
             self.ask(topic);
         }
-        for (fetch_group, asked) in fetches {
-            self.fetch(fetch_group, asked);
+        for (fetch_group, requested) in fetches {
+            self.fetch(fetch_group, requested);
         }
     }
 
     /// Sends one fetch to a broker, if there is a connection and fewer fetches than the limit are
     /// in flight.
-    fn fetch(self: &Arc<Self>, fetch_group: FetchGroup, mut asked: Vec<PartitionRequest>) {
+    fn fetch(self: &Arc<Self>, fetch_group: FetchGroup, mut requested: Vec<PartitionRequest>) {
         let connection = self.client.brokers.live(fetch_group.node);
         let mut state = self.state.lock();
         // Another thread may have sent some in the meantime.
-        asked.retain(|asked| {
-            state.get_mut(asked.key).is_some_and(|partition| {
+        requested.retain(|requested| {
+            state.get_mut(requested.key).is_some_and(|partition| {
                 partition.may_fetch()
-                    && (partition.era, partition.fetch_from) == (asked.era, asked.from)
+                    && (partition.era, partition.fetch_from) == (requested.era, requested.from)
             })
         });
-        let is_unsuitable = |one: &mut Box<Session>| !one.suits(connection.as_ref(), asked.len());
+        let is_unsuitable =
+            |one: &mut Box<Session>| !one.suits(connection.as_ref(), requested.len());
         let sessions = state.sessions.get_mut(&fetch_group);
         if let Some(session) = sessions.and_then(|all| all.resting.take_if(is_unsuitable)) {
             session.end(&mut state);
@@ -250,7 +251,7 @@ impl ReaderCore {
             drop(state);
             return self.connect(fetch_group.node);
         };
-        let flight = self.begin(&mut state, &connection, fetch_group, asked);
+        let flight = self.begin(&mut state, &connection, fetch_group, requested);
         drop(state);
         if let Some(flight) = flight {
             self.submit(&connection, flight);
@@ -263,36 +264,37 @@ impl ReaderCore {
         state: &mut State,
         connection: &Arc<Connection>,
         fetch_group: FetchGroup,
-        mut asked: Vec<PartitionRequest>,
+        mut requested: Vec<PartitionRequest>,
     ) -> Option<Flight> {
         let sessions = state.sessions.get_mut(&fetch_group);
         let has_session = sessions.as_ref().is_some_and(|all| all.resting.is_some());
-        let is_wanted = has_session || !asked.is_empty();
+        let is_wanted = has_session || !requested.is_empty();
         let turns = state.turns.entry(fetch_group).or_default();
         if state.closed || !is_wanted || !turns.may_fetch() {
             return None;
         }
-        let extent = turns.begin(&mut asked);
+        let extent = turns.begin(&mut requested);
         // The rack is hidden only for a short time, whose end a parked partition would miss.
         let may_begin = extent == Extent::Whole && !fetch_group.hides_rack;
         let session = match sessions {
             Some(sessions) if has_session => sessions.resting.take(),
-            Some(sessions) if may_begin && sessions.policy.begins(asked.len()) => {
+            Some(sessions) if may_begin && sessions.policy.begins(requested.len()) => {
                 Some(Session::begin(&self.client, connection))
             }
             _ => None,
         };
-        for asked in &mut asked {
-            if let Some(partition) = state.get_mut(asked.key) {
+        for requested in &mut requested {
+            if let Some(partition) = state.get_mut(requested.key) {
                 partition.fetching = true;
-                asked.connection = connection.id();
+                requested.connection = connection.id();
                 let last = partition.last_batch;
-                asked.checks_log = last.is_some_and(|last| last.connection != asked.connection);
+                requested.checks_log =
+                    last.is_some_and(|last| last.connection != requested.connection);
             }
         }
         Some(Flight {
             fetch_group,
-            asked,
+            requested,
             extent,
             session,
         })
@@ -310,11 +312,11 @@ impl ReaderCore {
             },
             bytes_max: options.fetch_bytes_max,
             isolation: options.isolation,
-            topics: by_topic(&flight.asked, options.fetch_bytes_max),
+            topics: by_topic(&flight.requested, options.fetch_bytes_max),
             ..FetchRequest::default()
         };
         if let Some(session) = &mut flight.session {
-            request.session = Some(session.next_request(&flight.asked));
+            request.session = Some(session.next_request(&flight.requested));
         }
         if !flight.fetch_group.hides_rack {
             request.rack.clone_from(&self.rack);
@@ -322,41 +324,45 @@ impl ReaderCore {
         let request_timeout = self.client.request_timeout;
         let timeout = request_timeout.saturating_add(options.fetch_wait);
         let core = Arc::clone(self);
-        let completion = move |answer| core.on_answer(flight, answer);
+        let completion = move |response| core.on_response(flight, response);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
     }
 
     /// Processes a response. Runs in the connection's read task.
-    fn on_answer(self: &Arc<Self>, mut flight: Flight, answer: Result<Answer, RequestError>) {
-        let response = answer.and_then(Answer::decode::<FetchRequest>);
+    fn on_response(
+        self: &Arc<Self>,
+        mut flight: Flight,
+        reply: Result<ResponseBody, RequestError>,
+    ) {
+        let response = reply.and_then(ResponseBody::decode::<FetchRequest>);
         let mut outcome = Outcome::new(response, flight.session.is_some());
         let now = Instant::now();
         {
             let mut state = self.state.lock();
             // Also for a closed reader, which needs the session's id to end it.
             if let Some(session) = &mut flight.session {
-                session.on_outcome(&mut state, &outcome, &mut flight.asked);
+                session.on_outcome(&mut state, &outcome, &mut flight.requested);
             }
             if state.closed {
                 return;
             }
             let parked = flight.session.as_deref().map_or(0, Session::parked_count);
-            let partitions = flight.asked.len() + parked;
-            for asked in &flight.asked {
-                let is_idle = outcome.session_id.is_some() && outcome.is_idle(asked.key);
-                self.on_partition(&mut state, asked, &mut outcome, now);
+            let partitions = flight.requested.len() + parked;
+            for requested in &flight.requested {
+                let is_idle = outcome.session_id.is_some() && outcome.is_idle(requested.key);
+                self.on_partition(&mut state, requested, &mut outcome, now);
                 if let Some(session) = &mut flight.session {
-                    session.settle(&mut state, asked, is_idle);
+                    session.settle(&mut state, requested, is_idle);
                 }
             }
-            let keys = flight.asked.iter().map(|asked| asked.key);
+            let keys = flight.requested.iter().map(|requested| requested.key);
             let mut backlogs =
                 keys.filter(|key| state.get_mut(*key).is_some_and(|one| one.has_backlog));
             let (first, second) = (backlogs.next(), backlogs.next());
             // The leading partition has had its turn.
-            let leading = flight.asked.first().map(|asked| asked.key);
+            let leading = flight.requested.first().map(|requested| requested.key);
             let left_out = if first == leading { second } else { first };
             state
                 .turns
@@ -408,47 +414,52 @@ impl ReaderCore {
     fn on_partition(
         &self,
         state: &mut State,
-        asked: &PartitionRequest,
+        requested: &PartitionRequest,
         outcome: &mut Outcome,
         now: Instant,
     ) {
-        let partition = state.get_mut(asked.key);
-        let Some(partition) = partition.filter(|p| p.era == asked.era) else {
+        let partition = state.get_mut(requested.key);
+        let Some(partition) = partition.filter(|p| p.era == requested.era) else {
             return;
         };
         partition.fetching = false;
         if outcome.is_session_lost {
             return;
         }
-        let result = outcome.results.remove(&asked.key);
+        let result = outcome.results.remove(&requested.key);
         let is_served = result
             .as_ref()
             .is_some_and(|one| one.error == ErrorCode::None);
-        let redirect = outcome.redirects.get(&asked.key);
-        match (asked.server.is_follower, is_served, redirect) {
+        let redirect = outcome.redirects.get(&requested.key);
+        match (requested.server.is_follower, is_served, redirect) {
             // Only the leader's word may move the position, fail the reader, or send it elsewhere.
             (true, false, _) | (true, true, Some(_)) => return partition.source.return_to_leader(),
-            (false, true, Some(node)) => partition.source.on_redirect(*node, asked.epoch, now),
-            (_, true, None) => partition.source.on_answer(asked.server, now),
+            (false, true, Some(node)) => partition.source.on_redirect(*node, requested.epoch, now),
+            (_, true, None) => partition.source.on_response(requested.server, now),
             (false, false, _) => {}
         }
         let error = match (&outcome.failed, result) {
-            (None, Some(result)) => return self.on_result(state, asked, result),
+            (None, Some(result)) => return self.on_result(state, requested, result),
             (Some(error), _) => ReadError::request(&partition.topic, error.clone()),
             (None, None) => {
                 let message = "the broker's response does not contain this partition";
                 let (topic, code) = (&partition.topic, ErrorCode::Internal);
-                refused(topic, asked.key, code, Some(message.to_owned()))
+                refused(topic, requested.key, code, Some(message.to_owned()))
             }
         };
         let has_moved = outcome.failed.as_ref().is_some_and(may_have_moved);
-        let newer = has_moved.then_some(asked.generation);
+        let newer = has_moved.then_some(requested.generation);
         partition.on_failure(error, newer, &self.client.backoff, now);
     }
 
-    fn on_result(&self, state: &mut State, asked: &PartitionRequest, result: FetchPartitionResult) {
+    fn on_result(
+        &self,
+        state: &mut State,
+        requested: &PartitionRequest,
+        result: FetchPartitionResult,
+    ) {
         let (now, backoff) = (Instant::now(), &self.client.backoff);
-        let Some(partition) = state.get_mut(asked.key) else {
+        let Some(partition) = state.get_mut(requested.key) else {
             return;
         };
         let topic = partition.topic.clone();
@@ -456,32 +467,32 @@ impl ReaderCore {
             Isolation::ReadUncommitted => result.high_watermark,
             Isolation::ReadCommitted => result.last_stable,
         };
-        let checked = partition.last_batch.filter(|_| asked.checks_log);
+        let checked = partition.last_batch.filter(|_| requested.checks_log);
         let is_rewritten = checked.is_some_and(|last| last.is_replaced_in(&result.records));
         match result.error {
-            ErrorCode::None if is_rewritten && asked.server.is_follower => {
+            ErrorCode::None if is_rewritten && requested.server.is_follower => {
                 partition.source.return_to_leader();
             }
             ErrorCode::None if is_rewritten => {
                 let error = ReadError::LogRewritten {
                     topic,
-                    partition: asked.key.1,
-                    position: asked.from,
+                    partition: requested.key.1,
+                    position: requested.from,
                 };
-                self.on_lost_position(state, asked.key, error, result.log_start..readable_end);
+                self.on_lost_position(state, requested.key, error, result.log_start..readable_end);
             }
             ErrorCode::None => {
-                let source = (asked.server, asked.connection);
-                let taken = state.on_records(asked.key, result, readable_end, source);
+                let source = (requested.server, requested.connection);
+                let taken = state.on_records(requested.key, result, readable_end, source);
                 if let Err((offset, source)) = taken
-                    && let Some(partition) = state.get_mut(asked.key)
+                    && let Some(partition) = state.get_mut(requested.key)
                 {
-                    if asked.server.is_follower {
+                    if requested.server.is_follower {
                         return partition.source.return_to_leader();
                     }
                     let error = ReadError::CorruptBatch {
                         topic,
-                        partition: asked.key.1,
+                        partition: requested.key.1,
                         offset,
                         source,
                     };
@@ -489,24 +500,26 @@ impl ReaderCore {
                 }
             }
             // A broker says so only outside of its log, and not merely beyond a high watermark that lags.
-            ErrorCode::OffsetOutOfRange if !asked.checks_log || asked.from > result.log_start => {
+            ErrorCode::OffsetOutOfRange
+                if !requested.checks_log || requested.from > result.log_start =>
+            {
                 let error = ReadError::OffsetOutOfRange {
                     topic,
-                    partition: asked.key.1,
-                    requested: asked.from,
+                    partition: requested.key.1,
+                    requested: requested.from,
                     start: result.log_start,
                     end: result.high_watermark,
                 };
-                self.on_lost_position(state, asked.key, error, result.log_start..readable_end);
+                self.on_lost_position(state, requested.key, error, result.log_start..readable_end);
             }
             // The refusal may concern only the batch that was read already.
-            ErrorCode::OffsetOutOfRange | ErrorCode::TierUnavailable if asked.checks_log => {
+            ErrorCode::OffsetOutOfRange | ErrorCode::TierUnavailable if requested.checks_log => {
                 partition.last_batch = None;
             }
             code => {
                 let fresh = code.remedy() == Remedy::RefreshMetadata;
-                let error = refused(&topic, asked.key, code, result.message);
-                let newer = fresh.then_some(asked.generation);
+                let error = refused(&topic, requested.key, code, result.message);
+                let newer = fresh.then_some(requested.generation);
                 partition.on_failure(error, newer, backoff, now);
             }
         }
@@ -585,26 +598,26 @@ impl ReaderCore {
 
 /// The partitions of a fetch, grouped by topic. They come in the order of their topics, except that
 /// the last ones may belong to the first topic again.
-fn by_topic(asked: &[PartitionRequest], bytes_max: u32) -> Vec<FetchTopic> {
+fn by_topic(requested: &[PartitionRequest], bytes_max: u32) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for asked in asked {
+    for requested in requested {
         let partition = FetchPartition {
-            partition: asked.key.1,
-            leader_epoch: Some(asked.epoch),
-            offset: Offset::new(asked.from.get() - u64::from(asked.checks_log)),
+            partition: requested.key.1,
+            leader_epoch: Some(requested.epoch),
+            offset: Offset::new(requested.from.get() - u64::from(requested.checks_log)),
             last_epoch: None,
             durable_end: None,
             log_start: None,
             bytes_max,
             clean_end: None,
         };
-        let is_of = |topic: &FetchTopic| topic.topic_id == asked.key.0;
+        let is_of = |topic: &FetchTopic| topic.topic_id == requested.key.0;
         let last = topics.len().saturating_sub(1);
         let is_at = |at: &usize| topics.get(*at).is_some_and(is_of);
         match [last, 0].into_iter().find(is_at) {
             Some(place) => topics[place].partitions.push(partition),
             None => topics.push(FetchTopic {
-                topic_id: asked.key.0,
+                topic_id: requested.key.0,
                 partitions: vec![partition],
             }),
         }

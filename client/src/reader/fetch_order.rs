@@ -23,7 +23,7 @@ pub(super) struct FetchGroup {
 
 /// The fetches of a reader in one fetch group.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct FetchOrder {
     in_flight: usize,
     /// The next fetch begins with this partition, or with the first one after it.
     next: Option<Key>,
@@ -48,7 +48,7 @@ pub(super) trait Due {
     fn has_backlog(&self) -> bool;
 }
 
-impl Turns {
+impl FetchOrder {
     pub(super) const fn may_fetch(&self) -> bool {
         self.in_flight < IN_FLIGHT_MAX && !self.is_partial
     }
@@ -105,7 +105,10 @@ mod tests {
         }
     }
 
-    fn begin(turns: &mut Turns, due: impl IntoIterator<Item = (u32, bool)>) -> (Vec<u32>, Extent) {
+    fn begin(
+        turns: &mut FetchOrder,
+        due: impl IntoIterator<Item = (u32, bool)>,
+    ) -> (Vec<u32>, Extent) {
         let mut due: Vec<_> = due.into_iter().collect();
         let extent = turns.begin(&mut due);
         (due.iter().map(|one| one.0).collect(), extent)
@@ -113,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_next_fetch_starts_at_the_partition_that_did_not_fit_the_last_response() {
-        let mut turns = Turns::default();
+        let mut turns = FetchOrder::default();
         let (named, extent) = begin(&mut turns, [0, 1, 2, 3].map(|one| (one, true)));
         assert_eq!((named, extent), (vec![0, 1, 2, 3], Extent::Whole));
         turns.end(extent, Some(key(2)));
@@ -125,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_reader_fetches_a_large_set_of_partitions_in_round_robin_subsets() {
-        let mut turns = Turns::default();
+        let mut turns = FetchOrder::default();
         let due = || (0..300).map(|one| (one, one % 2 == 0));
         let (named, extent) = begin(&mut turns, due());
         assert_eq!(named, Vec::from_iter(0..128));
@@ -140,7 +143,10 @@ mod tests {
 
     #[test]
     fn a_fetch_includes_every_partition_when_only_a_few_have_a_backlog() {
-        let (named, extent) = begin(&mut Turns::default(), (0..1000).map(|one| (one, one < 64)));
+        let (named, extent) = begin(
+            &mut FetchOrder::default(),
+            (0..1000).map(|one| (one, one < 64)),
+        );
         assert_eq!((named.len(), extent), (1000, Extent::Whole));
     }
 }

@@ -40,7 +40,7 @@ pub(crate) enum Step {
     /// The position has passed a batch without records for the application: a marker, or aborted records. Or it was reset.
     Hidden {
         key: Key,
-        tenure: u64,
+        ownership_epoch: u64,
         era: u64,
         next: Offset,
         leader_epoch: Option<LeaderEpoch>,
@@ -160,7 +160,7 @@ impl Intake {
                         }
                         return Poll::Ready(Ok(Step::Hidden {
                             key: frame.key,
-                            tenure: frame.tenure,
+                            ownership_epoch: frame.ownership_epoch,
                             era: frame.era,
                             next: frame.header.next_offset(),
                             leader_epoch: frame.header.leader_epoch,
@@ -169,13 +169,13 @@ impl Intake {
                     Next::Frame(frame) => self.open(frame)?,
                     Next::Reset {
                         key,
-                        tenure,
+                        ownership_epoch,
                         era,
                         to,
                     } => {
                         return Poll::Ready(Ok(Step::Hidden {
                             key,
-                            tenure,
+                            ownership_epoch,
                             era,
                             next: to,
                             leader_epoch: None,

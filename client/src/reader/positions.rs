@@ -103,7 +103,7 @@ impl Bounds {
                 key: (topic.id, *p),
                 start,
                 until,
-                tenure: 0,
+                ownership_epoch: 0,
             }
         });
         Ok(assigned.collect())

@@ -80,10 +80,10 @@ impl Session {
 
     /// The session's part of the request that names these partitions.
     pub(super) fn next_request(&mut self, named: &[PartitionRequest]) -> ConsumerSession {
-        for asked in named {
+        for requested in named {
             // It may still be parked with an earlier era.
-            self.parked.remove(&asked.key);
-            self.released.remove(&asked.key);
+            self.parked.remove(&requested.key);
+            self.released.remove(&requested.key);
         }
         let mut forgotten: Vec<PartitionsOfTopic> = Vec::new();
         for (topic_id, partition) in std::mem::take(&mut self.released) {
@@ -122,17 +122,22 @@ impl Session {
                 .keys()
                 .filter_map(|key| self.parked.remove(key)),
         );
-        for asked in &named[first_added..] {
-            state.unpark(asked.key, asked.era);
+        for requested in &named[first_added..] {
+            state.unpark(requested.key, requested.era);
         }
     }
 
     /// Parks or releases a partition whose result has been processed.
-    pub(super) fn settle(&mut self, state: &mut State, asked: &PartitionRequest, is_idle: bool) {
-        if is_idle && state.park(asked.key, asked.era) {
-            self.parked.insert(asked.key, *asked);
+    pub(super) fn settle(
+        &mut self,
+        state: &mut State,
+        requested: &PartitionRequest,
+        is_idle: bool,
+    ) {
+        if is_idle && state.park(requested.key, requested.era) {
+            self.parked.insert(requested.key, *requested);
         } else {
-            self.released.insert(asked.key);
+            self.released.insert(requested.key);
         }
     }
 
@@ -143,17 +148,18 @@ impl Session {
         }
         self.reviewed_at = now;
         let mut leaders = Leaders::new(metadata);
-        self.parked.retain(|key, asked| {
+        self.parked.retain(|key, requested| {
             if let Some(partition) = state.get_mut(*key)
-                && partition.era == asked.era
+                && partition.era == requested.era
                 && let Some(route) = leaders.route(&partition.topic, key.1)
-                && route.epoch == asked.epoch
-                && partition.source.choose(route.node, route.epoch, now).node == asked.server.node
+                && route.epoch == requested.epoch
+                && partition.source.choose(route.node, route.epoch, now).node
+                    == requested.server.node
             {
-                asked.generation = route.generation;
+                requested.generation = route.generation;
                 return true;
             }
-            state.unpark(*key, asked.era);
+            state.unpark(*key, requested.era);
             self.released.insert(*key);
             false
         });
@@ -161,8 +167,8 @@ impl Session {
 
     /// Ends the session, and makes its parked partitions due.
     pub(super) fn end(self, state: &mut State) {
-        for asked in self.parked.values() {
-            state.unpark(asked.key, asked.era);
+        for requested in self.parked.values() {
+            state.unpark(requested.key, requested.era);
         }
     }
 }

@@ -87,7 +87,7 @@ impl Source {
     }
 
     /// A broker has answered without an error.
-    pub(super) fn on_answer(&mut self, server: Server, now: Instant) {
+    pub(super) fn on_response(&mut self, server: Server, now: Instant) {
         if server.is_follower {
             self.failures = 0;
         } else if matches!(self.step, Step::Returning) {
@@ -132,7 +132,7 @@ mod tests {
             now += 2 * HIDING.max;
             let server = source.choose(LEADER, EPOCH, now);
             assert!(!server.is_follower && source.hides_rack());
-            source.on_answer(server, now);
+            source.on_response(server, now);
             let longest = HIDING.first * 2_u32.pow(doublings);
             source.choose(LEADER, EPOCH, now + longest / 3);
             assert!(source.hides_rack());

@@ -15,7 +15,7 @@ use tracing::warn;
 
 use super::added::Added;
 use super::batch::Frame;
-use super::fetch_order::{FetchGroup, Turns};
+use super::fetch_order::{FetchGroup, FetchOrder};
 use super::session::FetchGroupSessions;
 use super::source::{Server, Source};
 use super::truncation::LastBatch;
@@ -50,7 +50,7 @@ pub(crate) struct Assigned {
     pub(crate) start: Offset,
     pub(crate) until: Option<Offset>,
     /// Identifies the time for which a consumer owns the partition; 0 for readers.
-    pub(crate) tenure: u64,
+    pub(crate) ownership_epoch: u64,
 }
 
 /// What a call for the next batch finds.
@@ -61,7 +61,7 @@ pub(super) enum Next {
     /// The position of a partition was not in its log, and is now `to`.
     Reset {
         key: Key,
-        tenure: u64,
+        ownership_epoch: u64,
         era: u64,
         to: Offset,
     },
@@ -88,7 +88,7 @@ pub(super) struct Partition {
     /// What is handed out next.
     position: Offset,
     until: Option<Offset>,
-    tenure: u64,
+    ownership_epoch: u64,
     /// Changes with every seek and is never used twice: answers to earlier fetches are dropped.
     pub(super) era: u64,
     pub(super) fetching: bool,
@@ -199,7 +199,7 @@ pub(super) struct State {
     stalls: Reminder,
     /// `None` if added partitions are none of the reader's business.
     pub(super) added: Option<Added>,
-    pub(super) turns: HashMap<FetchGroup, Turns>,
+    pub(super) turns: HashMap<FetchGroup, FetchOrder>,
     pub(super) pumped_at: Instant,
     pub(super) pump_took: Duration,
     eras: u64,
@@ -251,7 +251,7 @@ impl State {
             fetch_from: assigned.start,
             position: assigned.start,
             until: assigned.until,
-            tenure: assigned.tenure,
+            ownership_epoch: assigned.ownership_epoch,
             era,
             fetching: false,
             source: Source::default(),
@@ -367,7 +367,7 @@ impl State {
             if let Some(partition) = self.get_mut(key).filter(|one| one.era == era) {
                 return Ok(Next::Reset {
                     key,
-                    tenure: partition.tenure,
+                    ownership_epoch: partition.ownership_epoch,
                     era,
                     to: partition.position,
                 });
@@ -470,7 +470,7 @@ impl State {
                 is_hidden: is_aborted || header.is_control || header.record_count == 0,
                 topic: partition.topic.clone(),
                 key: chunk.key,
-                tenure: partition.tenure,
+                ownership_epoch: partition.ownership_epoch,
                 era: partition.era,
                 header,
                 bytes,
@@ -658,16 +658,16 @@ mod tests {
             let _ = builder.push(Timestamp::from_millis(1), None, None, &[]);
         }
         let batch = builder.build();
-        let judge = |bases: &[u64], from| {
+        let evaluate = |bases: &[u64], from| {
             let at = |base: &u64| [&base.to_be_bytes()[..], &batch[8..]].concat();
             let records: Vec<u8> = bases.iter().flat_map(at).collect();
             let (sound, next, damage) = sound_prefix(&records, Offset::new(from), &mut None);
             (sound / batch.len(), next.get(), damage.is_some())
         };
-        assert_eq!(judge(&[0, 10, 50, 60], 5), (4, 70, false));
-        assert_eq!(judge(&[0, 10, 52, 30], 0), (2, 20, true));
-        assert_eq!(judge(&[52, 30], 20), (0, 20, true));
-        assert_eq!(judge(&[0, 10, 4, 30], 0), (2, 20, true));
+        assert_eq!(evaluate(&[0, 10, 50, 60], 5), (4, 70, false));
+        assert_eq!(evaluate(&[0, 10, 52, 30], 0), (2, 20, true));
+        assert_eq!(evaluate(&[52, 30], 20), (0, 20, true));
+        assert_eq!(evaluate(&[0, 10, 4, 30], 0), (2, 20, true));
     }
 
     fn key(partition: u32) -> Key {
@@ -680,7 +680,7 @@ mod tests {
             key: key(partition),
             start,
             until: None,
-            tenure: 0,
+            ownership_epoch: 0,
         }
     }
 

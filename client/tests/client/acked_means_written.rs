@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_client::{ErrorCode, PartitionId, ProducerRecord};
 
-use crate::support::{Verdict, soon, start};
+use crate::support::{BrokerAction, soon, start};
 
 /// A small pseudo-random number generator with a fixed seed, so that the failures are the same in every run.
 fn pseudo_random(mut state: u64) -> impl FnMut(u64) -> u64 {
@@ -21,15 +21,15 @@ async fn torture(seed: u64, partitions: u32, in_flight: usize, idempotent: bool)
     let (broker, client) = start(partitions as usize).await;
     let mut random = pseudo_random(seed);
     broker.on_produce(move |_| match random(if idempotent { 16 } else { 14 }) {
-        0 => Verdict::AppendAndHangUp,
-        1 => Verdict::HangUp,
-        2 => Verdict::Refuse(ErrorCode::Busy),
-        3 => Verdict::Refuse(ErrorCode::NotLeader),
-        4 => Verdict::AppendAndRefuse(ErrorCode::RequestTimedOut),
-        5 => Verdict::Refuse(ErrorCode::BatchTooLarge),
-        14 => Verdict::HangUpAndAppendLate(random(6) as usize + 1),
-        15 => Verdict::AppendAndRefuse(ErrorCode::NotLeader),
-        _ => Verdict::Append,
+        0 => BrokerAction::AppendAndHangUp,
+        1 => BrokerAction::HangUp,
+        2 => BrokerAction::Refuse(ErrorCode::Busy),
+        3 => BrokerAction::Refuse(ErrorCode::NotLeader),
+        4 => BrokerAction::AppendAndRefuse(ErrorCode::RequestTimedOut),
+        5 => BrokerAction::Refuse(ErrorCode::BatchTooLarge),
+        14 => BrokerAction::HangUpAndAppendLate(random(6) as usize + 1),
+        15 => BrokerAction::AppendAndRefuse(ErrorCode::NotLeader),
+        _ => BrokerAction::Append,
     });
     let producer = client
         .producer()

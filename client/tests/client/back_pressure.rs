@@ -6,7 +6,7 @@ use highwater_client::{PartitionId, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
 use crate::support::{
-    FakeBroker, Verdict, assert_matches, eventually, fails, send, send_many, soon, start,
+    BrokerAction, FakeBroker, assert_matches, eventually, fails, send, send_many, soon, start,
     start_with, succeeds,
 };
 
@@ -20,8 +20,8 @@ fn record(partition: u32) -> ProducerRecord {
 fn hold_partition_0(broker: &FakeBroker) -> Vec<super::support::Held> {
     let (holds, mut told): (Vec<_>, Vec<_>) = (0..100).map(|_| oneshot::channel()).unzip();
     broker.on_produce(move |call| match call.partition.get() {
-        0 => Verdict::AppendAndHold(told.pop().unwrap()),
-        _ => Verdict::Append,
+        0 => BrokerAction::AppendAndHold(told.pop().unwrap()),
+        _ => BrokerAction::Append,
     });
     holds
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    CODECS, FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send,
-    send_error, send_many, send_many_to, soon, start, start_producer, start_with, succeeds,
+    BrokerAction, CODECS, FakeBroker, all_good, connect, enqueue, eventually, numbers, record,
+    send, send_error, send_many, send_many_to, soon, start, start_producer, start_with, succeeds,
 };
 use highwater_client::{Acks, ProducerRecord, SendError};
 use tokio::sync::oneshot;
@@ -36,7 +36,10 @@ async fn records_accumulate_during_a_request_and_are_sent_together_after_its_res
 async fn full_batches_are_sent_without_waiting_for_earlier_responses() {
     let (broker, producer) = start_with(1, |p| p.batch_records(10)).await;
     let (_held, told) = oneshot::channel();
-    broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
+    broker.on_first_produces(vec![
+        BrokerAction::Append,
+        BrokerAction::AppendAndHold(told),
+    ]);
     send(&producer, record(0)).await;
     let _first = producer.enqueue(record(0)).await.unwrap();
     let pending = succeeds(producer.enqueue_many("t", None, ["x"; 35])).await;
@@ -121,7 +124,7 @@ async fn the_producer_sends_fewer_bytes_with_every_compression_codec() {
         let seen = std::sync::Arc::clone(&bytes);
         broker.on_produce(move |call| {
             *seen.lock().unwrap() += call.bytes;
-            Verdict::Append
+            BrokerAction::Append
         });
         let producer = client.producer().compression(codec).build();
         let lines = vec!["the same line again and again"; 10_000];

@@ -6,8 +6,8 @@ use highwater_client::{ProducerRecord, SendError};
 use highwater_protocol::record::BatchRecords;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, assert_matches, enqueue, eventually, fails, quick, record, send,
-    send_error, soon, start, start_producer, start_with, succeeds, text,
+    BrokerAction, FakeBroker, all_good, assert_matches, enqueue, eventually, fails, quick, record,
+    send, send_error, soon, start, start_producer, start_with, succeeds, text,
 };
 
 #[tokio::test]
@@ -77,7 +77,7 @@ fn pending_sends_fail_instead_of_hanging_when_the_only_runtime_shuts_down() {
     let (broker, producer, ack) = first.block_on(async {
         let broker = FakeBroker::with_topic(1).await;
         let client = succeeds(quick(&broker).own_thread(false).connect()).await;
-        broker.on_produce(|_| Verdict::AppendAndForget);
+        broker.on_produce(|_| BrokerAction::AppendAndForget);
         let producer = client.producer().build();
         let ack = producer.enqueue(record(0)).await.unwrap();
         // The outcome is only unknown after the record was sent.

@@ -170,14 +170,16 @@ async fn fill_with_keys(client: &Client, partition: u32, count: u64) {
 }
 
 /// Checks that in each of `lanes` key queues of a partition, a record starts after the one before has finished.
-fn assert_in_order(service: &Service, lanes: u64) {
-    let mut by_lane = BTreeMap::<Place, Vec<(Event, u64)>>::new();
+fn assert_in_order(service: &Service, connections: u64) {
+    let mut by_connection = BTreeMap::<Place, Vec<(Event, u64)>>::new();
     for (event, (partition, offset)) in service.events() {
-        let lane = by_lane.entry((partition, offset % lanes)).or_default();
-        lane.push((event, offset));
+        let connection = by_connection
+            .entry((partition, offset % connections))
+            .or_default();
+        connection.push((event, offset));
     }
-    for ((_, first), events) in by_lane {
-        let offsets = (0_u64..).map(|number| first + number * lanes);
+    for ((_, first), events) in by_connection {
+        let offsets = (0_u64..).map(|number| first + number * connections);
         let expected = offsets.flat_map(|at| [(Event::Started, at), (Event::Finished, at)]);
         assert_eq!(events, Vec::from_iter(expected.take(events.len())));
     }

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 
 use crate::consuming::{SESSION, filled};
 use crate::support::{
-    FakeBroker, Verdict, assert_matches, build_reader, connect, eventually, fails, on_thread,
+    BrokerAction, FakeBroker, assert_matches, build_reader, connect, eventually, fails, on_thread,
     quick, record, send, send_error, soon, start, succeeds,
 };
 
@@ -26,7 +26,7 @@ async fn listen() -> (TcpListener, String) {
 }
 
 /// Listens, and responds to every connection with these bytes.
-async fn foreign_service(answer: &'static [u8]) -> String {
+async fn foreign_service(response: &'static [u8]) -> String {
     let (listener, address) = listen().await;
     tokio::spawn(async move {
         loop {
@@ -34,7 +34,7 @@ async fn foreign_service(answer: &'static [u8]) -> String {
             tokio::spawn(async move {
                 let mut request = [0; 64];
                 let _ = socket.read(&mut request).await;
-                let _ = socket.write_all(answer).await;
+                let _ = socket.write_all(response).await;
             });
         }
     });
@@ -43,25 +43,25 @@ async fn foreign_service(answer: &'static [u8]) -> String {
 
 #[tokio::test]
 async fn connect_fails_permanently_if_the_server_is_not_a_highwater_broker() {
-    for answer in [
+    for response in [
         &b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n"[..],
         b"\0\0\0\x04abcd",
         b"\0\0\0\x06\0\0\0\0\0\0",
         b"\xff\xff\xff\xff",
     ] {
-        let error = fails(Client::connect(foreign_service(answer).await)).await;
+        let error = fails(Client::connect(foreign_service(response).await)).await;
         let is_foreign = matches!(error, ConnectError::NotHighwater { .. });
-        assert!(is_foreign, "{answer:?}: {error:?}");
+        assert!(is_foreign, "{response:?}: {error:?}");
         assert!(!error.is_retriable());
     }
 }
 
 #[tokio::test]
 async fn a_disconnect_during_the_handshake_is_a_retriable_error() {
-    for answer in [&b""[..], b"\0"] {
-        let error = fails(Client::connect(foreign_service(answer).await)).await;
+    for response in [&b""[..], b"\0"] {
+        let error = fails(Client::connect(foreign_service(response).await)).await;
         let is_io = matches!(error, ConnectError::Io { .. });
-        assert!(is_io, "{answer:?}: {error:?}");
+        assert!(is_io, "{response:?}: {error:?}");
         assert!(error.is_retriable());
     }
 }
@@ -148,7 +148,7 @@ async fn requests_share_one_connection_and_responses_may_arrive_out_of_order() {
 #[tokio::test]
 async fn the_client_reconnects_and_retries_after_a_request_timeout() {
     let broker = FakeBroker::with_topic(1).await;
-    broker.on_first_produces(vec![Verdict::AppendAndForget]);
+    broker.on_first_produces(vec![BrokerAction::AppendAndForget]);
     let builder = quick(&broker).request_timeout(Duration::from_millis(500));
     let client = succeeds(builder.connect()).await;
     let producer = client.producer().build();

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::reading::with_extreme_options;
 use crate::support::{
-    FakeBroker, GroupVerdict, connect, eventually, fails, name, next, quick, send_many, soon,
+    CoordinatorAction, FakeBroker, connect, eventually, fails, name, next, quick, send_many, soon,
     start, succeeds,
 };
 
@@ -290,9 +290,9 @@ async fn a_consumer_that_commits_before_processing_gets_no_record_twice() {
     let mut first = soon(builder().build()).await.unwrap();
     assert_eq!(range(&next(&mut first).await), (0, 0..10));
     // The commits of the next batch get lost, and the caller loses patience.
-    on_commits(&broker, GroupVerdict::Lose);
+    on_commits(&broker, CoordinatorAction::Lose);
     idle_for(&mut first, 50).await;
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     assert_eq!(range(&next(&mut first).await), (0, 10..20));
     drop(first);
     let mut second = soon(builder().build()).await.unwrap();
@@ -312,12 +312,12 @@ async fn cancelling_next_batch_during_a_rebalance_does_not_block_commits() {
     }
     // The commit of the partition that moves gets no response.
     let commits = broker.requests(Api::OffsetCommit);
-    on_commits(&broker, GroupVerdict::Lose);
+    on_commits(&broker, CoordinatorAction::Lose);
     let _second = soon(consumer(&client).build()).await.unwrap();
     while broker.requests(Api::OffsetCommit) == commits {
         let _ = tokio::time::timeout(Duration::from_millis(1), first.next_batch()).await;
     }
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     let owned = first.partitions();
     let batch = &kept[&owned[0].partition];
     soon(first.commit(batch)).await.unwrap();
@@ -351,8 +351,8 @@ async fn cancelling_next_batch_loses_no_records() {
         let mut positions = BTreeMap::<u32, u64>::new();
         let mut dropped = 0;
         while positions.values().sum::<u64>() < 400 {
-            let patience = Duration::from_micros(dropped % 7 * 300);
-            match tokio::time::timeout(patience, consumer.next_batch()).await {
+            let wait_timeout = Duration::from_micros(dropped % 7 * 300);
+            match tokio::time::timeout(wait_timeout, consumer.next_batch()).await {
                 Err(_) => dropped += 1,
                 Ok(batch) => {
                     let (partition, records) = range(&batch.unwrap().unwrap());
@@ -387,7 +387,7 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
     let (broker, client) = filled(1, 30).await;
     let (mut consumer, told) = telling(consumer(&client).session_timeout(SESSION)).await;
     let batch = next(&mut consumer).await;
-    broker.on_group_request(|_| GroupVerdict::Lose);
+    broker.on_group_request(|_| CoordinatorAction::Lose);
     session_ends(&consumer).await;
     // Records that were fetched before are not handed out any more.
     idle_for(&mut consumer, 100).await;
@@ -396,7 +396,7 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
     let error = soon(consumer.commit(&batch)).await.unwrap_err();
     assert_eq!(error.code(), "PartitionLost", "{error}");
 
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     let again = next(&mut consumer).await;
     assert_eq!(range(&again), range(&batch));
     assert_eq!(*told.lock(), ["+0", "lost 0", "+0"]);
@@ -405,16 +405,19 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
 }
 
 /// Sets what the coordinator does with commits. It answers all other requests.
-pub(crate) fn on_commits(broker: &FakeBroker, verdict: GroupVerdict) {
+pub(crate) fn on_commits(broker: &FakeBroker, verdict: CoordinatorAction) {
     broker.on_group_request(move |call| match call.api {
         Api::OffsetCommit => verdict,
-        _ => GroupVerdict::Answer,
+        _ => CoordinatorAction::Respond,
     });
 }
 
 /// The coordinator refuses commits for now, so that the client tries again.
 fn hold_up_commits(broker: &FakeBroker) {
-    on_commits(broker, GroupVerdict::Refuse(ErrorCode::CoordinatorLoading));
+    on_commits(
+        broker,
+        CoordinatorAction::Refuse(ErrorCode::CoordinatorLoading),
+    );
 }
 
 /// Otherwise it would undo what the owner in between has committed.
@@ -431,7 +434,7 @@ async fn a_retried_commit_has_no_effect_after_the_partition_is_lost_and_reassign
     session_ends(&consumer).await;
     assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
     assert_eq!(*told.lock(), ["+0", "lost 0", "+0"]);
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     soon(consumer.rewind()).await.unwrap();
     assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
 }
@@ -446,7 +449,7 @@ async fn pending_commits_fail_if_the_consumer_loses_the_partition() {
         broker.more_requests_than(Api::OffsetCommit, 0).await;
         broker.skip(SESSION * 60);
         session_ends(&consumer).await;
-        broker.on_group_request(|_| GroupVerdict::Answer);
+        broker.on_group_request(|_| CoordinatorAction::Respond);
     };
     let (first, second) = (consumer.commit(&batch), consumer.commit(&batch));
     let (first, second, ()) = soon(async { tokio::join!(first, second, lose) }).await;
@@ -484,11 +487,11 @@ async fn an_unreachable_coordinator_is_reported_after_the_retry_timeout() {
     let builder = consumer(&client).session_timeout(SESSION);
     let builder = builder.retry_timeout(Duration::from_millis(300));
     let mut consumer = soon(builder.build()).await.unwrap();
-    broker.on_group_request(|_| GroupVerdict::Refuse(ErrorCode::CoordinatorUnavailable));
+    broker.on_group_request(|_| CoordinatorAction::Refuse(ErrorCode::CoordinatorUnavailable));
     let error = soon(consumer.next_batch()).await.unwrap_err();
     assert_eq!(error.broker_code(), Some(ErrorCode::CoordinatorUnavailable));
     assert!(error.is_retriable());
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     fill(&client, 0, 10).await;
     assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
 }
@@ -658,11 +661,11 @@ async fn handle_all_records(seed: usize) {
         fill(&client, partition, 100).await;
     }
     brokers[0].on_group_request(move |call| match (call.number * 7 + seed * 3) % 23 {
-        0 => GroupVerdict::Lose,
-        5 => GroupVerdict::AnswerNobody,
-        11 => GroupVerdict::HangUp,
-        17 => GroupVerdict::Refuse(ErrorCode::CoordinatorLoading),
-        _ => GroupVerdict::Answer,
+        0 => CoordinatorAction::Lose,
+        5 => CoordinatorAction::RespondToNobody,
+        11 => CoordinatorAction::HangUp,
+        17 => CoordinatorAction::Refuse(ErrorCode::CoordinatorLoading),
+        _ => CoordinatorAction::Respond,
     });
     let handled = Arc::new(Mutex::new(vec![[false; 100]; 4]));
     let mut members = tokio::task::JoinSet::new();

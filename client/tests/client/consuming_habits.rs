@@ -17,8 +17,8 @@ use crate::consuming::{
     until_reading,
 };
 use crate::support::{
-    GroupVerdict, assert_matches, fails, name, next, on_thread, quick, record, single_threaded,
-    soon, start, succeeds, with_one_worker,
+    CoordinatorAction, assert_matches, fails, name, next, on_thread, quick, record,
+    single_threaded, soon, start, succeeds, with_one_worker,
 };
 
 /// The next records of a consumer, however many calls that takes.
@@ -245,7 +245,7 @@ async fn marks_that_come_during_a_commit_wait_for_the_next_interval() {
         {
             record.mark();
         }
-        GroupVerdict::Answer
+        CoordinatorAction::Respond
     });
     assert!(first.mark());
     until_committed(&client, 0, 5).await;

@@ -311,9 +311,9 @@ async fn creating_a_topic_that_exists_waits_until_a_broker_can_describe_it() {
     let (admin, topic) = (client.admin(), NewTopic::new("t").if_not_exists());
     let catching_up = async {
         brokers[0].more_requests_than(Api::CreateTopics, 0).await;
-        let asked = brokers[0].requests(Api::Metadata);
+        let requested = brokers[0].requests(Api::Metadata);
         brokers[0]
-            .more_requests_than(Api::Metadata, asked + 1)
+            .more_requests_than(Api::Metadata, requested + 1)
             .await;
         brokers[0].lag_behind("t", false);
     };

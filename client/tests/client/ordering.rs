@@ -5,7 +5,7 @@ use highwater_client::{ErrorCode, PartitionId, PendingAck, Producer, ProducerRec
 use tokio::sync::oneshot;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, assert_matches, enqueue, eventually, numbers, record, send,
+    BrokerAction, FakeBroker, all_good, assert_matches, enqueue, eventually, numbers, record, send,
     send_error, soon, start, start_producer, start_with,
 };
 
@@ -30,7 +30,10 @@ async fn several_requests_are_in_flight_and_stay_in_order() {
     let (broker, producer) = one_by_one(1).await;
     let (held, told) = oneshot::channel();
     // The first batch is sent alone, because the broker does not know the producer yet.
-    broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
+    broker.on_first_produces(vec![
+        BrokerAction::Append,
+        BrokerAction::AppendAndHold(told),
+    ]);
     let acks = enqueue(&producer, 0..200).await;
     eventually("the pipe is full", || broker.produce_calls() >= 6).await;
     held.send(()).unwrap();
@@ -43,8 +46,8 @@ async fn refused_batches_are_retried_in_order() {
     let (broker, producer) = one_by_one(1).await;
     // All five batches in flight are rejected at the start, and five more calls in the middle of the stream.
     broker.on_produce(|call| match call.number {
-        0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
-        _ => Verdict::Append,
+        0..5 | 30..35 => BrokerAction::Refuse(ErrorCode::DiskFull),
+        _ => BrokerAction::Append,
     });
     expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
     assert_eq!(broker.values(0), numbers(100));
@@ -54,8 +57,8 @@ async fn refused_batches_are_retried_in_order() {
 async fn without_idempotence_refused_batches_are_retried_in_order_or_fail() {
     let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
-        0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
-        _ => Verdict::Append,
+        0..5 | 30..35 => BrokerAction::Refuse(ErrorCode::DiskFull),
+        _ => BrokerAction::Append,
     });
     let acks = enqueue(&producer, 0..100).await;
     let mut kept = Vec::new();
@@ -75,8 +78,8 @@ async fn without_idempotence_refused_batches_are_retried_in_order_or_fail() {
 #[tokio::test]
 async fn without_idempotence_a_refused_batch_fails_if_a_later_batch_was_appended() {
     let (broker, producer) = without_numbers().await;
-    let busy = Verdict::Refuse(ErrorCode::Busy);
-    broker.on_first_produces(vec![Verdict::Append, busy, Verdict::Append]);
+    let busy = BrokerAction::Refuse(ErrorCode::Busy);
+    broker.on_first_produces(vec![BrokerAction::Append, busy, BrokerAction::Append]);
     let mut acks = enqueue(&producer, 0..3).await.into_iter();
     soon(acks.next().unwrap()).await.unwrap();
     let error = soon(acks.next().unwrap()).await.unwrap_err();
@@ -91,8 +94,8 @@ async fn without_idempotence_a_refused_batch_fails_if_a_later_batch_was_appended
 async fn without_idempotence_one_request_in_flight_preserves_order() {
     let (broker, client) = start(1).await;
     broker.on_produce(|call| match call.number % 3 {
-        0 => Verdict::Refuse(ErrorCode::Busy),
-        _ => Verdict::Append,
+        0 => BrokerAction::Refuse(ErrorCode::Busy),
+        _ => BrokerAction::Append,
     });
     let builder = client.producer().batch_records(1).idempotent(false);
     let producer = builder.max_in_flight(1).build();
@@ -104,10 +107,10 @@ async fn without_idempotence_one_request_in_flight_preserves_order() {
 async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
     let (broker, producer) = one_by_one(1).await;
     broker.on_produce(|call| match call.number {
-        7 | 40 => Verdict::AppendAndHangUp,
-        23 | 61 => Verdict::HangUp,
-        34 | 72 => Verdict::HangUpAndAppendLate(3),
-        _ => Verdict::Append,
+        7 | 40 => BrokerAction::AppendAndHangUp,
+        23 | 61 => BrokerAction::HangUp,
+        34 | 72 => BrokerAction::HangUpAndAppendLate(3),
+        _ => BrokerAction::Append,
     });
     expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
     assert_eq!(broker.values(0), numbers(100));
@@ -118,9 +121,9 @@ async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
 async fn without_idempotence_a_lost_connection_may_duplicate_but_never_reorders_records() {
     let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
-        7 | 40 => Verdict::AppendAndHangUp,
-        23 | 61 => Verdict::HangUp,
-        _ => Verdict::Append,
+        7 | 40 => BrokerAction::AppendAndHangUp,
+        23 | 61 => BrokerAction::HangUp,
+        _ => BrokerAction::Append,
     });
     all_good(enqueue(&producer, 0..100).await).await;
     // Without the duplicates, the log is in order. A duplicate always has a lower number.
@@ -137,8 +140,8 @@ async fn without_idempotence_a_lost_connection_may_duplicate_but_never_reorders_
 #[tokio::test]
 async fn later_batches_are_not_written_before_a_batch_that_is_being_retried() {
     let (broker, producer) = start_producer(1).await;
-    let refusals = (0..4).map(|_| Verdict::Refuse(ErrorCode::NotEnoughReplicas));
-    broker.on_first_produces(refusals.collect());
+    let errors = (0..4).map(|_| BrokerAction::Refuse(ErrorCode::NotEnoughReplicas));
+    broker.on_first_produces(errors.collect());
     let first = producer.enqueue(record("0")).await.unwrap();
     let second = producer.enqueue(record("1")).await.unwrap();
     soon(second).await.unwrap();
@@ -152,14 +155,14 @@ async fn a_timed_out_batch_that_reaches_the_broker_after_newer_batches_is_not_ap
     let (broker, producer) = start_with(1, |p| p.batch_records(1).delivery_timeout(timeout)).await;
     // The second batch is lost with its connection and given up. It arrives after the third.
     broker.on_produce(|call| match call.number {
-        1 => Verdict::HangUpAndAppendLate(100),
-        number if number < 40 && number > 1 => Verdict::Refuse(ErrorCode::DiskFull),
-        _ => Verdict::Append,
+        1 => BrokerAction::HangUpAndAppendLate(100),
+        number if number < 40 && number > 1 => BrokerAction::Refuse(ErrorCode::DiskFull),
+        _ => BrokerAction::Append,
     });
     send(&producer, record(0)).await;
     let error = send_error(&producer, record(1)).await;
     assert!(error.may_have_committed(), "{error}");
-    broker.on_produce(|_| Verdict::Append);
+    broker.on_produce(|_| BrokerAction::Append);
     for n in 2..120 {
         send(&producer, record(n)).await;
     }

@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use crate::consuming::{CLOSE, SESSION, consumer, fill, filled, on_commits, range, session_ends};
 use crate::support::{
-    FakeBroker, GroupVerdict, Traces, assert_matches, build_reader, connect, eventually, fails,
-    next, next_offset, quick, read_rest, reader_to_end, soon, start, succeeds,
+    CoordinatorAction, FakeBroker, Traces, assert_matches, build_reader, connect, eventually,
+    fails, next, next_offset, quick, read_rest, reader_to_end, soon, start, succeeds,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(300);
@@ -138,9 +138,12 @@ async fn the_counters_include_all_clones_and_handles_of_a_client() {
     read_rest(&mut reader_to_end(&clone).await).await;
     let mut consumer = succeeds(consumer(&client).build()).await;
     let batch = next(&mut consumer).await;
-    on_commits(&broker, GroupVerdict::Refuse(ErrorCode::InvalidRequest));
+    on_commits(
+        &broker,
+        CoordinatorAction::Refuse(ErrorCode::InvalidRequest),
+    );
     fails(consumer.commit(&batch)).await;
-    on_commits(&broker, GroupVerdict::Answer);
+    on_commits(&broker, CoordinatorAction::Respond);
     succeeds(consumer.commit(&batch)).await;
     soon(consumer.close(CLOSE)).await.unwrap();
 

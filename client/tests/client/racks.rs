@@ -27,7 +27,7 @@ async fn leader_and_follower() -> (FakeBroker, FakeBroker) {
     let (leader, follower) = (brokers.remove(0), brokers.remove(0));
     leader.topic("t", 1);
     leader.redirect_to(FOLLOWER);
-    follower.answer_as_follower(ErrorCode::None);
+    follower.respond_as_follower(ErrorCode::None);
     (leader, follower)
 }
 
@@ -91,7 +91,7 @@ async fn a_member_of_a_group_reads_from_the_follower_in_its_rack() {
 }
 
 #[tokio::test]
-async fn no_refusal_of_a_follower_moves_the_position_or_reaches_the_application() {
+async fn no_error_of_a_follower_moves_the_position_or_reaches_the_application() {
     let mut scene = Scene::at_follower().await;
     for code in [
         ErrorCode::NotLeader,
@@ -100,13 +100,13 @@ async fn no_refusal_of_a_follower_moves_the_position_or_reaches_the_application(
         ErrorCode::Internal,
     ] {
         let before = scene.follower.requests(Api::Fetch);
-        scene.follower.answer_as_follower(code);
+        scene.follower.respond_as_follower(code);
         for _ in 0..30 {
             assert_eq!(scene.pass_record().await, LEADER, "{code}");
         }
         let attempts = scene.follower.requests(Api::Fetch) - before;
         assert!(attempts < 10, "{code}: {attempts}");
-        scene.follower.answer_as_follower(ErrorCode::None);
+        scene.follower.respond_as_follower(ErrorCode::None);
         scene.until_served_by(FOLLOWER).await;
     }
 }

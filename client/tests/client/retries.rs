@@ -6,8 +6,8 @@ use highwater_client::{ErrorCode, Producer, SendError};
 use highwater_protocol::api::Api;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, assert_matches, connect, eventually, record, send, send_error,
-    start, start_producer, start_with,
+    BrokerAction, FakeBroker, all_good, assert_matches, connect, eventually, record, send,
+    send_error, start, start_producer, start_with,
 };
 
 async fn impatient(timeout_ms: u64) -> (FakeBroker, Producer) {
@@ -18,9 +18,9 @@ async fn impatient(timeout_ms: u64) -> (FakeBroker, Producer) {
 async fn the_producer_retries_after_retriable_broker_errors() {
     let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![
-        Verdict::Refuse(ErrorCode::Busy),
-        Verdict::Refuse(ErrorCode::DiskFull),
-        Verdict::Refuse(ErrorCode::NotEnoughReplicas),
+        BrokerAction::Refuse(ErrorCode::Busy),
+        BrokerAction::Refuse(ErrorCode::DiskFull),
+        BrokerAction::Refuse(ErrorCode::NotEnoughReplicas),
     ]);
     let ack = send(&producer, record("x")).await;
     assert_eq!(ack.offset.unwrap().get(), 0);
@@ -30,7 +30,7 @@ async fn the_producer_retries_after_retriable_broker_errors() {
 #[tokio::test]
 async fn a_non_retriable_broker_error_fails_the_send_at_once_with_its_error_code() {
     let (broker, producer) = start_producer(1).await;
-    broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
+    broker.on_first_produces(vec![BrokerAction::Refuse(ErrorCode::BatchTooLarge)]);
     let error = send_error(&producer, record("x")).await;
     assert_eq!(error.broker_code(), Some(ErrorCode::BatchTooLarge));
     assert_eq!(error.code(), "BatchTooLarge");
@@ -42,7 +42,7 @@ async fn a_non_retriable_broker_error_fails_the_send_at_once_with_its_error_code
 #[tokio::test]
 async fn a_not_leader_error_makes_the_producer_refresh_its_metadata() {
     let (broker, producer) = start_producer(1).await;
-    broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::NotLeader)]);
+    broker.on_first_produces(vec![BrokerAction::Refuse(ErrorCode::NotLeader)]);
     send(&producer, record("x")).await;
     assert_eq!(broker.requests(Api::Metadata), 2);
 }
@@ -80,7 +80,7 @@ async fn sending_to_an_unknown_topic_fails_and_succeeds_once_the_topic_is_create
 #[tokio::test]
 async fn the_delivery_timeout_ends_retries_and_reports_the_last_error() {
     let (broker, producer) = impatient(300).await;
-    broker.on_produce(|_| Verdict::Refuse(ErrorCode::DiskFull));
+    broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::DiskFull));
     let begun = Instant::now();
     let error = send_error(&producer, record("x")).await;
     assert!(begun.elapsed() >= Duration::from_millis(300));
@@ -103,7 +103,7 @@ async fn the_delivery_timeout_ends_retries_and_reports_the_last_error() {
 #[tokio::test]
 async fn a_request_without_a_response_fails_as_possibly_committed() {
     let (broker, producer) = impatient(300).await;
-    broker.on_produce(|_| Verdict::AppendAndForget);
+    broker.on_produce(|_| BrokerAction::AppendAndForget);
     let error = send_error(&producer, record("x")).await;
     assert!(error.may_have_committed(), "{error}");
     assert!(error.is_retriable());
@@ -186,7 +186,7 @@ async fn sends_succeed_after_the_broker_has_lost_the_producer_state() {
 #[tokio::test]
 async fn the_producer_reports_a_record_as_possibly_committed_after_a_duplicate_sequence_error() {
     let (broker, producer) = start_producer(1).await;
-    broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::DuplicateSequence)]);
+    broker.on_first_produces(vec![BrokerAction::Refuse(ErrorCode::DuplicateSequence)]);
     let error = send_error(&producer, record("x")).await;
     assert!(error.may_have_committed(), "{error}");
     send(&producer, record("x")).await;

@@ -10,8 +10,8 @@ use highwater_protocol::api::Api;
 
 use crate::consuming::{SESSION, idle_for, on_commits, session_ends};
 use crate::support::{
-    FakeBroker, GroupVerdict, Verdict, assert_matches, fails, next, quick, send, send_error,
-    send_many_to, soon, sorted_values, start, succeeds, text,
+    BrokerAction, CoordinatorAction, FakeBroker, assert_matches, fails, next, quick, send,
+    send_error, send_many_to, soon, sorted_values, start, succeeds, text,
 };
 
 async fn producer(client: &Client) -> TransactionalProducer {
@@ -139,7 +139,7 @@ async fn a_transaction_commits_without_the_records_of_a_topic_that_was_deleted_m
 async fn a_failed_send_aborts_the_transaction() {
     let (broker, client, mut producer) = with_producer(2).await;
     let transaction = begin_with(&mut producer, "a").await;
-    broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
+    broker.on_first_produces(vec![BrokerAction::Refuse(ErrorCode::BatchTooLarge)]);
     let pending = soon(transaction.enqueue(record(1, "b"))).await.unwrap();
     let error = soon(pending).await.unwrap_err();
     assert_eq!(error.code(), "BatchTooLarge");
@@ -167,11 +167,11 @@ async fn a_failed_send_aborts_the_transaction() {
 async fn a_transactional_producer_retries_batches_without_writing_duplicates() {
     let (broker, client, mut producer) = with_producer(1).await;
     broker.on_first_produces(vec![
-        Verdict::AppendAndHangUp,
-        Verdict::Refuse(ErrorCode::Busy),
-        Verdict::HangUp,
-        Verdict::Append,
-        Verdict::AppendAndRefuse(ErrorCode::RequestTimedOut),
+        BrokerAction::AppendAndHangUp,
+        BrokerAction::Refuse(ErrorCode::Busy),
+        BrokerAction::HangUp,
+        BrokerAction::Append,
+        BrokerAction::AppendAndRefuse(ErrorCode::RequestTimedOut),
     ]);
     for value in ["a", "b", "c"] {
         commit(&mut producer, 1, value).await;
@@ -182,8 +182,8 @@ async fn a_transactional_producer_retries_batches_without_writing_duplicates() {
 
 #[tokio::test]
 async fn commit_and_abort_are_retried_after_a_disconnect_or_coordinator_loading() {
-    let loading = GroupVerdict::Refuse(ErrorCode::CoordinatorLoading);
-    for lost in [GroupVerdict::HangUp, loading] {
+    let loading = CoordinatorAction::Refuse(ErrorCode::CoordinatorLoading);
+    for lost in [CoordinatorAction::HangUp, loading] {
         let (broker, client, mut producer) = with_producer(2).await;
         let mut ends = 0;
         broker.on_group_request(move |call| {
@@ -191,7 +191,7 @@ async fn commit_and_abort_are_retried_after_a_disconnect_or_coordinator_loading(
             // Two of three attempts fail.
             match call.api {
                 Api::EndTransaction if ends % 3 != 0 => lost,
-                _ => GroupVerdict::Answer,
+                _ => CoordinatorAction::Respond,
             }
         });
         commit(&mut producer, 2, "a").await;
@@ -210,8 +210,8 @@ async fn a_commit_completes_although_its_future_is_dropped() {
         let transaction = begin_with(&mut producer, value).await;
         let mut is_first = true;
         broker.on_group_request(move |_| match std::mem::take(&mut is_first) {
-            true => GroupVerdict::HangUp,
-            false => GroupVerdict::Answer,
+            true => CoordinatorAction::HangUp,
+            false => CoordinatorAction::Respond,
         });
         let ended = broker.requests(Api::EndTransaction);
         let committing = transaction.commit();
@@ -288,13 +288,13 @@ async fn the_outcome_of_a_commit_is_unknown_until_the_coordinator_is_available_a
     let client = soon(builder.connect()).await.unwrap();
     let mut producer = producer(&client).await;
     let transaction = begin_with(&mut producer, "a").await;
-    let lost = GroupVerdict::Refuse(ErrorCode::CoordinatorUnavailable);
+    let lost = CoordinatorAction::Refuse(ErrorCode::CoordinatorUnavailable);
     broker.on_group_request(move |_| lost);
     let error = soon(transaction.commit()).await.unwrap_err();
     assert_matches!(error, TransactionError::InDoubt { .. });
     assert!(error.may_have_committed());
     assert_eq!(fails(producer.begin()).await.code(), "TransactionInDoubt");
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     let result = loop {
         if let Ok(result) = soon(producer.settle()).await {
             break result;
@@ -342,9 +342,11 @@ async fn consume_transform_produce_processes_each_record_exactly_once() {
         let is_counted = matches!(call.api, Api::OffsetCommit | Api::EndTransaction);
         calls += usize::from(is_counted);
         match (call.api, calls) {
-            (Api::OffsetCommit, 5) | (Api::EndTransaction, 12) => GroupVerdict::HangUp,
-            (Api::OffsetCommit, n) if n % 7 == 0 => GroupVerdict::Refuse(ErrorCode::InvalidRequest),
-            _ => GroupVerdict::Answer,
+            (Api::OffsetCommit, 5) | (Api::EndTransaction, 12) => CoordinatorAction::HangUp,
+            (Api::OffsetCommit, n) if n % 7 == 0 => {
+                CoordinatorAction::Refuse(ErrorCode::InvalidRequest)
+            }
+            _ => CoordinatorAction::Respond,
         }
     });
     let mut producer = producer(&client).await;
@@ -405,9 +407,9 @@ async fn a_partition_that_is_lost_and_assigned_again_aborts_the_open_transaction
     let first = next(&mut consumer).await;
     let transaction = begin_with(&mut producer, "a").await;
 
-    broker.on_group_request(|_| GroupVerdict::Lose);
+    broker.on_group_request(|_| CoordinatorAction::Lose);
     session_ends(&consumer).await;
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     let again = next(&mut consumer).await;
     assert_eq!(again.base_offset(), first.base_offset());
     succeeds(transaction.send(record(0, "a"))).await;
@@ -444,14 +446,14 @@ async fn an_offset_commit_with_an_unknown_outcome_aborts_the_transaction() {
     {
         let commits = broker.requests(Api::OffsetCommit);
         let committing = transaction.commit_offsets(&consumer, &batch);
-        on_commits(&broker, GroupVerdict::AnswerNobody);
+        on_commits(&broker, CoordinatorAction::RespondToNobody);
         tokio::select! {
             biased;
             committed = committing => panic!("{committed:?}"),
             () = broker.more_requests_than(Api::OffsetCommit, commits) => {}
         }
     }
-    broker.on_group_request(|_| GroupVerdict::Answer);
+    broker.on_group_request(|_| CoordinatorAction::Respond);
     let error = soon(transaction.commit()).await.unwrap_err();
     assert_eq!(error.code(), "OffsetsInDoubt");
     soon(consumer.rewind()).await.unwrap();

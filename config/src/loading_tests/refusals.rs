@@ -309,18 +309,18 @@ fn values_of_the_wrong_toml_type_are_refused() {
 #[test]
 fn errors_truncate_long_input_and_contain_no_control_characters() {
     let long = "x".repeat(100_000);
-    let refusal = |set: &str| load_sets(&[set]).unwrap_err().to_string();
+    let error = |set: &str| load_sets(&[set]).unwrap_err().to_string();
     for set in [
         format!("{long}=1"),
         format!("rack={long}"),
         format!("log.level={long}"),
     ] {
-        let message = refusal(&set);
+        let message = error(&set);
         assert!(message.len() < 600, "{}", message.len());
     }
-    let message = refusal("\u{1b}[31mred=1");
+    let message = error("\u{1b}[31mred=1");
     assert!(!message.contains('\u{1b}'), "{message:?}");
-    let message = refusal("log.format=\u{1b}[31m\n");
+    let message = error("log.format=\u{1b}[31m\n");
     assert!(!message.contains(['\u{1b}', '\n']), "{message:?}");
 }
 

@@ -130,7 +130,7 @@ fn replace_zookeeper(translation: &mut Translation<'_>, all: &mut Assignments) {
     if let Some(one) = sign.or((!is_alone).then_some(&zookeeper))
         && matches!(rules::rule(ZOOKEEPER, &zookeeper.value), Rule::NeedsSeeds)
     {
-        let fault = translation.refusal(&one.key, one.line, ONE_OF_SEVERAL);
+        let fault = translation.rejection(&one.key, one.line, ONE_OF_SEVERAL);
         translation.contents.without_seeds = Some(fault);
     }
 }

@@ -135,13 +135,13 @@ impl Frame {
             if self.has(BLOCK_CHECKSUMS) && u32::from_le_bytes(take(rest)?) != xxh32(block) {
                 return Err(invalid("the checksum of an LZ4 block is wrong"));
             }
-            let room = bytes_max - plain.len();
+            let capacity = bytes_max - plain.len();
             if is_plain {
-                if length > room {
+                if length > capacity {
                     return Ok(false);
                 }
                 plain.extend_from_slice(block);
-            } else if !self.append_block(block, content_start, plain, room)? {
+            } else if !self.append_block(block, content_start, plain, capacity)? {
                 return Ok(false);
             }
         }
@@ -162,13 +162,13 @@ impl Frame {
         block: &[u8],
         content_start: usize,
         plain: &mut Vec<u8>,
-        room: usize,
+        capacity: usize,
     ) -> io::Result<bool> {
         let start = plain.len();
         let possible = self
             .block_bytes_max
             .min(block.len().saturating_mul(RATIO_MAX));
-        plain.resize(start + possible.min(room), 0);
+        plain.resize(start + possible.min(capacity), 0);
         let (before, output) = plain.split_at_mut(start);
         let unfolded = if self.has(INDEPENDENT) {
             decompress_into(block, output)
@@ -181,7 +181,7 @@ impl Frame {
                 plain.truncate(start + unfolded);
                 Ok(true)
             }
-            Err(DecompressError::OutputTooSmall { .. }) if possible > room => Ok(false),
+            Err(DecompressError::OutputTooSmall { .. }) if possible > capacity => Ok(false),
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }
     }

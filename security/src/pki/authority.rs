@@ -148,7 +148,7 @@ impl Authority {
     }
 
     /// Whether the holder has a certificate of this authority that is not revoked.
-    pub(super) fn vouches_for(&self, holder: &str) -> Result<bool, PkiError> {
+    pub(super) fn has_issued(&self, holder: &str) -> Result<bool, PkiError> {
         let mut issued = self.issued()?.into_iter();
         Ok(issued.any(|one| one.holder == holder && !one.is_revoked))
     }

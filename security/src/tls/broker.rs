@@ -20,7 +20,7 @@ use super::nodes::NodeVerifier;
 use super::pem::Pem;
 use super::revocations::{RevocationList, Revocations, Unrevoked};
 use super::served::Served;
-use super::{Facts, KeyFiles, NodeName, TlsFileError, explain, provider, refusal};
+use super::{Facts, KeyFiles, NodeName, TlsFileError, explain, provider, rejection};
 
 /// The files of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -260,7 +260,7 @@ impl BrokerTls {
     pub fn user_of(&self, chain: &[CertificateDer<'_>]) -> Result<Principal, Error> {
         let (first, rest) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         if !self.users.offer_client_auth() {
-            return Err(refusal("no authority of users is trusted".to_owned()));
+            return Err(rejection("no authority of users is trusted".to_owned()));
         }
         self.users
             .verify_client_cert(first, rest, UnixTime::now())?;
@@ -270,7 +270,7 @@ impl BrokerTls {
         });
         match name {
             Some(name) if is_user_name(&name) => Ok(Principal::User(name.into())),
-            _ => Err(refusal(
+            _ => Err(rejection(
                 "the certificate names no user in the place that tls.principal says, or several"
                     .to_owned(),
             )),

@@ -10,7 +10,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::facts::public_key;
-use super::{Facts, delegate_signatures, refusal};
+use super::{Facts, delegate_signatures, rejection};
 
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
@@ -35,15 +35,15 @@ impl NodeVerifier {
         };
         if !intermediates.iter().all(is_for_nodes) {
             let reason = "the certificate is signed by an authority of users";
-            return Err(refusal(reason.to_owned()));
+            return Err(rejection(reason.to_owned()));
         }
         match Facts::of(certificate).and_then(|facts| facts.node()) {
             Some(name) if name.domain == self.domain => Ok(name.node),
-            Some(name) => Err(refusal(format!(
+            Some(name) => Err(rejection(format!(
                 "the certificate belongs to the security domain {:?}, not to {:?}",
                 name.domain, self.domain
             ))),
-            None => Err(refusal("the certificate names no node".to_owned())),
+            None => Err(rejection("the certificate names no node".to_owned())),
         }
     }
 }

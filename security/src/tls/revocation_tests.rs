@@ -94,10 +94,12 @@ impl Node {
 
 fn is_revoked(tls: &BrokerTls, chain: &[&CertificateDer<'static>]) -> bool {
     let chain: Vec<_> = chain.iter().copied().cloned().collect();
-    let refusal = tls.user_of(&chain).err().map(|error| explain(&error));
-    let has_other_reason = refusal.as_ref().is_some_and(|why| !why.contains("revoked"));
-    assert!(!has_other_reason, "{refusal:?}");
-    refusal.is_some()
+    let rejection = tls.user_of(&chain).err().map(|error| explain(&error));
+    let has_other_reason = rejection
+        .as_ref()
+        .is_some_and(|why| !why.contains("revoked"));
+    assert!(!has_other_reason, "{rejection:?}");
+    rejection.is_some()
 }
 
 #[test]
@@ -110,8 +112,8 @@ fn a_crl_file_with_a_byte_order_mark_is_enforced() {
     fs::write(path, format!("\u{feff}{lists}")).unwrap();
     let chain = Reading::new().certificates(&node.pki.key_files(&two).certificate);
     let tls = BrokerTls::load(&node.files).unwrap();
-    let refusal = tls.node_of(&chain.unwrap()).unwrap_err();
-    assert_eq!(explain(&refusal), "the certificate is revoked");
+    let error = tls.node_of(&chain.unwrap()).unwrap_err();
+    assert_eq!(explain(&error), "the certificate is revoked");
 }
 
 #[test]

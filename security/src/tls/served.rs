@@ -165,8 +165,8 @@ mod tests {
             (&public, served(&[&leaf, &next]), "not its issuer"),
             (&public, served(&[&leaf, &expired]), "has expired"),
         ] {
-            let refusal = check(&new, before).unwrap_err().to_string();
-            assert!(refusal.contains(words), "{refusal}");
+            let error = check(&new, before).unwrap_err().to_string();
+            assert!(error.contains(words), "{error}");
             check(&new, &new).unwrap();
             check(before, &new).unwrap();
             check(&new, &served(&[&expired])).unwrap();

@@ -12,11 +12,11 @@ use object_store::path::Path;
 use object_store::{GetOptions, GetResult, ObjectStoreExt as _, PutOptions, PutPayload};
 
 use crate::Error;
-use crate::answer::{Asked, BEYOND_THE_END};
 use crate::buffer::Expected;
 use crate::dialects::Dialects;
 use crate::http::{BytesMax, Comparison};
 use crate::location::NAME_BYTES_MAX;
+use crate::response::{BEYOND_THE_END, RequestKind};
 
 /// Pages without a new name are legal, but must not go on for ever. This many pass over 100 million delete markers.
 const EMPTY_PAGES_MAX: usize = 100_000;
@@ -37,7 +37,7 @@ impl Bucket {
         let path = self.path(name)?;
         let payload: PutPayload = parts.iter().cloned().collect();
         let mut options = PutOptions::default();
-        options.extensions.insert(Asked::Upload);
+        options.extensions.insert(RequestKind::Upload);
         let mut attempt = self.dialects.attempt();
         loop {
             let outcome = attempt
@@ -68,7 +68,7 @@ impl Bucket {
             expected,
             is_same: Arc::clone(&is_same),
         });
-        options.extensions.insert(Asked::ReadBack);
+        options.extensions.insert(RequestKind::ReadBack);
         self.fetch(&path, &options).await?;
         Ok(is_same.load(Ordering::Relaxed))
     }
@@ -80,11 +80,13 @@ impl Bucket {
         bytes_max: u64,
     ) -> Result<Bytes, Error> {
         let (path, is_part) = (self.path(name)?, range.is_some());
-        let asked = range
+        let requested = range
             .as_ref()
-            .map_or(Asked::Object, |range| Asked::Range { start: range.start });
+            .map_or(RequestKind::Object, |range| RequestKind::Range {
+                start: range.start,
+            });
         let mut options = GetOptions::default().with_range(range);
-        options.extensions.insert(asked);
+        options.extensions.insert(requested);
         options.extensions.insert(BytesMax(bytes_max));
         let found = match self.fetch(&path, &options).await {
             Err(Error::Refused { status: 416, code }) if is_part && code == BEYOND_THE_END => {
@@ -105,7 +107,7 @@ impl Bucket {
     ) -> Result<PaginatedListResult, Error> {
         let prefix = (!below.is_empty()).then_some(below);
         let mut options = PaginatedListOptions::default();
-        options.extensions.insert(Asked::Page);
+        options.extensions.insert(RequestKind::Page);
         options.page_token = page_token;
         let mut attempt = self.dialects.attempt();
         loop {
@@ -135,7 +137,7 @@ impl Bucket {
             for object in page.result.objects {
                 let path: &str = object.location.as_ref();
                 if path.len() > NAME_BYTES_MAX {
-                    return Err(Error::bad_answer());
+                    return Err(Error::bad_response());
                 }
                 // This skips the object with which web consoles mark the folder itself.
                 if let Some(rest) = path.strip_prefix(below.as_str()) {

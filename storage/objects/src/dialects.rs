@@ -29,7 +29,7 @@ impl Dialects {
             dialects: self,
             first,
             current: first,
-            first_refusal: None,
+            first_error: None,
         }
     }
 }
@@ -39,7 +39,7 @@ pub(crate) struct Attempt<'a> {
     dialects: &'a Dialects,
     first: usize,
     current: usize,
-    first_refusal: Option<Error>,
+    first_error: Option<Error>,
 }
 
 impl Attempt<'_> {
@@ -54,9 +54,9 @@ impl Attempt<'_> {
     ) -> Option<Result<T, Error>> {
         match outcome.map_err(|error| Error::of_library(&error)) {
             Err(error) if may_concern_dialect(&error) => {
-                let refusal = self.first_refusal.get_or_insert(error).clone();
+                let rejection = self.first_error.get_or_insert(error).clone();
                 self.current = (self.current + 1) % self.dialects.clients.len();
-                (self.current == self.first).then_some(Err(refusal))
+                (self.current == self.first).then_some(Err(rejection))
             }
             outcome => {
                 if self.current != self.first && matches!(outcome, Ok(_) | Err(Error::NotFound)) {

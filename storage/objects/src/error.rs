@@ -42,7 +42,7 @@ pub enum Error {
 impl Error {
     /// What a refusal of a request for an object means. docs/reference/STORE-ANSWERS.md has the table.
     #[must_use]
-    pub fn of_answer(status: u16, body: &str) -> Self {
+    pub fn of_response(status: u16, body: &str) -> Self {
         Self::of_code(status, code_in(body))
     }
 
@@ -61,7 +61,7 @@ impl Error {
         Self::Invalid(message.to_owned())
     }
 
-    pub(crate) fn bad_answer() -> Self {
+    pub(crate) fn bad_response() -> Self {
         Self::Failed("the store, or the source of its credentials, gives no valid answer".into())
     }
 
@@ -83,13 +83,13 @@ impl Error {
         if matches!(error, object_store::Error::InvalidPath { .. }) {
             return Self::Failed("the store cannot be listed, because the name of an object has `//`, `..` or a control character: remove that object".into());
         }
-        let answer = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
-        let Some(status) = answer.and_then(RetryError::status) else {
-            return Self::bad_answer();
+        let response = causes(error).find_map(|cause| cause.downcast_ref::<RetryError>());
+        let Some(status) = response.and_then(RetryError::status) else {
+            return Self::bad_response();
         };
         // The store's own refusals were found above. This one is from a source of credentials, and proves nothing about an object.
-        let body = answer.and_then(RetryError::body).unwrap_or_default();
-        Self::of_answer(status.as_u16(), body).without_object()
+        let body = response.and_then(RetryError::body).unwrap_or_default();
+        Self::of_response(status.as_u16(), body).without_object()
     }
 
     /// For a request that needs no object to exist.

@@ -31,14 +31,14 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use crate::answer::{self, Asked, PAGE_BYTES_MAX, Rejection};
 use crate::buffer::{Buffer, Expected, MAPPED_BYTES_MIN};
 use crate::error::{Error, causes};
 use crate::proxy::Route;
+use crate::response::{self, PAGE_BYTES_MAX, Rejection, RequestKind};
 use crate::stall::Watched;
 
 /// For answers other than objects. The largest is a page of a listing.
-const ANSWER_BYTES_MAX: u64 = 8 << 20;
+const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
 /// For requests without retries. Servers close idle connections after a few seconds, which a blocked runtime does not notice.
 const IDLE_MAX: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ impl HttpConnector for Http {
 #[async_trait::async_trait]
 impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        self.answer(Asked::of(&request), request).await
+        self.respond(RequestKind::of(&request), request).await
     }
 }
 
@@ -200,27 +200,27 @@ impl Http {
             .retain(|one| one.since.elapsed() < IDLE_MAX);
         request.extensions_mut().insert(BytesMax(32 << 20));
         let (head, body) = self
-            .answer(None, request.map(Into::into))
+            .respond(None, request.map(Into::into))
             .await?
             .into_parts();
         Ok((head.status.as_u16(), body.bytes().await?))
     }
 
-    async fn answer(
+    async fn respond(
         &self,
-        asked: Option<Asked>,
+        requested: Option<RequestKind>,
         request: HttpRequest,
     ) -> Result<HttpResponse, HttpError> {
         let scheme = request.uri().scheme_str().unwrap_or_default();
         let origin = format!("{scheme}://{}", host_and_port(request.uri()));
-        let response = self.exchange(&origin, asked, request).await;
+        let response = self.exchange(&origin, requested, request).await;
         response.map_err(|fault| for_library(&origin, &fault))
     }
 
     async fn exchange(
         &self,
         origin: &str,
-        asked: Option<Asked>,
+        requested: Option<RequestKind>,
         mut request: HttpRequest,
     ) -> Result<HttpResponse, Fault> {
         let uri = move_host_to_header(&mut request)?;
@@ -242,7 +242,7 @@ impl Http {
         let pool = self.pool();
         let mut sender = self.sender(&pool, origin, &uri).await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
-        if head.status.is_redirection() && asked.is_none() {
+        if head.status.is_redirection() && requested.is_none() {
             let message =
                 format!("{origin} redirects the request; check the region and the endpoint");
             return Err(Error::Failed(message).into());
@@ -253,12 +253,15 @@ impl Http {
             .get(CONTENT_RANGE)
             .and_then(|range| range.to_str().ok());
         if range.is_some_and(|range| range.contains(&u64::MAX.to_string())) {
-            return Err(Error::bad_answer().into());
+            return Err(Error::bad_response().into());
         }
-        let (bytes_max, excess) = match (bytes_max.filter(|_| head.status.is_success()), asked) {
-            (Some(BytesMax(bytes)), Some(Asked::Range { .. })) => (bytes, Error::range_ignored()),
+        let (bytes_max, excess) = match (bytes_max.filter(|_| head.status.is_success()), requested)
+        {
+            (Some(BytesMax(bytes)), Some(RequestKind::Range { .. })) => {
+                (bytes, Error::range_ignored())
+            }
             (Some(BytesMax(bytes)), _) => (bytes, Error::TooLarge),
-            (None, _) => (ANSWER_BYTES_MAX, Error::bad_answer()),
+            (None, _) => (RESPONSE_BYTES_MAX, Error::bad_response()),
         };
         let body = match comparison.filter(|_| head.status.is_success()) {
             Some(comparison) => compare(body, comparison).await?,
@@ -267,12 +270,12 @@ impl Http {
                 .ok_or_else(|| excess.clone())?,
         };
         let is_too_long = body.len() as u64 > bytes_max;
-        let judged = match asked {
-            Some(asked) => answer::judge(asked, &head, body),
+        let evaluated = match requested {
+            Some(requested) => response::evaluate(requested, &head, body),
             None => Ok(body),
         };
         // After a refusal, the server may not have read all of a request's body. A retry may find a better server on a new connection.
-        let is_reusable = match &judged {
+        let is_reusable = match &evaluated {
             Ok(_) => head.status.is_success(),
             Err(Rejection::Final(_)) => is_get,
             Err(Rejection::Passing(_)) => false,
@@ -284,7 +287,7 @@ impl Http {
                 since: Instant::now(),
             });
         }
-        let body = judged?;
+        let body = evaluated?;
         if is_too_long {
             return Err(excess.into());
         }
@@ -377,7 +380,9 @@ async fn compare(mut body: Incoming, mut with: Comparison) -> Result<Bytes, Faul
         let data = frame?.into_data().unwrap_or_default();
         if !with.expected.take(&data) {
             // The connection can be used again if the rest is short enough to read.
-            read(body, ANSWER_BYTES_MAX).await?.ok_or(Error::Differs)?;
+            read(body, RESPONSE_BYTES_MAX)
+                .await?
+                .ok_or(Error::Differs)?;
             return Ok(data);
         }
     }
@@ -395,10 +400,10 @@ async fn read(mut body: Incoming, bytes_max: u64) -> hyper::Result<Option<Bytes>
         let mut length = 0;
         while let Some(frame) = body.frame().await {
             let data = frame?.into_data().unwrap_or_default();
-            let Some(room) = buffer.as_mut().get_mut(length..length + data.len()) else {
+            let Some(space) = buffer.as_mut().get_mut(length..length + data.len()) else {
                 return Ok(None);
             };
-            room.copy_from_slice(&data);
+            space.copy_from_slice(&data);
             length += data.len();
         }
         return Ok(Some(Bytes::from_owner(buffer).slice(..length)));

@@ -8,7 +8,6 @@
 //! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
-mod answer;
 mod bucket;
 mod buffer;
 mod credentials;
@@ -22,6 +21,7 @@ mod page;
 mod providers;
 mod proxy;
 mod renewing;
+mod response;
 mod stall;
 mod store;
 

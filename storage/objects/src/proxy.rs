@@ -160,15 +160,15 @@ impl Route {
         socket.write_all(request.as_bytes()).await?;
         let status = read_status(&mut socket).await;
         let status = status.map_err(|error| format!("the proxy gives no valid answer: {error}"))?;
-        let refusal = format!("the proxy refuses a connection to {target} with status {status}");
+        let rejection = format!("the proxy refuses a connection to {target} with status {status}");
         match status {
             200..=299 => Ok(socket),
-            408 | 429 | 500..=599 => Err(refusal.into()),
+            408 | 429 | 500..=599 => Err(rejection.into()),
             // Tinyproxy answers a wrong password with 401.
             401 | 407 => {
-                Err(Error::Failed(format!("{refusal}; check its user and password")).into())
+                Err(Error::Failed(format!("{rejection}; check its user and password")).into())
             }
-            _ => Err(Error::Failed(refusal).into()),
+            _ => Err(Error::Failed(rejection).into()),
         }
     }
 }

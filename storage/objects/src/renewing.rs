@@ -40,44 +40,44 @@ impl Stamp {
 struct Kept<T> {
     stamp: Option<Stamp>,
     content: Option<T>,
-    refusal: Option<Error>,
+    error: Option<Error>,
 }
 
 impl<T: Clone> Kept<T> {
     const UNREAD: Self = Self {
         stamp: None,
         content: None,
-        refusal: None,
+        error: None,
     };
 
     /// A refused file is tried each time, because the cause may lie outside it.
     fn renew(&mut self, path: Option<&Path>, read: impl FnOnce() -> Result<T, Error>) {
         let stamp = path.and_then(Stamp::of);
-        if self.content.is_some() && self.refusal.is_none() && self.stamp == stamp {
+        if self.content.is_some() && self.error.is_none() && self.stamp == stamp {
             return;
         }
         self.stamp = stamp;
-        self.refusal = read().map(|content| self.content = Some(content)).err();
+        self.error = read().map(|content| self.content = Some(content)).err();
     }
 
     fn get(&self) -> Result<T, Error> {
-        let refusal = || {
-            self.refusal
+        let error = || {
+            self.error
                 .clone()
                 .unwrap_or_else(|| Error::invalid("the store is not open"))
         };
-        self.content.clone().ok_or_else(refusal)
+        self.content.clone().ok_or_else(error)
     }
 
     fn problem(&self, what: &str, path: Option<&Path>) -> Option<String> {
-        let (refusal, path) = (self.refusal.as_ref()?, path?);
+        let (error, path) = (self.error.as_ref()?, path?);
         Some(match self.content {
             Some(_) => format!(
-                "the {what} {} is refused, and its earlier content stays in use: {refusal}",
+                "the {what} {} is refused, and its earlier content stays in use: {error}",
                 path.display()
             ),
             // A path that was never read may be the secret itself by mistake.
-            None => format!("the {what} is refused: {refusal}"),
+            None => format!("the {what} is refused: {error}"),
         })
     }
 }

@@ -79,7 +79,7 @@ pub(crate) struct Cleaned {
     is_unsaved: bool,
     /// The end of the records because of which older ones were removed. It is ahead of the clean end while a pass is
     /// under way.
-    witness_end: Offset,
+    evidence_end: Offset,
     /// No tombstone before this offset waits for its removal. Not in the file: after a start, a pass finds out.
     pub(super) first_tombstone: Offset,
 }
@@ -106,13 +106,13 @@ impl Cleaned {
     /// A pass is about to remove records because of newer ones before `end`. From now on the log must not be truncated
     /// below it, or it would have neither.
     pub(crate) fn rely_on(&mut self, end: Offset) {
-        self.witness_end = self.witness_end.max(end);
+        self.evidence_end = self.evidence_end.max(end);
     }
 
     /// The lowest offset to which the log may be truncated: before it are the newer records because of which this
     /// replica has removed older ones, or those from which it got its records.
     pub(crate) fn cut_min(&self) -> Offset {
-        self.witness_end.max(self.settled)
+        self.evidence_end.max(self.settled)
     }
 
     /// The settled end.
@@ -211,7 +211,7 @@ impl Cleaned {
     /// Encodes the file.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = self.settled.get().to_le_bytes().to_vec();
-        payload.extend_from_slice(&self.witness_end.get().to_le_bytes());
+        payload.extend_from_slice(&self.evidence_end.get().to_le_bytes());
         payload.extend_from_slice(&(self.passes.len() as u32).to_le_bytes());
         for pass in &self.passes {
             payload.extend_from_slice(&pass.clean_end.get().to_le_bytes());
@@ -225,7 +225,7 @@ impl Cleaned {
         let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
         let mut cleaned = Self {
             settled: fields.offset()?,
-            witness_end: fields.offset()?,
+            evidence_end: fields.offset()?,
             ..Self::default()
         };
         for _ in 0..fields.u32()? {

@@ -29,7 +29,7 @@ pub(super) struct Copying {
     /// `None` as long as nothing would change.
     target: Option<NewSegment>,
     /// Batches of the first source before this position were judged: they stay.
-    judged_to: u64,
+    evaluated_to: u64,
     /// Offsets of the markers that are left out.
     gone_markers: Vec<Offset>,
     /// The transactions at the start of the first source.
@@ -76,9 +76,9 @@ impl Compaction {
         // More cannot be merged. Looking at all the others before each copy would take quadratic time.
         let mut bytes = 0;
         let segments = segments.take_while(|segment| {
-            let has_room = bytes <= segment_bytes;
+            let has_capacity = bytes <= segment_bytes;
             bytes += segment.log_bytes();
-            has_room
+            has_capacity
         });
         let mut sources: Vec<_> = segments.map_while(Source::of).collect();
         let infos = sources.iter().map(|one| SegmentInfo::of(&one.segment));
@@ -125,11 +125,11 @@ impl Compaction {
             let mut changes_at = None;
             let counts = self.rules.counts;
             if let Some(found) = &next {
-                let is_judged = copying.current == 0 && found.position < copying.judged_to;
-                let fate = if is_judged {
+                let is_evaluated = copying.current == 0 && found.position < copying.evaluated_to;
+                let fate = if is_evaluated {
                     Fate::Stay
                 } else {
-                    self.rules.judge(&found.header, found.bytes)
+                    self.rules.evaluate(&found.header, found.bytes)
                 };
                 let mut stays = true;
                 match (&mut copying.target, fate) {
@@ -148,7 +148,7 @@ impl Compaction {
                         put.map_err(StorageError::Io)?;
                     }
                 }
-                if !is_judged && changes_at.is_none() {
+                if !is_evaluated && changes_at.is_none() {
                     self.rules.outcomes.on_batch(&found.header, stays);
                 }
                 if found.header.is_control && !stays {
@@ -164,7 +164,7 @@ impl Compaction {
             if let Some(position) = changes_at {
                 // Only now is a copy worth its cost. It begins with the batches that stay, and this one is judged again.
                 self.rules.counts = counts;
-                copying.judged_to = position;
+                copying.evaluated_to = position;
                 copying.reader = None;
                 copying.begin_target(&self.log)?;
             } else if is_over {

@@ -102,7 +102,7 @@ impl Rules {
     }
 
     /// Judges a batch. A pass calls this in the order of the offsets.
-    pub(super) fn judge(&mut self, header: &BatchHeader, batch: &[u8]) -> Fate {
+    pub(super) fn evaluate(&mut self, header: &BatchHeader, batch: &[u8]) -> Fate {
         if header.base_offset >= self.end {
             return Fate::Stay;
         }
@@ -113,7 +113,7 @@ impl Rules {
             return Fate::Stay;
         }
         if header.is_control {
-            return self.outcomes.judge(header, batch);
+            return self.outcomes.evaluate(header, batch);
         }
         let is_known = self.known_batches.contains(&header.base_offset);
         if header.record_count == 0 {
@@ -206,7 +206,7 @@ mod tests {
     fn the_compaction_key_map_needs_at_most_64_mib_for_a_single_batch() {
         let mut keys = KeyMap::new(Offset::ZERO, 0, 0);
         keys.grow_for(BATCH_RECORDS_MAX as usize);
-        assert!(keys.has_room(BATCH_RECORDS_MAX as usize));
+        assert!(keys.has_capacity(BATCH_RECORDS_MAX as usize));
         assert!(keys.entries() * ENTRY_BYTES <= 64 << 20);
 
         let batch = one_record(0, Some(b"key"), None);

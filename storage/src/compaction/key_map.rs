@@ -86,7 +86,7 @@ impl KeyMap {
     }
 
     /// Whether there is room for so many more keys.
-    pub(crate) fn has_room(&self, keys: usize) -> bool {
+    pub(crate) fn has_capacity(&self, keys: usize) -> bool {
         self.used + keys <= self.entries.len() / 5 * 4
     }
 
@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(map.entries.len(), 4096);
         let mut expected = HashMap::new();
         let mut n = 0_u64;
-        while map.has_room(1) {
+        while map.has_capacity(1) {
             // Two records for each key.
             let key = (n / 2 * 7919 % 5003).to_le_bytes();
             let offset = Offset::new(start.get() + n * 500_000);
@@ -203,6 +203,6 @@ mod tests {
         assert_eq!(small.used_percent(), 0, "of all memory");
         assert_eq!(KeyMap::new(Offset::ZERO, 0, 0).entries.len(), ENTRIES_MIN);
         map.grow_for(1_000_000);
-        assert!(map.has_room(1_000_000));
+        assert!(map.has_capacity(1_000_000));
     }
 }

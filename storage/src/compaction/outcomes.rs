@@ -99,7 +99,7 @@ impl Outcomes {
     }
 
     /// Judges a control batch.
-    pub(super) fn judge(&self, header: &BatchHeader, batch: &[u8]) -> Fate {
+    pub(super) fn evaluate(&self, header: &BatchHeader, batch: &[u8]) -> Fate {
         let Some(stamp) = header.producer.filter(|_| header.is_transactional) else {
             return Fate::Stay;
         };

@@ -16,7 +16,7 @@ use crate::io::disk::FsDisk;
 use crate::io::small_file::{self, Fields, Kind};
 
 /// The other files whose payload begins with the id of the directory, each with its newest version.
-const WITNESSES: [(&str, Kind, u16); 2] = [
+const EVIDENCE: [(&str, Kind, u16); 2] = [
     (layout::BROKER_EPOCH, session::KIND, 1),
     (
         layout::KNOWN_LOGS,
@@ -49,7 +49,7 @@ impl DirectoryIdentity {
             let intact = |stored: Stored| Self::Intact(id(stored.identity.dir.into_bytes()));
             return Ok(Stored::decode(&bytes).map_or(Self::Unknown, intact));
         }
-        for (name, kind, version) in WITNESSES {
+        for (name, kind, version) in EVIDENCE {
             let bytes = small_file::read_all(&FsDisk, &dir.join(name))?.unwrap_or_default();
             let payload = small_file::unwrap(kind, version, &bytes);
             if let Ok(found) = payload.and_then(|payload| Fields::new(payload).bytes16()) {

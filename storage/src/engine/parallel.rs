@@ -20,13 +20,13 @@ pub fn for_each<T: Sync, A: Send>(
         return items.iter().map(work).collect();
     }
     let next = AtomicUsize::new(0);
-    let answers = Mutex::new(Vec::with_capacity(items.len()));
+    let responses = Mutex::new(Vec::with_capacity(items.len()));
     let run = || {
         loop {
             let n = next.fetch_add(1, Ordering::Relaxed);
             let Some(item) = items.get(n) else { return };
-            let answer = work(item);
-            answers.lock().push((n, answer));
+            let response = work(item);
+            responses.lock().push((n, response));
         }
     };
     std::thread::scope(|scope| {
@@ -41,9 +41,12 @@ pub fn for_each<T: Sync, A: Send>(
             }
         }
     });
-    let mut answers = answers.into_inner();
-    answers.sort_by_key(|(n, _)| *n);
-    answers.into_iter().map(|(_, answer)| answer).collect()
+    let mut responses = responses.into_inner();
+    responses.sort_by_key(|(n, _)| *n);
+    responses
+        .into_iter()
+        .map(|(_, response)| response)
+        .collect()
 }
 
 #[cfg(test)]

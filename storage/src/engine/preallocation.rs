@@ -1,6 +1,6 @@
 //! Limits the disk space that all logs together allocate ahead, and takes it back when the disk fills.
 //!
-//! The engine does not measure the disk: its owner calls [`fit_to_room`]. Until then there is no limit.
+//! The engine does not measure the disk: its owner calls [`fit_to_space`]. Until then there is no limit.
 //!
 //! The *room* is the free space above `storage.min.free.bytes`. It limits the space that holds no data:
 //!
@@ -30,7 +30,7 @@ use crate::error::IoError;
 use crate::log::{Log, Writer};
 
 /// The logs hold at most this fraction of the room ahead. The controller's planners leave as much free.
-const ROOM_PART: u64 = 16;
+const SPACE_PART: u64 = 16;
 
 /// A journal ends when it is larger than this fraction of the room.
 const JOURNAL_PART: u64 = 8;
@@ -145,15 +145,15 @@ pub(crate) struct KeptZeros {
 
 /// Tells the engine how many more bytes may be written to its disk. Call this about once a second, on a thread that may
 /// block. Returns whether space was given back, so that the measurement is out of date.
-pub fn fit_to_room(engine: &Engine, room_bytes: u64) -> bool {
-    let (allowance, limit) = (&engine.shared.allowance, room_bytes / ROOM_PART);
+pub fn fit_to_space(engine: &Engine, space_bytes: u64) -> bool {
+    let (allowance, limit) = (&engine.shared.allowance, space_bytes / SPACE_PART);
     allowance.limit.store(limit, Ordering::Relaxed);
     // The first half and the even shares make three quarters, so nothing is cut while room and logs stay the same.
     let is_exceeded = allowance.held() > limit - limit / 8;
     if is_exceeded {
         allowance.take_back(allowance.even_share(), None);
     }
-    engine.end_journal_above(room_bytes / JOURNAL_PART) || is_exceeded
+    engine.end_journal_above(space_bytes / JOURNAL_PART) || is_exceeded
 }
 
 /// An append has found the disk full: all logs give back what they hold ahead.

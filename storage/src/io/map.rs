@@ -252,7 +252,7 @@ impl Map {
         match self.raw.advise_range(advice, range.start, length) {
             // Kernels before 5.14 do not support the populate calls: pages are loaded on first access.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
-            answer => answer,
+            response => response,
         }
     }
 
@@ -264,7 +264,7 @@ impl Map {
         pages::pieces(range, states.len(), page_bytes()).all(|(piece, count)| {
             // SAFETY: the piece is page aligned, like the mapping, and lies in it. `states` has a byte for each page of
             // the piece. The call only writes to `states`.
-            let answer = unsafe {
+            let response = unsafe {
                 libc::mincore(
                     self.raw
                         .as_mut_ptr()
@@ -274,7 +274,7 @@ impl Map {
                     states.as_mut_ptr(),
                 )
             };
-            answer == 0 && states[..count].iter().all(|state| state & 1 == 1)
+            response == 0 && states[..count].iter().all(|state| state & 1 == 1)
         })
     }
 
@@ -477,9 +477,9 @@ impl MapWriter {
     fn tail(&mut self, length: usize) -> &mut [u8] {
         let start = self.map.published.load(Ordering::Relaxed);
         let writable = self.writable();
-        let room = writable.checked_sub(start);
+        let space = writable.checked_sub(start);
         assert!(
-            room.is_some_and(|room| length <= room),
+            space.is_some_and(|space| length <= space),
             "M2: {length} bytes after {start} are writable (end {writable})"
         );
         // SAFETY: the range is in the mapping (M2) and after the published end, where no reader has access (M1); `&mut

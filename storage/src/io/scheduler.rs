@@ -169,7 +169,7 @@ impl Scheduler {
         wanted: u64,
         is_awaited: &dyn Fn() -> bool,
     ) -> IoPermit<'_> {
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let mut state = self.state.lock();
         let mut permit = IoPermit {
             scheduler: self,
@@ -177,7 +177,7 @@ impl Scheduler {
             measure,
             bytes: wanted,
             charged_bytes: wanted,
-            began: asked_at,
+            began: requested_at,
         };
         if work.is_urgent() {
             state.urgent_bytes += wanted;
@@ -195,7 +195,7 @@ impl Scheduler {
                 return permit;
             }
             let is_next = state.shares.next().is_some_and(is_me);
-            let stalled_at = state.last_permit_at.max(asked_at) + STALL;
+            let stalled_at = state.last_permit_at.max(requested_at) + STALL;
             if !is_next {
                 me.wait(&mut state);
             } else if state.free_bytes(permit.began) == 0 && permit.began < stalled_at {
@@ -215,7 +215,7 @@ impl Scheduler {
         state.shares.leave(work, is_me, permit.charged_bytes);
         state.paced_bytes += permit.charged_bytes;
         state.last_permit_at = permit.began;
-        state.stats.of_mut(work).turn_wait += permit.began - asked_at;
+        state.stats.of_mut(work).turn_wait += permit.began - requested_at;
         state.wake_next();
         permit
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::error::{IoError, StorageError};
 
 /// The caller holds locks of its log, for which a change of roles and a stop wait.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs a step again while it fails for a shortage. The step must be safe to repeat from its start.
@@ -32,10 +32,10 @@ fn repeat<T, E>(
     let began = Instant::now();
     loop {
         match step() {
-            Err(error) if is_shortage(&error) && began.elapsed() < PATIENCE => {
+            Err(error) if is_shortage(&error) && began.elapsed() < WAIT_TIMEOUT => {
                 std::thread::sleep(PAUSE);
             }
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -102,8 +102,8 @@ mod tests {
         for (action, is_repeated) in [("open", true), ("sync", false)] {
             let source = io::Error::from_raw_os_error(libc::ENOMEM);
             let mut failure = Some(IoError::on(action, Path::new("file"))(source));
-            let answer = outlast(|| failure.take().map_or(Ok(()), Err));
-            assert_eq!(answer.is_ok(), is_repeated, "{action}");
+            let response = outlast(|| failure.take().map_or(Ok(()), Err));
+            assert_eq!(response.is_ok(), is_repeated, "{action}");
         }
     }
 }

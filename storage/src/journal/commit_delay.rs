@@ -31,7 +31,7 @@ const SILENT_LINGERS: u32 = 4;
 #[derive(Debug)]
 pub(super) struct CommitDelay {
     longest: Duration,
-    last_patient_at: Option<Instant>,
+    last_deferrable_at: Option<Instant>,
     mean_gap: Duration,
     has_urgent: bool,
     /// The size of the entries that the waiting patient requests need.
@@ -45,7 +45,7 @@ impl CommitDelay {
     pub(super) fn new(longest: Duration) -> Self {
         Self {
             longest,
-            last_patient_at: None,
+            last_deferrable_at: None,
             mean_gap: longest,
             has_urgent: false,
             bytes: 0,
@@ -58,12 +58,12 @@ impl CommitDelay {
     }
 
     /// A patient request adds this many bytes to the next block.
-    pub(super) fn on_patient(&mut self, bytes: u64, now: Instant) {
+    pub(super) fn on_deferrable(&mut self, bytes: u64, now: Instant) {
         self.mean_gap = match self.recent_gap(now) {
             Some(gap) => (self.mean_gap * (AVERAGED_GAPS - 1) + gap) / AVERAGED_GAPS,
             None => self.longest,
         };
-        self.last_patient_at = Some(now);
+        self.last_deferrable_at = Some(now);
         self.bytes += bytes;
         self.is_page_full = HEADER_BYTES as u64 + self.bytes + bytes > PAGE_BYTES;
     }
@@ -93,7 +93,7 @@ impl CommitDelay {
 
     /// The time since the last patient request; `None` after a long silence.
     fn recent_gap(&self, now: Instant) -> Option<Duration> {
-        let gap = now.saturating_duration_since(self.last_patient_at?);
+        let gap = now.saturating_duration_since(self.last_deferrable_at?);
         (gap < self.longest * SILENT_LINGERS).then_some(gap)
     }
 }
@@ -111,7 +111,7 @@ mod tests {
         let mut commits = 0;
         for _ in 0..requests {
             *now += Duration::from_secs(1) / requests;
-            commit_delay.on_patient(ENTRY_BYTES, *now);
+            commit_delay.on_deferrable(ENTRY_BYTES, *now);
             if commit_delay.until(idle_since, *now).is_none() {
                 commit_delay.on_taken();
                 idle_since = *now;
@@ -150,7 +150,7 @@ mod tests {
     fn an_urgent_request_ends_one_linger_whatever_follows_it() {
         let (mut commit_delay, now) = crowded();
         commit_delay.on_urgent();
-        commit_delay.on_patient(ENTRY_BYTES, now);
+        commit_delay.on_deferrable(ENTRY_BYTES, now);
         assert_eq!(commit_delay.until(now, now), None);
         commit_delay.on_taken();
         assert_eq!(commit_delay.until(now, now), Some(now + LONGEST));
@@ -161,7 +161,7 @@ mod tests {
         let (mut commit_delay, now) = crowded();
         for _ in 0..13 {
             assert_eq!(commit_delay.until(now, now), Some(now + LONGEST));
-            commit_delay.on_patient(ENTRY_BYTES, now);
+            commit_delay.on_deferrable(ENTRY_BYTES, now);
         }
         assert_eq!(commit_delay.until(now, now), Some(now + LONGEST / 2));
     }
@@ -171,7 +171,7 @@ mod tests {
         let (mut commit_delay, mut now) = crowded();
         now += LONGEST * SILENT_LINGERS;
         assert_eq!(commit_delay.until(now, now), None);
-        commit_delay.on_patient(ENTRY_BYTES, now);
+        commit_delay.on_deferrable(ENTRY_BYTES, now);
         assert_eq!(commit_delay.until(now, now), None);
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn leave_journal<'a>(
     // The sync that held the lock may have failed.
     log.check_online().map_err(StorageError::Offline)?;
     if let Some(active) = &log.writer.lock().active {
-        active.tail.synced_room.store(0, Ordering::Release);
+        active.tail.synced_space.store(0, Ordering::Release);
     }
     let mut fences = log.shared.journal.fences_for([key(log.meta())]);
     if let Some((_, fence)) = fences.pop_first() {
@@ -106,7 +106,7 @@ mod wrong {
             let data = self.data.lock();
             self.check_online().map_err(StorageError::Offline)?;
             if let Some(active) = &self.writer.lock().active {
-                active.tail.synced_room.store(0, Ordering::Release);
+                active.tail.synced_space.store(0, Ordering::Release);
             }
             // This waits for a commit in flight, which is a rule of its own.
             drop(self.shared.journal.fences_for([key(self.meta())]));

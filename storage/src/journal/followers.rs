@@ -49,7 +49,7 @@ impl Followers {
         self.has_streak.load(Ordering::Acquire)
     }
 
-    pub(super) fn on_patient(&self, now: Instant) {
+    pub(super) fn on_deferrable(&self, now: Instant) {
         let mut guard = self.streak.lock();
         self.has_streak.store(true, Ordering::Release);
         let streak = guard.get_or_insert_with(|| Streak {
@@ -58,7 +58,7 @@ impl Followers {
             hold_end: now,
             held: Vec::new(),
         });
-        streak.pace.on_patient(0, now);
+        streak.pace.on_deferrable(0, now);
     }
 
     pub(super) fn on_urgent(&self) {
@@ -143,7 +143,7 @@ mod tests {
         let mut times = BTreeSet::new();
         for _ in 0..appends {
             *now += Duration::from_secs(1) / appends;
-            followers.on_patient(*now);
+            followers.on_deferrable(*now);
             let sent = followers.hold(*now).unwrap_or(*now);
             assert!(sent <= *now + LONGEST);
             times.insert(sent);
@@ -173,7 +173,7 @@ mod tests {
         followers.on_urgent();
         assert!(flag.0.load(Ordering::Relaxed));
         for _ in 0..100 {
-            followers.on_patient(now);
+            followers.on_deferrable(now);
         }
         assert_eq!(followers.hold(now), None);
         assert!(followers.poll_release(&waker).is_ready());

@@ -85,10 +85,10 @@ impl Requests {
     }
 
     /// Asks for a commit that may wait for more requests. This one adds `bytes` to the block.
-    pub(super) fn announce_patient(&self, bytes: u64) {
+    pub(super) fn announce_deferrable(&self, bytes: u64) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        state.commit_delay.on_patient(bytes, now);
+        state.commit_delay.on_deferrable(bytes, now);
         if state.logs.is_empty() {
             state.commit_delay.on_taken();
             return;

@@ -29,7 +29,7 @@ use crate::mutant::{Mutant, mutate};
 use crate::segment::tail::to_usize;
 
 /// The most old pins whose logs are asked to sync at once. More would delay the commits.
-const PINS_ASKED: usize = 8;
+const PINS_REQUESTED: usize = 8;
 /// Every pin has its turn within this part of the ring. The rest is for the commits until its sync has ended.
 const WRITE_BACK_SIXTEENTHS: u64 = 13;
 /// How long a commit waits for an append before it leaves that log to a direct sync. All other logs wait with it.
@@ -59,12 +59,12 @@ struct Pin {
     at: Lsn,
     log: Arc<Log>,
     syncs_begun: u64,
-    is_asked: bool,
+    is_requested: bool,
 }
 
 impl Pin {
     fn ask(&mut self) {
-        if !std::mem::replace(&mut self.is_asked, true)
+        if !std::mem::replace(&mut self.is_requested, true)
             && !self.log.has_synced_since(self.syncs_begun)
         {
             self.log.request_write_back();
@@ -256,7 +256,7 @@ impl Ring {
         let moves_tail = self.tail < self.data_end && self.next_tail() > self.tail;
         // Damage to the last blocks looks like a torn write until another block follows them.
         let is_idle = std::mem::replace(&mut self.tidied_at, self.head) == self.head;
-        let confirms = is_idle && self.data_end == self.head && self.room() >= PAGE_BYTES;
+        let confirms = is_idle && self.data_end == self.head && self.space() >= PAGE_BYTES;
         if moves_tail || confirms {
             self.write_empty_block(shared);
         }
@@ -286,9 +286,9 @@ impl Ring {
         }
         self.review_pins(shared);
         // An empty block takes a page itself. Blocks in flight move the tail anyway.
-        let gains_room = self.next_tail() > self.tail + PAGE_BYTES && !self.has_flights();
-        if mutate!(gains_room, RoomFromUnsyncedTail => false)
-            && self.room() < block::block_bytes_max(self.bytes)
+        let gains_space = self.next_tail() > self.tail + PAGE_BYTES && !self.has_flights();
+        if mutate!(gains_space, SpaceFromUnsyncedTail => false)
+            && self.space() < block::block_bytes_max(self.bytes)
         {
             self.write_empty_block(shared);
         }
@@ -324,7 +324,7 @@ impl Ring {
             log.queue_commit(range.end - range.start);
             return None;
         }
-        if block_bytes > self.room() {
+        if block_bytes > self.space() {
             drop(writer);
             self.overflow(log);
             return None;
@@ -337,7 +337,7 @@ impl Ring {
                 at: self.head,
                 log: Arc::clone(log),
                 syncs_begun,
-                is_asked: false,
+                is_requested: false,
             });
             // The sync of the append's timer may have begun already.
             log.arm_timer(log.sync_limits(&writer).after_ms);
@@ -360,7 +360,7 @@ impl Ring {
         count(&log.shared.counters.journal_overflows);
         log.request_flush();
         // The head stands still, so no pin would get its turn.
-        self.pins.iter_mut().take(PINS_ASKED).for_each(Pin::ask);
+        self.pins.iter_mut().take(PINS_REQUESTED).for_each(Pin::ask);
         if let Some(pin) = self.pins.front()
             && !pin.log.health.is_online()
             && !std::mem::replace(&mut self.has_warned, true)
@@ -400,8 +400,8 @@ impl Ring {
         for pin in self
             .pins
             .iter_mut()
-            .take(PINS_ASKED)
-            .filter(|pin| !pin.is_asked)
+            .take(PINS_REQUESTED)
+            .filter(|pin| !pin.is_requested)
         {
             let turn = self.paced_to.max(pin.at) + step;
             if turn > self.head {
@@ -420,11 +420,11 @@ impl Ring {
 
     /// The position that the next block must not pass.
     fn limit(&self) -> Lsn {
-        mutate!(self.tail, RoomFromUnsyncedTail => self.next_tail()) + self.bytes
+        mutate!(self.tail, SpaceFromUnsyncedTail => self.next_tail()) + self.bytes
     }
 
     /// The size of the largest block with entries that has room now.
-    fn room(&self) -> u64 {
+    fn space(&self) -> u64 {
         self.limit().saturating_sub(self.head + PAGE_BYTES)
     }
 

@@ -262,7 +262,7 @@ impl Log {
         let (segment, interval) = (&active.segment, writer.options.index_interval_bytes);
         segment.publish(&writer.places, interval, position, end_offset);
         #[cfg(test)]
-        tests::panic_if_asked();
+        tests::panic_if_requested();
         if std::mem::take(&mut writer.has_unused_epoch) {
             mutate!(writer.epochs_dirty = true, UsedEpochNotWritten => ());
         }
@@ -309,7 +309,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<(), AppendError> {
         let bytes = batches.len() as u64;
-        self.make_room(writer, bytes, end_offset, origin, now)?;
+        self.make_space(writer, bytes, end_offset, origin, now)?;
         let active = writer.active.as_mut();
         let active = active.expect("make_room leaves an active segment");
         active.tail.note_append(bytes);
@@ -406,7 +406,7 @@ pub(crate) mod tests {
         PANICS.set(true);
     }
 
-    pub(super) fn panic_if_asked() {
+    pub(super) fn panic_if_requested() {
         assert!(!PANICS.take(), "as the test asked for");
     }
 

@@ -70,7 +70,7 @@ struct Dirty {
     /// See [`crate::log::Writer::syncs_begun`].
     number: u64,
     /// The active segment, if the sync covers its [space](Tail::synced_room).
-    room: Option<Arc<Tail>>,
+    space: Option<Arc<Tail>>,
 }
 
 /// What follows a sync of the batches.
@@ -218,8 +218,8 @@ impl Log {
             segment.synced_bytes.fetch_max(*to, Ordering::AcqRel);
         }
         let has_moved = self.offsets.advance_synced(dirty.point.offset);
-        if let Some(tail) = &dirty.room {
-            tail.on_room_synced();
+        if let Some(tail) = &dirty.space {
+            tail.on_space_synced();
         }
         self.syncs_done.store(dirty.number, Ordering::Release);
         if self.jobs.callbacks.take() || has_moved {
@@ -283,11 +283,11 @@ impl Log {
         let segments = self.unsynced_segments();
         // Only a sync of the file itself covers its space.
         let last = segments.last().map(|(segment, _)| segment.base);
-        let room = writer.active.as_ref();
-        let room = room
+        let space = writer.active.as_ref();
+        let space = space
             .filter(|active| Some(active.segment.base) == last && !matches!(next, Next::Fence))
             .map(|active| Arc::clone(&active.tail))
-            .inspect(|tail| tail.before_room_sync());
+            .inspect(|tail| tail.before_space_sync());
         let (mut producers, mut epochs) = (Vec::new(), false);
         if let Next::Checkpoint(sync) = next {
             producers = snapshots::take_copies(self, &mut writer, sync, &point);
@@ -302,7 +302,7 @@ impl Log {
             segments,
             producers,
             number: writer.syncs_begun,
-            room,
+            space,
         })
     }
 
@@ -392,11 +392,11 @@ impl Log {
             self.epochs.read().clone()
         };
         let path = self.dir.join(layout::LEADER_EPOCHS);
-        let answer = epochs.write(self.shared.disk(), &path);
-        if answer.is_err() {
+        let response = epochs.write(self.shared.disk(), &path);
+        if response.is_err() {
             self.writer.lock().epochs_dirty = true;
         }
-        answer.map_err(|error| self.failed(error))
+        response.map_err(|error| self.failed(error))
     }
 
     /// After a full disk, the operation may be retried. After any other failure the state on disk is unknown, and the

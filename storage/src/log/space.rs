@@ -32,7 +32,7 @@ const ABORTED_MAX: usize = 100_000;
 
 impl Log {
     /// Ensures that the active segment has space for `bytes`, which end at `end_offset`.
-    pub(crate) fn make_room(
+    pub(crate) fn make_space(
         &self,
         writer: &mut Writer,
         bytes: u64,
@@ -60,9 +60,9 @@ impl Log {
                 .segment
                 .is_too_old_for(&writer.places, origin, &writer.options);
             // A marker takes about as much space as what must be remembered of it.
-            let has_room = writer.markers.is_empty()
+            let has_capacity = writer.markers.is_empty()
                 || self.transactions.aborted_since(active.segment.base) < ABORTED_MAX;
-            has_room
+            has_capacity
                 && active.position + bytes <= limit
                 && end_offset.records_since(active.segment.base) <= u64::from(u32::MAX)
                 && (!aged || self.must_seal_first())
@@ -82,10 +82,10 @@ impl Log {
         }
         let active = writer.active.as_ref().expect("just made");
         let end = active.position + bytes;
-        if !active.tail.has_room(end) {
+        if !active.tail.has_capacity(end) {
             count(&self.shared.counters.inline_growths);
             let path = active.segment.path(SegmentFileKind::Log);
-            let made = active.tail.make_room(&path, end);
+            let made = active.tail.make_space(&path, end);
             made.map_err(|error| self.refused(error, bytes))?;
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Log {
             // After a failure the next attempt takes the usual way, and replaces the file.
             let capacity = writer.options.segment_bytes_bounded().max(bytes);
             let tail = Tail::resume(disk, &path, capacity, 0, self.sizes())
-                .and_then(|tail| tail.make_room(&path, bytes).map(|()| tail))
+                .and_then(|tail| tail.make_space(&path, bytes).map(|()| tail))
                 .map_err(|error| self.refused(error, bytes))?;
             count(&self.shared.counters.segments_created_inline);
             self.segments.push(Arc::clone(&segment));

@@ -160,8 +160,8 @@ fn producer_state_is_kept_after_all_batches_of_the_producer_are_deleted() {
         harness.crash_and_recover(7, "after the crash");
         assert_eq!(harness.state(), state);
         let last = last_of_a_producer(&harness);
-        let answer = harness.send(&last).unwrap();
-        assert!(answer.is_duplicate(), "{answer:?}");
+        let response = harness.send(&last).unwrap();
+        assert!(response.is_duplicate(), "{response:?}");
         harness.append(3, 2, 500).unwrap();
         harness.check("goes on");
     }
@@ -215,15 +215,15 @@ fn a_duplicate_batch_is_not_appended_and_a_sequence_gap_is_refused() {
     };
     let known = *harness.state().get(ProducerId::new(1)).unwrap();
     let next = known.batches().last().unwrap().last_sequence.get() + 1;
-    let refusal = |batches: &[u8]| match harness.send(batches) {
+    let rejection = |batches: &[u8]| match harness.send(batches) {
         Err(AppendError::Sequence(error)) => error,
         other => panic!("{other:?}"),
     };
-    let refused = refusal(&stamped(next + 1));
+    let refused = rejection(&stamped(next + 1));
     assert!(matches!(refused, SequenceError::OutOfOrder { .. }));
     // New batches together with a duplicate, or with one out of order: none is appended.
     let mixed = [stamped(next), stamped(next)].concat();
-    assert_eq!(refusal(&mixed), SequenceError::PartlyDuplicate);
+    assert_eq!(rejection(&mixed), SequenceError::PartlyDuplicate);
     let gap = [stamped(next), stamped(next + 3)].concat();
     assert!(harness.send(&gap).is_err());
     assert_eq!(harness.log().end(), end);

@@ -43,13 +43,13 @@ fn ahead(engine: &Engine) -> u64 {
 fn all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead() {
     for (logs, bytes) in [(3, 1_000_000), (200, 100)] {
         let engine = testing::start(&SimDisk::new());
-        preallocation::fit_to_room(&engine, 16 * MIB);
+        preallocation::fit_to_space(&engine, 16 * MIB);
         fill(&engine, logs, bytes);
         assert!((1..=MIB).contains(&ahead(&engine)), "{logs} logs");
-        assert!(preallocation::fit_to_room(&engine, MIB));
+        assert!(preallocation::fit_to_space(&engine, MIB));
         assert!(ahead(&engine) <= MIB / 16, "{logs} logs");
         assert!(
-            !preallocation::fit_to_room(&engine, MIB),
+            !preallocation::fit_to_space(&engine, MIB),
             "nothing is cut twice"
         );
     }
@@ -57,11 +57,11 @@ fn all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead() {
 
 #[test]
 fn a_roomy_disk_does_not_shorten_the_steps_of_allocation() {
-    let [unlimited, roomy] = [u64::MAX, 1024 * MIB].map(|room| {
+    let [unlimited, roomy] = [u64::MAX, 1024 * MIB].map(|space| {
         let engine = testing::start(&SimDisk::new());
-        preallocation::fit_to_room(&engine, room);
+        preallocation::fit_to_space(&engine, space);
         fill(&engine, 3, 1_000_000);
-        assert!(!preallocation::fit_to_room(&engine, room));
+        assert!(!preallocation::fit_to_space(&engine, space));
         ahead(&engine)
     });
     assert_eq!(roomy, unlimited);
@@ -94,7 +94,7 @@ fn a_mapped_segment_and_a_prepared_one_take_appends_after_their_space_was_given_
     let read = log.read(Offset::ZERO, log.end(), usize::MAX).unwrap();
     let copy = read.records.to_vec();
     assert!(ahead(&engine) > MIB);
-    preallocation::fit_to_room(&engine, 0);
+    preallocation::fit_to_space(&engine, 0);
     assert_eq!(ahead(&engine), 0);
     for _ in 0..200 {
         append(&log, 1000).unwrap();
@@ -116,7 +116,7 @@ fn the_zeros_that_a_start_has_kept_are_given_back_without_an_append() {
     let engine = testing::start(&disk);
     let (log, _) = testing::open_only_log(&engine).unwrap();
     assert!(ahead(&engine) > 0);
-    preallocation::fit_to_room(&engine, 0);
+    preallocation::fit_to_space(&engine, 0);
     assert_eq!(ahead(&engine), 0);
     assert_eq!(append(&log, 100).unwrap().end_offset.get(), 2);
 }
@@ -132,7 +132,7 @@ fn the_metadata_log_keeps_its_space_when_all_others_give_theirs_back() {
     };
     let log = testing::create(&engine, meta);
     append(&log, 100).unwrap();
-    assert!(preallocation::fit_to_room(&engine, 0));
+    assert!(preallocation::fit_to_space(&engine, 0));
     disk.set_capacity(Some(0));
     append(&log, 60_000).unwrap();
 }
@@ -140,9 +140,12 @@ fn the_metadata_log_keeps_its_space_when_all_others_give_theirs_back() {
 #[test]
 fn a_journal_that_has_become_too_large_for_the_room_ends_without_a_loss() {
     let mut machine = Machine::new(2);
-    preallocation::fit_to_room(machine.engine(), 8 * RING_BYTES);
+    preallocation::fit_to_space(machine.engine(), 8 * RING_BYTES);
     assert!(machine.has_journal());
-    assert!(preallocation::fit_to_room(machine.engine(), 7 * RING_BYTES));
+    assert!(preallocation::fit_to_space(
+        machine.engine(),
+        7 * RING_BYTES
+    ));
     assert!(!machine.has_journal());
     machine.survives(8, "without the journal");
 }
@@ -172,7 +175,7 @@ fn the_size_of_a_log_on_disk_covers_the_blocks_of_all_its_files() {
     for batches in [1, 40] {
         let harness = Harness::with_flushed(batches, 2, 700);
         harness.engine().run_pending();
-        preallocation::fit_to_room(harness.engine(), 0);
+        preallocation::fit_to_space(harness.engine(), 0);
         let mut files = harness.disk.files();
         files.retain(|path| path.starts_with(dir()));
         let sizes = files

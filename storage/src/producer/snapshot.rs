@@ -23,8 +23,8 @@ const KIND: Kind = *b"HWps";
 /// Version 2 has transactions. It is written only for logs that have had some, so that earlier builds can read the rest.
 const VERSION: u16 = 2;
 /// A second envelope, if the state lacks a producer that may still retry: the time until which unknown producers wait.
-const DOUBTS_KIND: Kind = *b"HWpd";
-const DOUBTS_VERSION: u16 = 1;
+const UNCERTAINTY_KIND: Kind = *b"HWpd";
+const UNCERTAINTY_VERSION: u16 = 1;
 /// No open transaction.
 const NONE: u64 = u64::MAX;
 /// Snapshots kept: the newest, and a fallback in case it is damaged or the log is truncated before it.
@@ -48,9 +48,13 @@ impl ProducerSnapshot {
     /// Encodes the file. Equal states have equal bytes.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.encode_state();
-        if let Some(until) = self.producers.doubts_until() {
+        if let Some(until) = self.producers.uncertain_until() {
             let payload = until.millis().to_le_bytes();
-            bytes.extend(small_file::wrap(DOUBTS_KIND, DOUBTS_VERSION, &payload));
+            bytes.extend(small_file::wrap(
+                UNCERTAINTY_KIND,
+                UNCERTAINTY_VERSION,
+                &payload,
+            ));
         }
         bytes
     }
@@ -109,7 +113,8 @@ impl ProducerSnapshot {
             Err(_) if version == 1 => Self::decode_payload(payload, version, false),
             decoded => decoded,
         }?;
-        snapshot.producers.saved_doubts_until = decode_doubts(small_file::after(bytes, payload));
+        snapshot.producers.saved_uncertain_until =
+            decode_uncertain_until(small_file::after(bytes, payload));
         Ok(snapshot)
     }
 
@@ -151,8 +156,8 @@ impl ProducerSnapshot {
     }
 }
 
-fn decode_doubts(bytes: &[u8]) -> Option<Timestamp> {
-    let payload = small_file::unwrap(DOUBTS_KIND, DOUBTS_VERSION, bytes).ok()?;
+fn decode_uncertain_until(bytes: &[u8]) -> Option<Timestamp> {
+    let payload = small_file::unwrap(UNCERTAINTY_KIND, UNCERTAINTY_VERSION, bytes).ok()?;
     Fields::new(payload).i64().ok().map(Timestamp::from_millis)
 }
 
@@ -376,12 +381,12 @@ mod tests {
     #[test]
     fn the_wait_of_unknown_producers_follows_the_state_in_an_envelope_of_its_own() {
         let (mut waiting, until) = (snapshot(), Some(Timestamp::from_millis(0x0102)));
-        waiting.producers.saved_doubts_until = until;
+        waiting.producers.saved_uncertain_until = until;
         let wait = small_file::wrap(*b"HWpd", 1, &[2, 1, 0, 0, 0, 0, 0, 0]);
         let bytes = [snapshot().encode(), wait].concat();
         assert_eq!(waiting.encode(), bytes);
         let read = ProducerSnapshot::decode(&bytes).unwrap();
-        assert_eq!(read.producers.doubts_until(), until);
+        assert_eq!(read.producers.uncertain_until(), until);
     }
 
     #[test]

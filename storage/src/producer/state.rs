@@ -43,16 +43,16 @@ use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 
 #[cfg(test)]
 mod churn_tests;
+mod sequence_check;
 mod steady_clock;
 mod table;
 mod transactions;
-mod verdict;
 
+pub use sequence_check::{BatchesCheck, SequenceCheck, SequenceError};
 pub use table::{IDLE_MS_MAX, PRODUCERS_MAX, Producers};
 pub use transactions::{
-    EndedTransaction, MarkerError, MarkerVerdict, OPEN_TRANSACTIONS_MAX, OpenTransaction,
+    EndedTransaction, MarkerCheck, MarkerError, OPEN_TRANSACTIONS_MAX, OpenTransaction,
 };
-pub use verdict::{SequenceCheck, SequenceError, UnitVerdict};
 
 /// Batches whose offsets are kept for each producer: the most that a producer has in flight.
 pub const BATCHES_KEPT: usize = 5;
@@ -208,10 +208,10 @@ impl Producer {
         let mut same_numbers = self.batches().iter().filter(has_numbers).peekable();
         if same_numbers.peek().is_some() {
             // Computed only here, because nearly every batch is new.
-            let asked = records_crc(header);
+            let requested = records_crc(header);
             let is_same = |known: &&KnownBatch| {
-                let both = known.records_crc.zip(asked);
-                both.is_none_or(|(known, asked)| known == asked)
+                let both = known.records_crc.zip(requested);
+                both.is_none_or(|(known, requested)| known == requested)
             };
             let Some(known) = same_numbers.find(is_same) else {
                 return SequenceCheck::NumbersTaken { first };

@@ -37,7 +37,7 @@ struct Model {
 }
 
 impl Model {
-    fn verdict(&self, epoch: u16, first: u64, records: u64) -> SequenceCheck {
+    fn check(&self, epoch: u16, first: u64, records: u64) -> SequenceCheck {
         let wire = |sequence: u64| Sequence::new((sequence % SEQUENCES) as u32);
         let out_of_order = |expected| SequenceCheck::OutOfOrder {
             expected,
@@ -123,9 +123,9 @@ proptest! {
                 next.checked_add_signed(send.from_next).unwrap()
             };
             let header = header(send.producer, epoch, first, send.records, end);
-            let verdict = producers.check(&header);
-            prop_assert_eq!(verdict, model.verdict(epoch, first, send.records), "{:?}", model);
-            if verdict == SequenceCheck::Append {
+            let check = producers.check(&header);
+            prop_assert_eq!(check, model.check(epoch, first, send.records), "{:?}", model);
+            if check == SequenceCheck::Append {
                 producers.record(&header, None);
                 if epoch != model.epoch {
                     model.batches.clear();
@@ -196,9 +196,9 @@ proptest! {
             }
         }
         match found {
-            Ok(UnitVerdict::Begins(_)) => panic!("no batch is transactional"),
-            Ok(UnitVerdict::Append) => prop_assert_eq!((appended, duplicates.len()), (headers.len(), 0)),
-            Ok(UnitVerdict::Duplicate { first_offset, last_offset }) => {
+            Ok(BatchesCheck::Begins(_)) => panic!("no batch is transactional"),
+            Ok(BatchesCheck::Append) => prop_assert_eq!((appended, duplicates.len()), (headers.len(), 0)),
+            Ok(BatchesCheck::Duplicate { first_offset, last_offset }) => {
                 prop_assert_eq!(appended, 0);
                 prop_assert_eq!(first_offset, duplicates[0].map(|(first, _)| first));
                 let last = duplicates.iter().copied().collect::<Option<Vec<_>>>();
@@ -241,14 +241,14 @@ fn replicated_batches_are_recorded_despite_sequence_gaps_or_older_epochs() {
     producers.record(&header(1, 5, ZERO, 10, 0), None);
     producers.record(&header(1, 5, ZERO + 50, 10, 10), None);
     // Before the gap, only the batches kept are known.
-    let verdict = |sequence, records| producers.check(&header(1, 5, sequence, records, 99));
-    assert!(matches!(verdict(ZERO, 10), SequenceCheck::Duplicate { .. }));
+    let check = |sequence, records| producers.check(&header(1, 5, sequence, records, 99));
+    assert!(matches!(check(ZERO, 10), SequenceCheck::Duplicate { .. }));
     assert!(matches!(
-        verdict(ZERO + 3, 2),
+        check(ZERO + 3, 2),
         SequenceCheck::OutOfOrder { .. }
     ));
-    assert_eq!(verdict(ZERO + 52, 3), SequenceCheck::DuplicateUnknownOffset);
-    assert_eq!(verdict(ZERO + 60, 1), SequenceCheck::Append);
+    assert_eq!(check(ZERO + 52, 3), SequenceCheck::DuplicateUnknownOffset);
+    assert_eq!(check(ZERO + 60, 1), SequenceCheck::Append);
     // An older epoch too: the leader no longer knew the producer.
     producers.record(&header(1, 2, ZERO + 7, 1, 20), None);
     let known = producers.get(ProducerId::new(1)).unwrap();

@@ -16,8 +16,8 @@ use crate::producer::guards::{Guard, Guards};
 use crate::producer::snapshot::ProducerSnapshot;
 use crate::producer::state::OpenTransaction;
 use crate::producer::state::{
-    EndedTransaction, MarkerVerdict, OPEN_TRANSACTIONS_MAX, Producer, Producers, SequenceError,
-    UnitVerdict,
+    BatchesCheck, EndedTransaction, MarkerCheck, OPEN_TRANSACTIONS_MAX, Producer, Producers,
+    SequenceError,
 };
 use crate::segment::{BatchPlace, Origin};
 
@@ -106,8 +106,8 @@ impl ProducerTracking {
         permission: Option<Permission>,
     ) -> Result<(), AppendError> {
         let open = self.state.open_transactions().len();
-        let has_room = self.state.get(stamp.id).is_some() || self.state.may_open_transaction();
-        if open >= OPEN_TRANSACTIONS_MAX || !has_room {
+        let has_capacity = self.state.get(stamp.id).is_some() || self.state.may_open_transaction();
+        if open >= OPEN_TRANSACTIONS_MAX || !has_capacity {
             return Err(AppendError::TooManyTransactions { open });
         }
         let permission = permission
@@ -243,15 +243,15 @@ impl Log {
                 .map_err(|reason| AppendError::Offline { reason })?;
             let headers = writer.places.iter().map(|place| &place.header);
             let state = &mut writer.producers.state;
-            let verdict = state.check_all(headers.clone())?;
+            let check = state.check_all(headers.clone())?;
             if !is_exempt(self.meta()) && !state.admits(headers, now) {
                 let known = state.len();
                 return Err(AppendError::TooManyProducers { known });
             }
-            match verdict {
-                UnitVerdict::Append => {}
-                UnitVerdict::Begins(stamp) => writer.producers.may_begin(&stamp, permission)?,
-                UnitVerdict::Duplicate {
+            match check {
+                BatchesCheck::Append => {}
+                BatchesCheck::Begins(stamp) => writer.producers.may_begin(&stamp, permission)?,
+                BatchesCheck::Duplicate {
                     first_offset,
                     last_offset,
                 } => {
@@ -286,10 +286,10 @@ impl Log {
         let writer = &mut *writer;
         self.check_online()
             .map_err(|reason| AppendError::Offline { reason })?;
-        let verdict = writer.producers.state.check_marker(marker, version)?;
+        let check = writer.producers.state.check_marker(marker, version)?;
         let guards = &mut writer.producers.guards;
         guards.on_marker(marker.producer, marker.epoch, version);
-        if let MarkerVerdict::Duplicate { end_offset } = verdict {
+        if let MarkerCheck::Duplicate { end_offset } = check {
             return Ok(IdempotentAppend::Duplicate {
                 base_offset: None,
                 end_offset,
@@ -316,8 +316,8 @@ impl Log {
     pub fn has_appended(&self, batches: &[u8]) -> bool {
         let batches = Batches::new(batches).map_while(Result::ok);
         let headers: Vec<BatchHeader> = batches.map(|(header, _)| header).collect();
-        let verdict = self.writer.lock().producers.state.check_all(headers.iter());
-        matches!(verdict, Ok(UnitVerdict::Duplicate { last_offset, .. }) if last_offset.is_some())
+        let check = self.writer.lock().producers.state.check_all(headers.iter());
+        matches!(check, Ok(BatchesCheck::Duplicate { last_offset, .. }) if last_offset.is_some())
     }
 
     /// What the log remembers of a producer.

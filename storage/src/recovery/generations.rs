@@ -56,13 +56,13 @@ impl Recovery<'_> {
         }
         chosen.sort_by_key(|segment| segment.name);
         for segment in unfinished {
-            self.judge_unfinished(segment, &mut chosen, trimmed_to)?;
+            self.evaluate_unfinished(segment, &mut chosen, trimmed_to)?;
         }
         Ok(chosen)
     }
 
     /// Uses a compacted segment without a valid seal if its offsets are not covered otherwise.
-    fn judge_unfinished(
+    fn evaluate_unfinished(
         &self,
         found: Found,
         chosen: &mut Vec<Found>,

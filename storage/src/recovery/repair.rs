@@ -88,9 +88,9 @@ fn repair_sealed(log: &Log, segment: &Arc<Segment>, seal: &Seal) -> Result<(), R
     if !log.segments.contains_sealed(segment, seal) || log.check_online().is_err() {
         return Ok(());
     }
-    let judged = |error| read_damage::on_failed_read(log, error);
+    let evaluated = |error| read_damage::on_failed_read(log, error);
     let mut repaired = *seal;
-    if let Some(index) = index.transpose().map_err(judged)? {
+    if let Some(index) = index.transpose().map_err(evaluated)? {
         // The entries differ from the lost ones if their interval was changed while the segment grew.
         let write = |kind, bytes: &[u8]| -> Result<(u32, u32), IoError> {
             small_file::replace_unsynced_name(disk, &segment.path(kind), bytes)?;
@@ -100,7 +100,7 @@ fn repair_sealed(log: &Log, segment: &Arc<Segment>, seal: &Seal) -> Result<(), R
         (repaired.index_bytes, repaired.index_crc) = write(Index, &index.offsets)?;
         (repaired.time_index_bytes, repaired.time_index_crc) = write(TimeIndex, &index.times)?;
     }
-    if let Some(aborted) = aborted.transpose().map_err(judged)? {
+    if let Some(aborted) = aborted.transpose().map_err(evaluated)? {
         let path = segment.path(Aborted);
         (repaired.aborted_bytes, repaired.aborted_crc) = write_aborted(disk, &path, &aborted)?;
     }

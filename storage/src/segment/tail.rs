@@ -4,7 +4,7 @@
 //! steps that double, from `Sizes::allocation_min` to `Sizes::allocation_max`. Without large folios, pages are prefaulted
 //! ahead of the published end, by a distance that grows with the amount written. So a log with one record takes little space, and a
 //! busy log rarely waits. A background thread does both (`Tail::prepare`); an append that overtakes it allocates its own
-//! space (`Tail::make_room`). Both stay within the engine's `allowance`.
+//! space (`Tail::make_space`). Both stay within the engine's `allowance`.
 
 use std::io;
 use std::ops::Range;
@@ -77,9 +77,9 @@ pub(crate) struct Tail {
     wake_at: AtomicU64,
     /// End of the allocated space that a sync has covered, together with the name of the file and all earlier segments. The
     /// journal takes only bytes before it.
-    pub(crate) synced_room: AtomicU64,
-    /// What `synced_room` becomes after the sync in progress. Held while a sync or a cut changes that.
-    syncing_room: Mutex<u64>,
+    pub(crate) synced_space: AtomicU64,
+    /// What `synced_space` becomes after the sync in progress. Held while a sync or a cut changes that.
+    syncing_space: Mutex<u64>,
     /// End of the bytes that the journal has, in blocks that are synced or in flight.
     pub(crate) journaled: AtomicU64,
     /// End of the bytes for which a commit of the journal was requested. It serves only to estimate the size of the next block.
@@ -98,7 +98,7 @@ impl Tail {
     ) -> Result<Self, IoError> {
         let file = disk.create_file(path)?;
         let tail = Self::over(file, path, capacity, 0, sizes, busy)
-            .and_then(|tail| tail.make_room(path, first_bytes).map(|()| tail));
+            .and_then(|tail| tail.make_space(path, first_bytes).map(|()| tail));
         if tail.is_err() {
             // Otherwise every attempt would leave another file behind.
             let _ = disk.remove_file(path);
@@ -140,8 +140,8 @@ impl Tail {
             grown_at: Mutex::new(None),
             prefaulted: AtomicU64::new(published),
             wake_at: AtomicU64::new(published),
-            synced_room: AtomicU64::new(0),
-            syncing_room: Mutex::new(0),
+            synced_space: AtomicU64::new(0),
+            syncing_space: Mutex::new(0),
             journaled: AtomicU64::new(0),
             requested: AtomicU64::new(0),
         })
@@ -209,7 +209,7 @@ impl Tail {
     }
 
     /// Whether space is allocated up to `end`.
-    pub(crate) fn has_room(&self, end: u64) -> bool {
+    pub(crate) fn has_capacity(&self, end: u64) -> bool {
         // The load must acquire: another thread may have grown the file, and the caller relies on the map being writable that far.
         end <= self.allocated()
     }
@@ -248,7 +248,7 @@ impl Tail {
     }
 
     /// Allocates space up to `end`, and beyond it unless the disk is nearly full.
-    pub(crate) fn make_room(&self, path: &Path, end: u64) -> Result<(), IoError> {
+    pub(crate) fn make_space(&self, path: &Path, end: u64) -> Result<(), IoError> {
         self.grow(
             path,
             end,
@@ -279,7 +279,7 @@ impl Tail {
         };
         let end = match allocate(wanted) {
             Err(error) if is_disk_full(&error) && least < wanted => allocate(least),
-            answer => answer,
+            response => response,
         };
         let end = end.map_err(IoError::on("allocate", path))?;
         self.map.set_writable(to_usize(end));
@@ -340,7 +340,7 @@ impl Tail {
         {
             // A file that was closed or cut may end before the range.
             let is_closed = self.is_closed.lock();
-            if *is_closed || !self.has_room(to) {
+            if *is_closed || !self.has_capacity(to) {
                 return Ok(false);
             }
             match self.map.populate_write(to_usize(from)..to_usize(to)) {
@@ -379,14 +379,14 @@ impl Tail {
     }
 
     /// A sync of the file begins. The caller holds the log's writer lock.
-    pub(crate) fn before_room_sync(&self) {
-        *self.syncing_room.lock() = self.allocated();
+    pub(crate) fn before_space_sync(&self) {
+        *self.syncing_space.lock() = self.allocated();
     }
 
     /// That sync has succeeded.
-    pub(crate) fn on_room_synced(&self) {
-        let room = self.syncing_room.lock();
-        self.synced_room.store(*room, Ordering::Release);
+    pub(crate) fn on_space_synced(&self) {
+        let space = self.syncing_space.lock();
+        self.synced_space.store(*space, Ordering::Release);
     }
 
     /// Frees the space ahead that exceeds this share. The caller holds the log's writer lock.
@@ -413,14 +413,14 @@ impl Tail {
         self.allocated.store(end, Ordering::Release);
         self.prefaulted.fetch_min(end, Ordering::Relaxed);
         self.wake_at.store(0, Ordering::Relaxed);
-        mutate!(self.lower_synced_room(end), SyncedRoomOutlastsCut => ());
+        mutate!(self.lower_synced_space(end), SyncedSpaceOutlastsCut => ());
         file.set_len(end).map_err(IoError::on("cut", path))
     }
 
-    fn lower_synced_room(&self, end: u64) {
-        let mut room = self.syncing_room.lock();
-        *room = end.min(*room);
-        self.synced_room.fetch_min(end, Ordering::AcqRel);
+    fn lower_synced_space(&self, end: u64) {
+        let mut space = self.syncing_space.lock();
+        *space = end.min(*space);
+        self.synced_space.fetch_min(end, Ordering::AcqRel);
     }
 
     /// Ends appends to the file and frees the space after `length`.

@@ -89,7 +89,7 @@ struct Table {
     client: KafkaConnection,
     /// The id of `TOPIC`, which has one partition.
     id: Uuid,
-    asked: BTreeSet<(ApiKey, i16)>,
+    requested: BTreeSet<(ApiKey, i16)>,
     differences: Vec<String>,
 }
 
@@ -115,20 +115,23 @@ impl Table {
 
     fn check(
         &mut self,
-        asked: (ApiKey, i16),
+        requested: (ApiKey, i16),
         text: &str,
         shown: &str,
         expected: &[i16],
         parts: &[&str],
     ) {
-        self.asked.insert(asked);
+        self.requested.insert(requested);
         if errors(shown) != expected || !parts.iter().all(|part| shown.contains(*part)) {
             let difference =
-                format!("{asked:?} {text}\n  expected {expected:?} {parts:?}\n  {shown:.600}");
+                format!("{requested:?} {text}\n  expected {expected:?} {parts:?}\n  {shown:.600}");
             self.differences.push(difference);
         }
         // These begin a login or end the connection.
-        if matches!(asked.0, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
+        if matches!(
+            requested.0,
+            ApiKey::SaslHandshake | ApiKey::SaslAuthenticate
+        ) {
             self.client = KafkaConnection::open(self.address);
         }
     }
@@ -164,7 +167,7 @@ async fn every_version_of_every_api_answers_as_kafka_does() {
         address: broker.kafka_address(),
         client,
         id,
-        asked: BTreeSet::new(),
+        requested: BTreeSet::new(),
         differences: Vec::new(),
     };
     records(&mut table);
@@ -183,7 +186,7 @@ async fn every_version_of_every_api_answers_as_kafka_does() {
     // Produce announces three more versions, which end the connection as in Kafka 4.
     for api in ApiKey::ALL {
         for version in api.versions() {
-            if !table.asked.contains(&(*api, version)) {
+            if !table.requested.contains(&(*api, version)) {
                 table
                     .differences
                     .push(format!("{api:?} {version} has no row"));

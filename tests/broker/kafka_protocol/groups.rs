@@ -206,7 +206,7 @@ async fn list_groups_is_refused_if_the_response_would_be_too_large() {
             }
             let mut is_done = true;
             for _ in 0..AT_ONCE {
-                match many.any_answer::<m::OffsetCommitRequest>() {
+                match many.any_response::<m::OffsetCommitRequest>() {
                     Ok(done) => assert_eq!(done.topics[0].partitions[0].error, ErrorCode::None),
                     Err(refused) => {
                         assert!(refused.code.is_retriable(), "{refused:?}");

@@ -111,8 +111,8 @@ impl Scene {
         if producer == Producer::Highwater {
             let (native, id) = (&mut self.native, self.topic.1);
             let errors = batches.into_iter().map(|batch| {
-                let answer = native.produce(id, PartitionId::ZERO, Acks::All, batch.into());
-                let refused = answer.unwrap().err();
+                let reply = native.produce(id, PartitionId::ZERO, Acks::All, batch.into());
+                let refused = reply.unwrap().err();
                 refused.map_or(0, |refused| i32::from(refused.code.code()))
             });
             return errors.collect();
@@ -214,7 +214,7 @@ async fn the_batches_around_a_refused_one_are_stored_once_and_in_order() {
 }
 
 #[tokio::test]
-async fn refusals_that_reach_no_partition_are_counted() {
+async fn errors_that_reach_no_partition_are_counted() {
     let (broker, mut client) = connected().await;
     for (acks, code) in [(-1, "UnknownTopicOrPartition"), (2, "InvalidRequest")] {
         client.ask(&produce(Uuid::nil(), 9, acks, &good(b'a').into()), 9);

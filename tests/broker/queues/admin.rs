@@ -198,10 +198,10 @@ async fn a_topic_that_is_hidden_from_a_user_is_not_taken_for_empty_or_removed() 
     scene.letters(1).await;
 
     let skip = Redrive::default().skip_gone(true);
-    let refusal = ["Read on topic mail.dead", "NotAuthorized"];
+    let error = ["Read on topic mail.dead", "NotAuthorized"];
     let listing = ann.admin.dead_letters(QUEUE, LetterSelection::default(), 1);
-    assert_fails(listing.await, &refusal);
-    assert_fails(ann.admin.redrive_queue(QUEUE, skip).await, &refusal);
+    assert_fails(listing.await, &error);
+    assert_fails(ann.admin.redrive_queue(QUEUE, skip).await, &error);
     let_ann_read(&scene, m::ResourceKind::Topic, DEAD).await;
     let done = ann.admin.redrive_queue(QUEUE, skip).await.unwrap();
     assert_eq!(done.skipped, 0);

@@ -385,9 +385,9 @@ async fn a_second_redrive_and_a_discard_are_refused_after_the_coordinator_has_ch
     scene
         .until(|view| view.coordinator != Some(coordinator))
         .await;
-    let refusal = ["another redrive", "within the last 10m (session.timeout)"];
-    assert_fails(redrive(&scene, all()).await, &refusal);
-    assert_fails(discard(&scene, all()).await, &refusal);
+    let error = ["another redrive", "within the last 10m (session.timeout)"];
+    assert_fails(redrive(&scene, all()).await, &error);
+    assert_fails(discard(&scene, all()).await, &error);
     let done = running.await.unwrap();
     assert_eq!((done.skipped, done.stopped.len()), (10, 0));
 }

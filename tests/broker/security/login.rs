@@ -164,11 +164,11 @@ async fn logins_do_not_reveal_which_users_exist_and_deleting_a_user_closes_their
         applied.await.unwrap();
         let [known, unknown] = ["alice", "alica"].map(|user| {
             let (challenge, refused) = scram(&mut RawClient::hello(broker.address()), user, "x");
-            let refusal = refused.unwrap_err();
-            let (refusal, id) = refusal.rsplit_once(" id ").unwrap();
+            let error = refused.unwrap_err();
+            let (error, id) = error.rsplit_once(" id ").unwrap();
             assert_eq!(id.len(), 8);
             salts.push(challenge.split_once(",s=").unwrap().1.to_owned());
-            (challenge.len(), refusal.to_owned())
+            (challenge.len(), error.to_owned())
         });
         assert_eq!(known, unknown);
         let mut raw = RawClient::hello(broker.address());

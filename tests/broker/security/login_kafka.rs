@@ -48,9 +48,9 @@ async fn sasl_handshake_v0_and_v1_log_in_and_other_apis_need_a_login() {
     let files = Files::new();
     let broker = files.broker(SecurityMode::On).await;
     let open = || KafkaConnection::open(broker.kafka_address()).with_tls(&files.0.trust());
-    for (version, refusal) in [(0, -1), (1, SASL_AUTHENTICATION_FAILED)] {
+    for (version, error) in [(0, -1), (1, SASL_AUTHENTICATION_FAILED)] {
         let mut kafka = open();
-        assert_eq!(log_in(&mut kafka, version, "wrong"), Err(refusal));
+        assert_eq!(log_in(&mut kafka, version, "wrong"), Err(error));
         assert_eq!(kafka.frame(), None);
         let mut kafka = open();
         for _ in 0..2 {

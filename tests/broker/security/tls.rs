@@ -123,11 +123,12 @@ async fn listeners_accept_plaintext_as_well_as_tls_only_in_permissive_security_m
         let request = ApiVersionsRequest::default();
         assert!(!kafka.ask(&request, 0).api_keys.is_empty());
 
-        let (mut https, mut answer) = (encrypted(broker.admin_address(), &secured), String::new());
+        let (mut https, mut response) =
+            (encrypted(broker.admin_address(), &secured), String::new());
         let sent = b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         https.write_all(sent).unwrap();
-        https.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        https.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         assert_eq!(get(broker.admin_address(), "/readyz").await.0, 200);
 
         let url = broker.schemas_url();
@@ -137,8 +138,8 @@ async fn listeners_accept_plaintext_as_well_as_tls_only_in_permissive_security_m
         https
             .write_all(b"GET /subjects HTTP/1.1\r\nConnection: close\r\n\r\n")
             .unwrap();
-        let answer = std::io::read_to_string(https).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let response = std::io::read_to_string(https).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 
         let is_permissive = mode == SecurityMode::Permissive;
         let mut plain = KafkaConnection::open(broker.kafka_address());
@@ -198,8 +199,8 @@ async fn a_flood_of_tls_key_updates_closes_the_connection() {
         }
         stream.write_all(&[0]).is_err() || stream.flush().is_err()
     });
-    let patience = Some(Duration::from_secs(5));
-    stream.sock.set_read_timeout(patience).unwrap();
+    let wait_timeout = Some(Duration::from_secs(5));
+    stream.sock.set_read_timeout(wait_timeout).unwrap();
     let end = stream.read(&mut [0]).map_err(|error| error.kind());
     assert!(is_cut_off || !matches!(end, Ok(1) | Err(std::io::ErrorKind::WouldBlock)));
 }

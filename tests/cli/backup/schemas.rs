@@ -43,7 +43,7 @@ const REFERENCED: &str = "/subjects/z/versions/1?deleted=true";
 impl Foreign {
     /// Subject `z` has arrived after the list of subjects was made.
     fn new() -> Self {
-        let answers = json!({
+        let responses = json!({
             "/subjects?deleted=true": ["a/b", "vanished"],
             "/subjects/a%2Fb/versions?deleted=true": [1, 2, 3],
             "/subjects/a%2Fb/versions?deleted=false": [3],
@@ -56,7 +56,7 @@ impl Foreign {
             "/config": {"compatibilityLevel": "FULL"},
             "/config/z": {"compatibilityLevel": "NONE"},
         });
-        Self(answers.into(), Mutex::default())
+        Self(responses.into(), Mutex::default())
     }
 }
 
@@ -64,13 +64,13 @@ impl Api for Foreign {
     async fn send(&self, method: &str, target: &str, _: Bytes) -> Result<(u16, Bytes), Failure> {
         assert_eq!(method, "GET");
         self.1.lock().push(target.to_owned());
-        let answer = &mut self.0.lock()[target];
+        let response = &mut self.0.lock()[target];
         let sent = (
-            if answer.is_null() { 404 } else { 200 },
-            answer.to_string().into(),
+            if response.is_null() { 404 } else { 200 },
+            response.to_string().into(),
         );
-        if answer["vanishes"] == true {
-            answer.take();
+        if response["vanishes"] == true {
+            response.take();
         }
         Ok(sent)
     }

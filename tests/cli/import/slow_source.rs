@@ -62,7 +62,7 @@ struct Script {
     /// The next fetch is held back for this time.
     hold: Duration,
     /// The number of requests for metadata that find no topic.
-    unknown_answers: u32,
+    unknown_responses: u32,
     /// Connections on which something was fetched.
     fetchers: u32,
     /// Of the leader, and of all batches.
@@ -86,20 +86,20 @@ impl Script {
 
     fn metadata(&mut self, request: &MetadataRequest, port: u16) -> MetadataResponse {
         let offsets_topic = Some("__consumer_offsets".to_owned());
-        let mut asked = request.topics.iter().flatten();
+        let mut requested = request.topics.iter().flatten();
         let mut topic = MetadataResponseTopic {
             name: Some("t".to_owned()),
             ..MetadataResponseTopic::default()
         };
-        if asked.any(|one| one.name == offsets_topic) {
+        if requested.any(|one| one.name == offsets_topic) {
             (topic.name, topic.error_code) = (offsets_topic, self.offsets_error);
             topic.is_internal = self.offsets_error == codes::NONE;
             topic.partitions.push(MetadataResponsePartition {
                 leader_id: self.coordinator,
                 ..MetadataResponsePartition::default()
             });
-        } else if self.unknown_answers > 0 {
-            self.unknown_answers -= 1;
+        } else if self.unknown_responses > 0 {
+            self.unknown_responses -= 1;
             topic.error_code = codes::UNKNOWN_TOPIC_OR_PARTITION;
         } else {
             topic.partitions.push(MetadataResponsePartition {
@@ -385,7 +385,7 @@ fn records_that_the_source_deleted_before_they_were_copied_are_reported_once() {
 fn import_completes_despite_throttling_and_stale_metadata_at_the_source() {
     let stage = Stage::new(Script {
         quota_bytes: Some(1 << 20),
-        unknown_answers: 2,
+        unknown_responses: 2,
         ..Script::default()
     });
     let run = stage.import("");

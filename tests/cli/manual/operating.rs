@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{DEFAULT_ADDRESSES, Page, variable};
 use crate::output::Text as _;
-use crate::shell::PATIENT_WITH_DISK;
+use crate::shell::SESSION_FOR_SLOW_DISK;
 
 pub(super) const TIERED_STORAGE: &str = "docs/operating/TIERED-STORAGE.md";
 pub(super) const MIRROR: &str = "docs/operating/MIRROR.md";
@@ -42,7 +42,7 @@ fn open(text: &str) -> Page {
         text.replace(shown, local)
     });
     let mut page = Page::of_text(&text);
-    set(&mut page, &[PATIENT_WITH_DISK]);
+    set(&mut page, &[SESSION_FOR_SLOW_DISK]);
     page
 }
 

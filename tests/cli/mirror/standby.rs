@@ -139,8 +139,8 @@ async fn a_standby_of_a_highwater_has_the_pauses_attempts_and_waits_of_queues() 
     let stage = Stage::new("t -p 1").await;
     let (source, to) = (&stage.source, &stage.to);
     queues::fill(|line, input| source.feed(line, input));
-    for (verb, is_paused) in [("pause", true), ("resume", false)] {
-        source.ok(&format!("queue {verb} mail"));
+    for (subcommand, is_paused) in [("pause", true), ("resume", false)] {
+        source.ok(&format!("queue {subcommand} mail"));
         stage.copy("*");
         let copy = to.json("queue describe mail -o json");
         assert_eq!(copy["is_paused"], is_paused);

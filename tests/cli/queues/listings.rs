@@ -107,16 +107,20 @@ fn queue_dead_lists_groups_and_selects_letters() {
 #[test]
 fn a_redrive_or_discard_takes_only_the_selected_letters_and_a_dry_run_takes_none() {
     let broker = with_letters("a:one\nb:two\nc:three\nd:four\n");
-    for verb in ["redrive", "discard"] {
-        let line = format!("queue {verb} mail --offsets 1-2 --dry-run");
+    for subcommand in ["redrive", "discard"] {
+        let line = format!("queue {subcommand} mail --offsets 1-2 --dry-run");
         broker.prints(&line, "three\n2 dead letters selected");
     }
     broker.prints("queue redrive mail --key c", "1 redriven");
     assert_eq!(work(&broker, "-n 1", "cat").ok(), "three");
     broker.prints("queue discard mail --reason two", "1 discarded");
     assert_eq!(dead_offsets(&broker, ""), json!([0, 3]));
-    for verb in ["redrive", "discard", "redrive --dry-run"] {
-        broker.refuses(&format!("queue {verb} mail --key b"), 5, "no dead letter");
+    for subcommand in ["redrive", "discard", "redrive --dry-run"] {
+        broker.refuses(
+            &format!("queue {subcommand} mail --key b"),
+            5,
+            "no dead letter",
+        );
     }
 
     // `script` gives the command a terminal.
@@ -190,8 +194,8 @@ fn commands_for_dead_letters_note_the_dead_jobs_that_have_none_yet() {
     until("both jobs wait for their letters", || {
         broker.json("queue describe mail -o json")["dead"] == 2
     });
-    for verb in ["dead", "redrive", "redrive --dry-run", "discard --all"] {
-        let notes = broker.run(&format!("queue {verb} mail")).stderr;
+    for subcommand in ["dead", "redrive", "redrive --dry-run", "discard --all"] {
+        let notes = broker.run(&format!("queue {subcommand} mail")).stderr;
         notes.assert_has("2 dead jobs still wait for their letters");
     }
 }

@@ -27,14 +27,14 @@ const RAISING: &str = "raising metadata.version";
 const RAISED: &str = "the raised metadata.version is in force";
 
 /// Answers the first request of a connection as node 2 does with release 0.3.0.
-fn answer_as_older_broker(mut socket: TcpStream, cluster_id: ClusterId) -> std::io::Result<()> {
+fn respond_as_older_broker(mut socket: TcpStream, cluster_id: ClusterId) -> std::io::Result<()> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
     socket.read_exact(&mut frame)?;
     let header = decode_request_header(&mut Decoder::new(frame.into())).unwrap();
     let node_id = NodeId::new(2);
-    let answer = if header.api == Api::Discover.code() {
+    let response = if header.api == Api::Discover.code() {
         let found = DiscoverResponse {
             incarnation: IncarnationId::from_bytes([2; 16]),
             directory: DirectoryId::from_bytes([2; 16]),
@@ -66,7 +66,7 @@ fn answer_as_older_broker(mut socket: TcpStream, cluster_id: ClusterId) -> std::
         };
         encode_response(&hello, header.version, header.correlation)
     };
-    socket.write_all(&answer.concat())
+    socket.write_all(&response.concat())
 }
 
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -88,7 +88,7 @@ fn a_broker_that_meets_one_of_release_0_3_names_the_way_and_writes_nothing() {
     std::thread::spawn(move || {
         for socket in older.incoming().flatten() {
             // The broker may have given up already.
-            let _ = answer_as_older_broker(socket, cluster);
+            let _ = respond_as_older_broker(socket, cluster);
         }
     });
     let before = content(&node);

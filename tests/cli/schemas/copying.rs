@@ -145,12 +145,12 @@ async fn a_mirror_names_all_schemas_that_it_leaves_behind_and_can_skip_them() {
         "t --from {} --from-registry http://{address}",
         source.kafka_address()
     );
-    for verb in ["run --once", "promote --quiet 1ms"] {
+    for subcommand in ["run --once", "promote --quiet 1ms"] {
         broker
-            .fails(&format!("mirror {verb} {from}"), 1)
+            .fails(&format!("mirror {subcommand} {from}"), 1)
             .assert_has_all(&LEFT_BEHIND);
         assert_eq!(subjects(&broker), json!(["sound", "tagged"]));
-        broker.ok(&format!("mirror {verb} {from} {SKIP_TROUBLE}"));
+        broker.ok(&format!("mirror {subcommand} {from} {SKIP_TROUBLE}"));
     }
 }
 

@@ -316,17 +316,18 @@ fn the_lists_of_a_queue_decode_values_and_on_request_keys() {
     run_command(work.args(["--", "sh", "-c", "exit 65"]), b"").ok();
     broker.ok("consume mail.dead -n 1");
     let shown = r#"{"invoice":7}"#;
-    for verb in [
+    for subcommand in [
         "peek",
         "dead",
         "redrive --dry-run",
         "discard --all --dry-run",
     ] {
-        broker.prints(&format!("queue {verb} mail"), shown);
+        broker.prints(&format!("queue {subcommand} mail"), shown);
     }
-    for (verb, list) in [("peek", "jobs"), ("dead", "letters")] {
-        let first =
-            |options: &str| broker.json(&format!("queue {verb} mail {options}"))[list][0].clone();
+    for (subcommand, list) in [("peek", "jobs"), ("dead", "letters")] {
+        let first = |options: &str| {
+            broker.json(&format!("queue {subcommand} mail {options}"))[list][0].clone()
+        };
         assert_ne!(first("-o json")["value_start"], shown);
         let row = first("-o json --decode");
         assert_eq!(

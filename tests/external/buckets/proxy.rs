@@ -24,7 +24,7 @@ pub(super) enum Fault {
 }
 
 /// The status and body of answers that prove nothing, whatever was asked. See docs/reference/STORE-ANSWERS.md.
-const GATEWAY_ANSWERS: [(u16, &str); 7] = [
+const GATEWAY_RESPONSES: [(u16, &str); 7] = [
     (404, "404 page not found"),
     (200, "<html><body>Back soon</body></html>"),
     (200, "<Error><Code>NoSuchKey</Code></Error>"),
@@ -41,15 +41,15 @@ const GATEWAY_ANSWERS: [(u16, &str); 7] = [
 #[derive(Default)]
 struct Gateway {
     request: &'static str,
-    answers: Vec<(u16, &'static str)>,
+    responses: Vec<(u16, &'static str)>,
 }
 
 impl Gateway {
-    fn answer(&mut self, bytes: &[u8]) -> Option<String> {
+    fn respond(&mut self, bytes: &[u8]) -> Option<String> {
         if !bytes.starts_with(self.request.as_bytes()) {
             return None;
         }
-        let (status, body) = self.answers.pop()?;
+        let (status, body) = self.responses.pop()?;
         let length = body.len();
         Some(format!(
             "HTTP/1.1 {status} Gateway\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
@@ -101,17 +101,17 @@ impl Proxy {
         *self.plan.lock() = (way, fault, times);
     }
 
-    /// The next requests that begin like this get each of [`GATEWAY_ANSWERS`] in turn.
-    pub(super) fn answer_as_gateway(&self, request: &'static str) {
+    /// The next requests that begin like this get each of [`GATEWAY_RESPONSES`] in turn.
+    pub(super) fn respond_as_gateway(&self, request: &'static str) {
         *self.gateway.lock() = Gateway {
             request,
-            answers: GATEWAY_ANSWERS.to_vec(),
+            responses: GATEWAY_RESPONSES.to_vec(),
         };
     }
 
     pub(super) fn is_done(&self) -> bool {
         let (_, _, times) = *self.plan.lock();
-        times == 0 && self.gateway.lock().answers.is_empty()
+        times == 0 && self.gateway.lock().responses.is_empty()
     }
 }
 
@@ -139,9 +139,9 @@ fn relay(
     to.set_nodelay(true)?;
     let mut buffer = vec![0; 64 << 10];
     while let length @ 1.. = from.read(&mut buffer)? {
-        let answer = gateway.lock().answer(&buffer[..length]);
-        if let Some(answer) = answer {
-            from.write_all(answer.as_bytes())?;
+        let response = gateway.lock().respond(&buffer[..length]);
+        if let Some(response) = response {
+            from.write_all(response.as_bytes())?;
             // Closing with an unread body would reset the connection.
             return io::copy(&mut from, &mut io::sink()).map(drop);
         }

@@ -37,7 +37,7 @@ pub(super) async fn check(proxy: &Proxy) {
 
     drop(cluster);
     let mut cluster = ClusterProcess::start(1, &settings);
-    proxy.answer_as_gateway("GET /backups/");
+    proxy.respond_as_gateway("GET /backups/");
     retry("the lost cluster counts as gone", || {
         let recovery = run(&cluster, "tier recover", "");
         // It warns of the replicas that one broker cannot have.

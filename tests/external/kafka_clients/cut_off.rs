@@ -80,9 +80,11 @@ async fn give_leads(health: &Health, topics: &[&str]) {
             let partition = [PartitionName::new(topic, PartitionId::ZERO)];
             let election = Election::Node(node(VICTIM));
             // It may already be the leader, or not be in sync yet. Only the result counts.
-            let asked = admin.elect_leaders(election, Some(&partition)).await;
+            let requested = admin.elect_leaders(election, Some(&partition)).await;
             let leader = health.whole_now(topic).await.partitions[0].leader;
-            (leader == Some(node(VICTIM))).then_some(()).ok_or(asked)
+            (leader == Some(node(VICTIM)))
+                .then_some(())
+                .ok_or(requested)
         })
         .await;
     }

@@ -83,8 +83,8 @@ pub(super) fn grow(site: &mut Site, script: &mut Script) {
     start_three(site, &mut form);
     site.run(&grow);
     for topic in ["orders", "__offsets"] {
-        let verb = format!("partition list {topic}");
-        site.until(&verb, |list| all_have(list, 3));
+        let subcommand = format!("partition list {topic}");
+        site.until(&subcommand, |list| all_have(list, 3));
     }
     site.until("node list", |list| {
         voters(list) == [1, 2, 3] && nodes_where(list, |node| node["leaders"] == 0).is_empty()

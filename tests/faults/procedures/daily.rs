@@ -42,8 +42,8 @@ pub(super) fn apply(site: &mut Site, script: &mut Script) {
 pub(super) fn compact(site: &mut Site, script: &mut Script) {
     site.run_all(&script.rest());
     for topic in ["prices", "clicks"] {
-        let verb = format!("topic config {topic} get cleanup.policy");
-        site.until(&verb, |settings| settings[0]["value"] == "compact");
+        let subcommand = format!("topic config {topic} get cleanup.policy");
+        site.until(&subcommand, |settings| settings[0]["value"] == "compact");
     }
 }
 
@@ -57,8 +57,8 @@ pub(super) fn protect(site: &mut Site, script: &mut Script) {
     site.run("highwater topic create ledger");
     set(site, script, "on");
     let delete = script.take("topic delete");
-    let refusal = site.attempt(&delete, "").fails(1);
-    assert!(refusal.contains("is protected"), "{refusal}");
+    let error = site.attempt(&delete, "").fails(1);
+    assert!(error.contains("is protected"), "{error}");
     set(site, script, "off");
     site.run(&format!("{delete} --yes"));
 }

@@ -118,10 +118,10 @@ pub(super) fn recover_quorum(site: &mut Site, script: &mut Script) {
     }
 
     // The lost node is refused, although its certificate is valid.
-    let refusal = site.refused(2);
-    assert!(refusal.contains("was removed"), "{refusal}");
-    let says_how = refusal.contains("security issue");
-    assert_eq!(says_how, site.mode == Mode::Closed, "{refusal}");
+    let error = site.refused(2);
+    assert!(error.contains("was removed"), "{error}");
+    let says_how = error.contains("security issue");
+    assert_eq!(says_how, site.mode == Mode::Closed, "{error}");
 
     for new in ["4", "5"] {
         for line in Script::of(ADD, site.mode).rest() {

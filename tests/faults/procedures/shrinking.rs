@@ -16,8 +16,8 @@ fn check_size(site: &mut Site, brokers: usize, votes: usize) {
         (items(list).len(), voters(list).len()) == (brokers, votes)
     });
     for topic in ["orders", "__offsets"] {
-        let verb = format!("partition list {topic}");
-        site.until(&verb, |list| all_have(list, brokers));
+        let subcommand = format!("partition list {topic}");
+        site.until(&subcommand, |list| all_have(list, brokers));
     }
     site.until_healthy();
     site.write_and_check_records();

@@ -14,7 +14,7 @@ use std::process::Child;
 
 use highwater_client::ClientConfig;
 use highwater_tests::broker_process::binary;
-use highwater_tests::cluster_process::{PATIENT_QUORUM, free_addresses, quick_but};
+use highwater_tests::cluster_process::{LONG_ELECTION_TIMEOUT, free_addresses, quick_but};
 use highwater_tests::command_line::{self, Run, clean, highwater, run_command};
 use highwater_tests::waiting::{retry, until};
 use rustix::process::Signal;
@@ -27,7 +27,7 @@ use super::page::{Mode, Script};
 /// No shared ports, no dependence on the host's disk, and little load. The page's commands run only once, so a stall of a
 /// busy disk must cause no failover.
 const SETTINGS: &[&str] = &[
-    PATIENT_QUORUM,
+    LONG_ELECTION_TIMEOUT,
     "cluster.session.timeout=6s",
     "replica.lag.time.max=10s",
     "admin.listen=off",
@@ -101,12 +101,12 @@ impl Site {
                 "ssh",
                 node,
                 "systemctl",
-                verb @ ("stop" | "restart"),
+                subcommand @ ("stop" | "restart"),
                 "highwater",
             ] => {
                 let node = number_after("node", node).unwrap();
                 self.stop(node);
-                if verb == "restart" {
+                if subcommand == "restart" {
                     self.start(node);
                 }
             }
@@ -147,16 +147,16 @@ impl Site {
 
     /// The JSON output of a verb.
     #[track_caller]
-    pub(super) fn json(&mut self, verb: &str) -> Value {
-        let line = format!("highwater {verb} -o json");
+    pub(super) fn json(&mut self, subcommand: &str) -> Value {
+        let line = format!("highwater {subcommand} -o json");
         self.attempt(&line, "").json()
     }
 
     /// Waits until the JSON output of a verb is as expected, because the broker that answers may be behind.
     #[track_caller]
-    pub(super) fn until(&mut self, verb: &str, is_so: impl Fn(&Value) -> bool) {
-        retry(verb, || {
-            let now = self.json(verb);
+    pub(super) fn until(&mut self, subcommand: &str, is_so: impl Fn(&Value) -> bool) {
+        retry(subcommand, || {
+            let now = self.json(subcommand);
             if is_so(&now) { Ok(()) } else { Err(now) }
         });
     }

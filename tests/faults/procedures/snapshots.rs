@@ -61,8 +61,8 @@ pub(super) fn clone(site: &mut Site, script: &mut Script) {
         site.snapshot(node);
         let copy = plan_copy(site, node);
         site.refused(copy);
-        let refusal = site.log(copy);
-        assert!(refusal.contains("quorum recover --clone"), "{refusal}");
+        let error = site.log(copy);
+        assert!(error.contains("quorum recover --clone"), "{error}");
         let dir = format!("data-{node}");
         std::fs::rename(site.path(&format!("copy-{node}")), clone.path(&dir)).unwrap();
         script.fill(&format!("DIR{node}"), &dir);

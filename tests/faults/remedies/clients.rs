@@ -58,11 +58,11 @@ async fn doctor_reports_that_new_producers_wait_when_a_partition_has_too_many() 
             set_producer(&mut batch, Some(stamp_of(ProducerId::new(id), 0, 0)));
             batch
         });
-        let answer = raw.produce(topic, PartitionId::ZERO, Acks::All, batches.collect());
-        answer.unwrap()
+        let response = raw.produce(topic, PartitionId::ZERO, Acks::All, batches.collect());
+        response.unwrap()
     };
-    let mut answers = (0..25).map(|round| send(round * 5000..(round + 1) * 5000));
-    let refused = answers.find(Result::is_err).unwrap();
+    let mut responses = (0..25).map(|round| send(round * 5000..(round + 1) * 5000));
+    let refused = responses.find(Result::is_err).unwrap();
     let message = assert_refused(refused, ErrorCode::Busy);
     assert!(message.contains("a new producer must wait"), "{message}");
     assert_eq!(send(0..1).unwrap(), Offset::ZERO, "a retry");

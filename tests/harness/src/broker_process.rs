@@ -219,8 +219,8 @@ impl Deref for BrokerProcess {
 /// When it serves, or exits successfully.
 #[must_use]
 pub fn refused(launch: &Launch) -> String {
-    let patience = ["timeout".to_owned(), GIVES_UP_WITHIN_SECS.to_string()];
-    let mut command = launch.clone().behind(&patience).command();
+    let wait_timeout = ["timeout".to_owned(), GIVES_UP_WITHIN_SECS.to_string()];
+    let mut command = launch.clone().behind(&wait_timeout).command();
     let output = command.output().expect("the broker can be started");
     let served = String::from_utf8_lossy(&output.stdout);
     assert!(served.is_empty(), "the broker served: {served}");

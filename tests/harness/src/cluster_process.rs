@@ -27,7 +27,7 @@ pub const QUICK: &[&str] = &[
 ];
 
 /// For tests in which the quorum keeps its leader, even on a busy machine.
-pub const PATIENT_QUORUM: &str = "cluster.election.timeout=3s";
+pub const LONG_ELECTION_TIMEOUT: &str = "cluster.election.timeout=3s";
 
 /// The quick settings, except for these.
 #[must_use]

@@ -105,7 +105,7 @@ impl DiskImage {
     ///
     /// # Panics
     /// When the disk was not filled.
-    pub fn make_room(&self) {
+    pub fn make_space(&self) {
         fs::remove_file(self.path.join(FILLER)).expect("the filler can be removed");
         run(Command::new("sync").arg("-f").arg(&self.path));
     }

@@ -71,8 +71,8 @@ pub struct Refused {
 
 /// Asserts that a request was refused with this code, and returns the message.
 #[track_caller]
-pub fn assert_refused<T: Debug>(answer: Result<T, Refused>, code: ErrorCode) -> String {
-    let refused = answer.expect_err("the broker refuses it");
+pub fn assert_refused<T: Debug>(response: Result<T, Refused>, code: ErrorCode) -> String {
+    let refused = response.expect_err("the broker refuses it");
     assert_eq!(refused.code, code, "{refused:?}");
     refused.message
 }
@@ -157,8 +157,8 @@ impl RawClient {
     /// When the broker is up and refuses it.
     pub fn try_hello(address: SocketAddr) -> io::Result<Self> {
         let mut client = Self::connect(address)?;
-        let answer = client.try_call(&hello(None, None))?;
-        answer.expect("the broker answers Hello");
+        let response = client.try_call(&hello(None, None))?;
+        response.expect("the broker answers Hello");
         Ok(client)
     }
 
@@ -197,8 +197,8 @@ impl RawClient {
             }
             None => Self::connect(address)?,
         };
-        let answer = client.try_call(&hello(node_id, cluster_id))?;
-        Ok(answer.map(|_| client))
+        let response = client.try_call(&hello(node_id, cluster_id))?;
+        Ok(response.map(|_| client))
     }
 
     /// The listener for brokers of the closed broker that has this address for clients.
@@ -253,7 +253,7 @@ impl RawClient {
         request: &R,
     ) -> io::Result<Result<R::Response, Refused>> {
         let correlation = self.try_send(request)?;
-        self.answer::<R>(correlation)
+        self.respond::<R>(correlation)
     }
 
     /// Waits for the response to a request that was sent earlier.
@@ -263,7 +263,7 @@ impl RawClient {
     ///
     /// # Panics
     /// When the response is invalid or belongs to another request.
-    pub fn answer<R: Request>(
+    pub fn respond<R: Request>(
         &mut self,
         correlation: CorrelationId,
     ) -> io::Result<Result<R::Response, Refused>> {
@@ -276,7 +276,7 @@ impl RawClient {
     ///
     /// # Panics
     /// When the connection fails, or the response is invalid.
-    pub fn any_answer<R: Request>(&mut self) -> Result<R::Response, Refused> {
+    pub fn any_response<R: Request>(&mut self) -> Result<R::Response, Refused> {
         let (header, body) = self.receive().expect("the broker answers");
         read::<R>(header.1, body)
     }
@@ -335,8 +335,8 @@ impl RawClient {
         acks: Acks,
         records: Bytes,
     ) -> Offset {
-        let answer = self.produce(topic_id, partition, acks, records);
-        answer.expect("the broker answers").expect("it accepts")
+        let response = self.produce(topic_id, partition, acks, records);
+        response.expect("the broker answers").expect("it accepts")
     }
 
     /// Appends a batch with one value to the first partition, with `acks=all`.
@@ -355,8 +355,8 @@ impl RawClient {
         partition: PartitionId,
         value: &[u8],
     ) -> Result<Offset, Refused> {
-        let answer = self.produce(topic_id, partition, Acks::All, batch_of([value]));
-        answer.expect("the broker answers")
+        let response = self.produce(topic_id, partition, Acks::All, batch_of([value]));
+        response.expect("the broker answers")
     }
 
     /// Fetches the available batches from `offset` on. Returns their bytes and the high watermark.
@@ -525,10 +525,10 @@ impl RawClient {
     /// When it is not answered.
     pub fn assert_answered_after(&mut self, others: usize) {
         self.next = u32::MAX / 2;
-        let asked = self.send(&NO_TOPICS);
+        let requested = self.send(&NO_TOPICS);
         for _ in 0..=others {
             let ((correlation, _), _) = self.receive().expect("the broker answers");
-            if correlation == asked {
+            if correlation == requested {
                 return;
             }
         }

@@ -139,7 +139,7 @@ pub fn offsets_request(
     partition: PartitionId,
     specs: impl IntoIterator<Item = m::OffsetSpec>,
 ) -> m::ListOffsetsRequest {
-    let asked = specs.into_iter().map(|spec| m::ListOffsetsPartition {
+    let requested = specs.into_iter().map(|spec| m::ListOffsetsPartition {
         partition,
         leader_epoch: None,
         spec,
@@ -147,7 +147,7 @@ pub fn offsets_request(
     m::ListOffsetsRequest {
         topics: vec![m::ListOffsetsTopic {
             topic_id,
-            partitions: asked.collect(),
+            partitions: requested.collect(),
         }],
     }
 }

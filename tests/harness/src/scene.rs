@@ -174,12 +174,15 @@ impl Scene {
             let admin = self.health.client().admin();
             let election = Election::Node(node(to));
             // It may already be the leader, or not be in sync yet. Only the result counts.
-            let asked = admin.elect_leaders(election, Some(&names)).await;
+            let requested = admin.elect_leaders(election, Some(&names)).await;
             let led = self.health.led(TOPIC, partition).await;
             if led.leader == Some(node(to)) {
                 return;
             }
-            assert!(began.elapsed() < DEADLINE, "{to} does not lead: {asked:?}");
+            assert!(
+                began.elapsed() < DEADLINE,
+                "{to} does not lead: {requested:?}"
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

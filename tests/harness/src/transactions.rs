@@ -74,15 +74,15 @@ impl Brokers {
         request: &R,
     ) -> Result<R::Response, Refused> {
         let mut last = None;
-        let answer = self.with_found(find, |responsible| {
+        let response = self.with_found(find, |responsible| {
             let mut responsible = RawClient::try_hello(responsible).ok()?;
             match responsible.try_call(request).ok()? {
                 Err(refused) if refused.code.is_retriable() => last = Some(refused),
-                answer => return Some(answer),
+                response => return Some(response),
             }
             None
         });
-        answer.unwrap_or_else(|| panic!("no answer to {request:?}: {last:?}"))
+        response.unwrap_or_else(|| panic!("no answer to {request:?}: {last:?}"))
     }
 
     /// The address of a coordinator.
@@ -129,9 +129,10 @@ impl Brokers {
     pub fn describe(&self, transactional_id: &str) -> TransactionDescription {
         let transactional_ids = vec![transactional_id.to_owned()];
         let request = DescribeTransactionsRequest { transactional_ids };
-        let answer = self.ask_coordinator(CoordinatorKind::Transaction, transactional_id, &request);
-        let mut answer = answer.expect("the coordinator answers");
-        answer.transactions.remove(0)
+        let response =
+            self.ask_coordinator(CoordinatorKind::Transaction, transactional_id, &request);
+        let mut response = response.expect("the coordinator answers");
+        response.transactions.remove(0)
     }
 
     /// All records and markers of a partition.
@@ -156,8 +157,8 @@ fn find_coordinator(
     id: &str,
 ) -> io::Result<Option<SocketAddr>> {
     let ids = vec![id.to_owned()];
-    let answer = any.try_call(&FindCoordinatorRequest { kind, ids })?;
-    let mut found = answer.into_iter().flat_map(|found| found.coordinators);
+    let response = any.try_call(&FindCoordinatorRequest { kind, ids })?;
+    let mut found = response.into_iter().flat_map(|found| found.coordinators);
     let broker = found.next().and_then(|found| found.broker);
     Ok(broker.and_then(|broker| format!("{}:{}", broker.host, broker.port).parse().ok()))
 }
@@ -223,11 +224,11 @@ impl RawProducer {
             present: None,
         };
         let kind = CoordinatorKind::Transaction;
-        let answer = brokers.ask_coordinator(kind, transactional_id, &request)?;
+        let response = brokers.ask_coordinator(kind, transactional_id, &request)?;
         Ok(Self {
             brokers: brokers.clone(),
             transactional_id: transactional_id.to_owned(),
-            identity: answer.identity,
+            identity: response.identity,
             sequences: HashMap::new(),
         })
     }
@@ -270,7 +271,7 @@ impl RawProducer {
         let code = retry("a final result", || {
             match self.brokers.ask_leader(topic, partition, &request) {
                 Err(refused) => Ok(refused.code),
-                Ok(answer) => match answer.topics[0].partitions[0].error {
+                Ok(response) => match response.topics[0].partitions[0].error {
                     code if code != ErrorCode::None && code.is_retriable() => Err(code),
                     code => Ok(code),
                 },
@@ -295,8 +296,8 @@ impl RawProducer {
             result,
         };
         let (kind, id) = (CoordinatorKind::Transaction, &self.transactional_id);
-        let answer = self.brokers.ask_coordinator(kind, id, &request);
-        self.identity = answer.map_err(|refused| refused.code)?.identity;
+        let response = self.brokers.ask_coordinator(kind, id, &request);
+        self.identity = response.map_err(|refused| refused.code)?.identity;
         self.sequences.clear();
         Ok(())
     }

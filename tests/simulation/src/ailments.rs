@@ -206,8 +206,8 @@ fn harms(ailments: &[Ailment], one: usize, other: usize) -> impl Iterator<Item =
 fn bytes_of(message: &Message) -> usize {
     match message {
         Message::Probe(call) | Message::Probed(call) => call.probe.padding.len(),
-        Message::Fetched(Ok(answer)) => {
-            let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        Message::Fetched(Ok(response)) => {
+            let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
             usize::from(results.any(|result| !result.records.is_empty())) * PADDING_BYTES_MAX
         }
         _ => 0,

@@ -160,20 +160,20 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Option<&RegisterBrokerResponse>,
+        response: Option<&RegisterBrokerResponse>,
     ) {
         let process = self.nodes[node].running_mut();
         if !process.is_registering_with(call) {
             return;
         }
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             return self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
         };
-        if let Some(epoch) = answer.broker_epoch {
-            process.registered_at = Some((epoch, answer.metadata_index as usize));
+        if let Some(epoch) = response.broker_epoch {
+            process.registered_at = Some((epoch, response.metadata_index as usize));
             return self.begin_serving(node);
         }
-        let raised = process.engine.take_start_after(answer.start);
+        let raised = process.engine.take_start_after(response.start);
         match (raised, &mut process.registering) {
             (Ok(start), Some((_, request))) => {
                 request.restored_directory(start);
@@ -280,7 +280,7 @@ impl Cluster {
         }
         self.nodes[node].index = index;
         self.note(format_args!("{node} applies metadata {index}"));
-        self.show_to_witness(node);
+        self.show_to_peer_leases(node);
         if !is_serving {
             self.begin_serving(node);
             return;
@@ -358,23 +358,23 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Result<BrokerHeartbeatResponse, ErrorCode>,
+        response: Result<BrokerHeartbeatResponse, ErrorCode>,
     ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
         let process = self.nodes[node].running_mut();
         let Some((_, sent)) = process.heartbeat.take_if(|(one, _)| *one == call) else {
             return;
         };
-        match answer {
-            Ok(answer) => {
-                process.may_stop = answer.may_shut_down;
+        match response {
+            Ok(response) => {
+                process.may_stop = response.may_shut_down;
                 process.renewal = Some(Renewal {
                     sent,
-                    answer: answer.clone(),
+                    response: response.clone(),
                     ends_ms,
                 });
-                self.take_time(node, sent, &answer);
-                self.note_presence(node, &answer);
+                self.take_time(node, sent, &response);
+                self.note_presence(node, &response);
                 self.renew_lease(node);
                 self.stop_if_allowed(node);
             }
@@ -393,12 +393,12 @@ impl Cluster {
         let may_serve = !self.awaits_second_clock(node);
         let process = self.nodes[node].running_mut();
         let gave_up_at = process.newest.0 as u64;
-        let Some(Renewal { sent, answer, .. }) =
+        let Some(Renewal { sent, response, .. }) =
             process.renewal.as_ref().filter(|one| now_ms <= one.ends_ms)
         else {
             return;
         };
-        let change = after_heartbeat(*sent, answer, session_ms, gave_up_at);
+        let change = after_heartbeat(*sent, response, session_ms, gave_up_at);
         match (change, timeout_ms) {
             (LeaseChange::None, _) => return,
             (LeaseChange::ValidUntil(_), _) if !may_serve => {
@@ -406,7 +406,7 @@ impl Cluster {
                 return;
             }
             (LeaseChange::ValidUntil(_), Some(timeout_ms)) => {
-                process.lease.vouched(*sent, timeout_ms);
+                process.lease.on_granted(*sent, timeout_ms);
             }
             _ => {}
         }

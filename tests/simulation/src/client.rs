@@ -384,7 +384,7 @@ impl Cluster {
             _ => {}
         }
         match (&mut self.clients[number], envelope.body) {
-            (Client::Producer { id, streams, acks }, Message::Produced(answer)) => {
+            (Client::Producer { id, streams, acks }, Message::Produced(response)) => {
                 for stream in streams {
                     let found = stream
                         .unacked
@@ -392,7 +392,7 @@ impl Cluster {
                         .position(|one| one.call.is_some_and(|(call, _)| call == envelope.call));
                     let Some(at) = found else { continue };
                     let writer = (*id, stream.epoch);
-                    match answer {
+                    match response {
                         Ok(offset) => {
                             stream.is_known = true;
                             let done = stream.unacked.remove(at);
@@ -421,11 +421,11 @@ impl Cluster {
                     }
                 }
             }
-            (Client::Reader(Reader { position, call, .. }), Message::Records(answer))
+            (Client::Reader(Reader { position, call, .. }), Message::Records(response))
                 if call.is_some_and(|(waits_for, _)| waits_for == envelope.call) =>
             {
                 *call = None;
-                match answer {
+                match response {
                     Ok((records, start)) => {
                         *position = (*position).max(start);
                         for (header, _) in Batches::new(&records).flatten() {

@@ -28,7 +28,7 @@ use crate::message::{CLIENTS, Envelope, Message, STORE, Sender};
 use crate::network::Network;
 use crate::node::{ControllerCall, Node, Operation, node_id, number_of};
 use crate::plan::{Faults, Pace, Plan};
-use crate::probes::WrongVerdicts;
+use crate::probes::WrongConditions;
 use crate::quorum::Quorum;
 use crate::schedule::{Event, Schedule, Timer};
 use crate::store::Store;
@@ -50,7 +50,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) ailments: Ailments,
-    pub(crate) wrong_verdicts: WrongVerdicts,
+    pub(crate) wrong_conditions: WrongConditions,
     pub(crate) quorum: Quorum,
     pub(crate) store: Store,
     pub(crate) clients: Vec<Client>,
@@ -100,7 +100,7 @@ impl Cluster {
             nodes,
             network: Network::default(),
             ailments: Ailments::new(seed),
-            wrong_verdicts: WrongVerdicts::default(),
+            wrong_conditions: WrongConditions::default(),
             quorum: Quorum::new(),
             store: Store::default(),
             clients: Vec::new(),
@@ -215,7 +215,7 @@ impl Cluster {
                 return;
             }
         }
-        let at = at.filter(|_| !event.is_of_witnesses());
+        let at = at.filter(|_| !event.is_of_peer_leases());
         match event {
             Event::Deliver(envelope) => self.deliver(*envelope),
             Event::Timer { node, life, timer } => {
@@ -233,9 +233,9 @@ impl Cluster {
         // The event may have ended the process.
         if let Some(node) = at.filter(|node| self.nodes[*node].is_up()) {
             self.announce_proposals(node);
-            self.answer_coordinated(node);
+            self.respond_to_coordinated(node);
             self.send_markers(node);
-            self.answer_markers(node);
+            self.respond_to_markers(node);
             self.drive_queue(node, false);
             self.end_of_power(node);
         }
@@ -308,7 +308,7 @@ impl Cluster {
         });
     }
 
-    pub(crate) fn answer(&mut self, from: usize, (to, life, call): Sender, body: Message) {
+    pub(crate) fn respond(&mut self, from: usize, (to, life, call): Sender, body: Message) {
         self.outbox.push(Envelope {
             from,
             from_life: self.nodes.get(from).map_or(0, |node| node.life),
@@ -376,25 +376,25 @@ impl Cluster {
         match envelope.body {
             Message::Fetch(_) if self.now < self.nodes[node].stranded_until => {}
             Message::Fetch(request) => self.on_fetch(node, sender, request),
-            Message::Fetched(answer) => self.on_fetched(node, from, call, answer.ok()),
+            Message::Fetched(reply) => self.on_fetched(node, from, call, reply.ok()),
             Message::Register(request) => {
                 self.enqueue(node, ControllerCall::Register(sender, *request));
             }
             Message::Death(request) => self.enqueue(node, ControllerCall::Death(sender, request)),
             Message::Heartbeat(request) => self.on_heartbeat(node, sender, request),
             Message::Alter(request) => self.enqueue(node, ControllerCall::Alter(sender, request)),
-            Message::Registered(answer) => self.on_registered(node, call, answer.as_ref().ok()),
-            Message::DeathNoted(answer) => self.on_death_noted(node, answer.is_ok()),
-            Message::Heard(answer) => self.on_heard(node, call, answer),
+            Message::Registered(reply) => self.on_registered(node, call, reply.as_ref().ok()),
+            Message::DeathNoted(reply) => self.on_death_noted(node, reply.is_ok()),
+            Message::Heard(reply) => self.on_heard(node, call, reply),
             Message::Ping(ping) => self.on_ping(node, sender, ping),
-            Message::Vouched(testimony, sent) => self.on_vouched(node, testimony, sent),
+            Message::Granted(testimony, sent) => self.on_granted(node, testimony, sent),
             Message::Probe(probe) => self.on_probe(node, sender, *probe),
-            Message::Probed(answer) => self.on_probed(node, from, *answer),
+            Message::Probed(reply) => self.on_probed(node, from, *reply),
             Message::Question(question) => self.on_question(node, sender, question),
             Message::GivenUp(testimony) => self.on_given_up(node, call, testimony),
             Message::AskForLogs(question) => self.on_asked_for_logs(node, sender, question),
-            Message::Logs(answer) => self.on_logs(node, *answer),
-            Message::Altered(answer) => self.on_altered(node, call, answer.as_ref().ok()),
+            Message::Logs(reply) => self.on_logs(node, *reply),
+            Message::Altered(reply) => self.on_altered(node, call, reply.as_ref().ok()),
             Message::Produce(key, acks, batch) => self.on_produce(node, sender, key, acks, &batch),
             Message::Read(key, offset, isolation) => {
                 self.on_read(node, sender, key, offset, isolation);
@@ -420,8 +420,8 @@ impl Cluster {
                 };
                 self.on_coordinated::<Transactions>(node, sender, &id, request);
             }
-            Message::Transacted(answer) => {
-                self.on_verified(node, call, answer.as_deref().map_err(|code| *code));
+            Message::Transacted(reply) => {
+                self.on_verified(node, call, reply.as_deref().map_err(|code| *code));
             }
             Message::ProduceInTransaction(key, transaction, version, batch) => {
                 self.on_produce_in_transaction(node, sender, key, transaction, version, batch);
@@ -430,7 +430,7 @@ impl Cluster {
             Message::MarkersWritten(response) => {
                 self.on_delivered(node, call, Some(response));
             }
-            Message::FromStore(answer) => self.on_tier_answer(node, call, Some(answer)),
+            Message::FromStore(reply) => self.on_tier_response(node, call, Some(reply)),
             Message::CommitTier(request) => {
                 self.enqueue(node, ControllerCall::CommitTier(sender, request));
             }
@@ -472,7 +472,7 @@ impl Cluster {
             Timer::PeriodicWork => self.keep_up(node),
             Timer::StopAnyway => self.stop_now(node),
             Timer::Tier => self.tick_tier(node),
-            Timer::TierWait(call) => self.on_tier_answer(node, call, None),
+            Timer::TierWait(call) => self.on_tier_response(node, call, None),
             Timer::Queue => self.tick_queue(node),
             Timer::QueuePendingRpc(call) => self.end_pending_rpc(node, call, None),
             Timer::Clean => self.clean(node),

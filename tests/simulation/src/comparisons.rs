@@ -9,7 +9,7 @@ use crate::message::{Message, Sender};
 use crate::node::{ControllerCall, number_of};
 
 /// A question about logs, with its answer.
-pub(crate) type Answered = (LogQuestion, ReplicaLogsResponse);
+pub(crate) type Responded = (LogQuestion, ReplicaLogsResponse);
 
 impl Cluster {
     /// Has the controller decide on the answers so far, and ask again.
@@ -21,7 +21,7 @@ impl Cluster {
         let questions = log_questions(self.quorum.image_at(index));
         if questions.is_empty() {
             // One more decision ends the last waits.
-            if !std::mem::take(&mut term.answers).is_empty() {
+            if !std::mem::take(&mut term.responses).is_empty() {
                 self.enqueue(node, ControllerCall::Compare(Vec::new(), Vec::new()));
             }
             return;
@@ -30,17 +30,17 @@ impl Cluster {
             .turns
             .iter()
             .any(|turn| matches!(turn, ControllerCall::Compare(..)));
-        if !is_queued && !term.answers.is_empty() {
-            let answers = term.answers.values().cloned().collect();
+        if !is_queued && !term.responses.is_empty() {
+            let responses = term.responses.values().cloned().collect();
             // In every other session, the questions without an answer count as timed out.
             let is_early = (self.now / self.plan.session_ms) % 2 == 1;
             let mut open = questions.clone();
-            open.retain(|question| is_early && !term.answers.contains_key(&question.node));
-            self.enqueue(node, ControllerCall::Compare(answers, open));
+            open.retain(|question| is_early && !term.responses.contains_key(&question.node));
+            self.enqueue(node, ControllerCall::Compare(responses, open));
         }
         for question in questions {
-            let (asked, call) = (number_of(question.node), self.next_call());
-            self.ask_again(node, asked, call, Message::AskForLogs(question));
+            let (requested, call) = (number_of(question.node), self.next_call());
+            self.ask_again(node, requested, call, Message::AskForLogs(question));
         }
     }
 
@@ -56,12 +56,12 @@ impl Cluster {
             .replicas
             .partitions
             .replica_logs(&request, broker_epoch);
-        self.answer(node, from, Message::Logs(Box::new((question, logs))));
+        self.respond(node, from, Message::Logs(Box::new((question, logs))));
     }
 
-    pub(crate) fn on_logs(&mut self, node: usize, answer: Answered) {
+    pub(crate) fn on_logs(&mut self, node: usize, response: Responded) {
         if let Some(term) = &mut self.nodes[node].running_mut().controller {
-            term.answers.insert(answer.0.node, answer);
+            term.responses.insert(response.0.node, response);
         }
     }
 }

@@ -143,7 +143,7 @@ impl Cluster {
             turns: VecDeque::new(),
             busy: None,
             ended_at: None,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             is_ticking: false,
             idle_since_ms: None,
         });
@@ -203,7 +203,7 @@ impl Cluster {
         if !is_deciding || term.is_none_or(|term| term.ended_at.is_some()) {
             // Where time is measured, the sender must not wait longer for this than in the product.
             if self.plan.liveness.is_some() {
-                self.answer(node, from, Message::Heard(Err(ErrorCode::NotController)));
+                self.respond(node, from, Message::Heard(Err(ErrorCode::NotController)));
             }
             return;
         }
@@ -213,9 +213,10 @@ impl Cluster {
         let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
         let arrived = self.moment(node);
         match heard.transpose() {
-            Some(answer) => {
-                let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
-                self.answer(node, from, Message::Heard(answer));
+            Some(response) => {
+                let response =
+                    response.map(|response| self.tell_time(node, (&request, arrived), response));
+                self.respond(node, from, Message::Heard(response));
             }
             None => self.enqueue(node, ControllerCall::Heartbeat(from, request, arrived)),
         }
@@ -316,9 +317,9 @@ impl Cluster {
                 split(decision, Reply::DeathNoted)
             }
             ControllerCall::Heartbeat(_, request, _) => {
-                let judged =
+                let evaluated =
                     self.ask_policy(node, |policy, now| policy.decide_heartbeat(now, request));
-                split(judged?, Reply::Heard)
+                split(evaluated?, Reply::Heard)
             }
             ControllerCall::Settings(_, request) => {
                 let settings = request.settings.as_deref().unwrap_or_default();
@@ -340,19 +341,19 @@ impl Cluster {
                     Reply::TierCommitted(response.decisions[0].error == ErrorCode::None)
                 })
             }
-            ControllerCall::Silence(answers) => {
+            ControllerCall::Silence(responses) => {
                 let decision =
-                    self.ask_policy(node, |policy, now| policy.decide_silence(now, answers))?;
-                for (suspicion, _) in answers {
+                    self.ask_policy(node, |policy, now| policy.decide_silence(now, responses))?;
+                for (suspicion, _) in responses {
                     if decision.reply.contains(&suspicion.subject.0) {
                         self.on_early_fencing(suspicion.subject);
                     }
                 }
                 (decision.records, Reply::Nothing)
             }
-            ControllerCall::Compare(answers, open) => {
+            ControllerCall::Compare(responses, open) => {
                 let decision = self.ask_policy(node, |policy, now| {
-                    policy.decide_comparisons(now, answers, open)
+                    policy.decide_comparisons(now, responses, open)
                 })?;
                 for election in &decision.reply {
                     self.on_compared(image, election);
@@ -475,12 +476,12 @@ impl Cluster {
         let Some(topic) = image.topic_by_id(key.0) else {
             return Vec::new();
         };
-        let asked = [TopicPartition {
+        let requested = [TopicPartition {
             topic: topic.name.as_str().to_owned(),
             partition: key.1,
         }];
-        let mut answers = BTreeMap::new();
-        for broker in decide::replicas_to_ask(image, &asked).into_keys() {
+        let mut responses = BTreeMap::new();
+        for broker in decide::replicas_to_ask(image, &requested).into_keys() {
             let node = &self.nodes[number_of(broker)];
             let Some(broker_epoch) = node.broker_epoch() else {
                 continue;
@@ -489,10 +490,10 @@ impl Cluster {
                 topics: by_topic::partitions([key]),
             };
             let partitions = &node.running().replicas.partitions;
-            answers.insert(broker, partitions.replica_logs(&request, broker_epoch));
+            responses.insert(broker, partitions.replica_logs(&request, broker_epoch));
         }
-        let winners = decide::choose_winners(image, &asked, &answers);
-        let decision = decide::elect_leaders(image, Elect::Unclean(&winners), Some(&asked));
+        let winners = decide::choose_winners(image, &requested, &responses);
+        let decision = decide::elect_leaders(image, Elect::Unclean(&winners), Some(&requested));
         let records = records_of(decision.ok());
         if !records.is_empty() {
             self.oracle.declare_unclean(key);
@@ -540,34 +541,35 @@ impl Cluster {
                     policy.registered(request.node_id, now_ms);
                 }
                 response.metadata_index = index as u64;
-                self.answer(node, from, Message::Registered(Ok(response)));
+                self.respond(node, from, Message::Registered(Ok(response)));
             }
             (deferred @ ControllerCall::Register(..), _) => {
                 self.refuse(node, &deferred, ErrorCode::Busy);
             }
-            (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(judged)) => {
-                let answer = self.ask_policy(node, |policy, now| {
-                    Ok(policy.answer_heartbeat(now, &request, judged, index as u64))
+            (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(evaluated)) => {
+                let received = self.ask_policy(node, |policy, now| {
+                    Ok(policy.respond_to_heartbeat(now, &request, evaluated, index as u64))
                 });
-                let answer = answer.map(|answer| self.tell_time(node, (&request, arrived), answer));
-                self.answer(node, from, Message::Heard(answer));
+                let received =
+                    received.map(|received| self.tell_time(node, (&request, arrived), received));
+                self.respond(node, from, Message::Heard(received));
             }
             (ControllerCall::Settings(from, mut request), _) => {
                 request.settings = None;
                 self.on_heartbeat(node, from, request);
             }
             (ControllerCall::Alter(from, _), Reply::Altered(response)) => {
-                self.answer(node, from, Message::Altered(Ok(response)));
+                self.respond(node, from, Message::Altered(Ok(response)));
             }
             (ControllerCall::CommitTier(from, _), Reply::TierCommitted(is_accepted)) => {
-                self.answer(
+                self.respond(
                     node,
                     from,
                     Message::TierCommitted(is_accepted.then_some(index)),
                 );
             }
             (ControllerCall::Death(from, _), Reply::DeathNoted(response)) => {
-                self.answer(node, from, Message::DeathNoted(Ok(response)));
+                self.respond(node, from, Message::DeathNoted(Ok(response)));
             }
             (ControllerCall::PeriodicWork(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
@@ -608,7 +610,7 @@ impl Cluster {
             | ControllerCall::Compare(..)
             | ControllerCall::Operator(_) => return,
         };
-        self.answer(node, *from, body);
+        self.respond(node, *from, body);
     }
 
     // ---- periodic work ----

@@ -43,10 +43,10 @@ const IDS: u64 = 16;
 pub(crate) struct Coordinators<M: Machine> {
     pub(crate) shards: Shards<M>,
     /// Requests that they have accepted.
-    accepted: Vec<Asked<M>>,
+    accepted: Vec<PendingRequest<M>>,
 }
 
-struct Asked<M: Machine> {
+struct PendingRequest<M: Machine> {
     sender: Sender,
     outcome: Receiver<Outcome<M>>,
 }
@@ -285,7 +285,7 @@ impl Cluster {
         });
         match shard {
             Ok(shard) => self.let_decide(node, &shard, request, sender),
-            Err(error) => self.answer(node, sender, M::response(Err(error.code))),
+            Err(error) => self.respond(node, sender, M::response(Err(error.code))),
         }
     }
 
@@ -300,9 +300,11 @@ impl Cluster {
         match self.ask_shard(node, shard, request) {
             Ok(Accepted { outcome, .. }) => {
                 let coordinators = M::of(self.nodes[node].running_mut());
-                coordinators.accepted.push(Asked { sender, outcome });
+                coordinators
+                    .accepted
+                    .push(PendingRequest { sender, outcome });
             }
-            Err(error) => self.answer(node, sender, M::response(Err(error.code))),
+            Err(error) => self.respond(node, sender, M::response(Err(error.code))),
         }
     }
 
@@ -319,24 +321,24 @@ impl Cluster {
     }
 
     /// Sends the responses that are ready.
-    pub(crate) fn answer_coordinated(&mut self, node: usize) {
+    pub(crate) fn respond_to_coordinated(&mut self, node: usize) {
         match self.plan.coordinated {
             Coordinated::Nothing => {}
-            Coordinated::Counters => self.answer_those_of::<Counters>(node),
-            Coordinated::Groups => self.answer_those_of::<Groups>(node),
+            Coordinated::Counters => self.respond_to_those_of::<Counters>(node),
+            Coordinated::Groups => self.respond_to_those_of::<Groups>(node),
             Coordinated::Transactions => {
-                self.answer_those_of::<Groups>(node);
-                self.answer_those_of::<Transactions>(node);
+                self.respond_to_those_of::<Groups>(node);
+                self.respond_to_those_of::<Transactions>(node);
             }
         }
     }
 
-    fn answer_those_of<M: Hosted>(&mut self, node: usize) {
+    fn respond_to_those_of<M: Hosted>(&mut self, node: usize) {
         let has_lease = self.has_lease(node);
         let process = self.nodes[node].running_mut();
         let coordinators = M::of(process);
         coordinators.shards.deliver();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         coordinators.accepted.retain_mut(|accepted| {
             let outcome = match accepted.outcome.try_recv() {
                 Ok(outcome) => check_lease(outcome, has_lease),
@@ -344,11 +346,11 @@ impl Cluster {
                 Err(TryRecvError::Closed) => Err(not_coordinator()),
             };
             let response = M::response(outcome.map_err(|error| error.code));
-            answers.push((accepted.sender, response));
+            responses.push((accepted.sender, response));
             false
         });
-        for (from, response) in answers {
-            self.answer(node, from, response);
+        for (from, response) in responses {
+            self.respond(node, from, response);
         }
     }
 

@@ -67,7 +67,7 @@ impl Cluster {
 
     pub(crate) fn on_counted(&mut self, envelope: &Envelope) {
         let number = envelope.to - CLIENTS;
-        let Message::Counted(answer) = envelope.body else {
+        let Message::Counted(response) = envelope.body else {
             return;
         };
         let Client::Counter(CounterClient { call }) = &mut self.clients[number] else {
@@ -77,7 +77,7 @@ impl Cluster {
             return;
         };
         let key = self.coordinator_of::<Counters>(call.request.name());
-        if let Ok(reply) = answer
+        if let Ok(reply) = response
             && !key.is_some_and(|key| self.oracle.is_unclean(key))
         {
             self.oracle.on_counted(&call.request, call.known, reply);

@@ -437,12 +437,12 @@ impl Cluster {
     /// Acts like an operator as the last resort: gives up partitions without a complete replica. Replicas that were
     /// quarantined because of that are rebuilt after the next start.
     ///
-    /// `is_patient`: only where all brokers are running, and none has a complete replica.
-    pub(crate) fn give_up_what_is_lost(&mut self, is_patient: bool) {
+    /// `may_wait`: only where all brokers are running, and none has a complete replica.
+    pub(crate) fn give_up_what_is_lost(&mut self, may_wait: bool) {
         let image = self.image();
         for (key, topic, partition) in partitions(&image) {
             let replicas = partition.target().len();
-            if is_patient && usize::from(topic.isr_min) > replicas {
+            if may_wait && usize::from(topic.isr_min) > replicas {
                 // After some replicas were taken away, the topic demands more than there are.
                 self.operate(Operation::Minimum {
                     topic: topic.name.as_str().to_owned(),
@@ -450,13 +450,13 @@ impl Cluster {
                 });
             }
             let is_spared = is_internal(topic.name.as_str()) && !self.may_lose_coordinators();
-            if partition.leader.is_some() || (!is_patient && is_spared) {
+            if partition.leader.is_some() || (!may_wait && is_spared) {
                 continue;
             }
             let mut candidates = partition.isr.iter().chain(&partition.elr);
             let waits_for = |node: &NodeId| !self.nodes[number_of(*node)].is_up();
             let is_lost = candidates.next().is_none() && !partition.replicas.iter().any(waits_for);
-            if is_lost || !is_patient {
+            if is_lost || !may_wait {
                 self.operate(Operation::Unclean { key });
             }
         }

@@ -93,14 +93,14 @@ impl Link {
     }
 
     /// Whether the set of partitions of a fetcher has changed since the last check. If so, gives up the fetcher's
-    /// fetch, unless its answer has been applied. With `is_patient`, the fetcher that has a session waits for the answer
+    /// fetch, unless its answer has been applied. With `may_wait`, the fetcher that has a session waits for the answer
     /// instead.
-    pub(crate) fn has_changed(&mut self, fetcher_kind: FetcherKind, is_patient: bool) -> bool {
+    pub(crate) fn has_changed(&mut self, fetcher_kind: FetcherKind, may_wait: bool) -> bool {
         let changes = Some(self.source.changes(fetcher_kind));
         let task = &mut self.tasks[fetcher_kind as usize];
         let has_changed = task.changes != changes;
         task.changes = changes;
-        if has_changed && !(is_patient && fetcher_kind == FetcherKind::InSync) {
+        if has_changed && !(may_wait && fetcher_kind == FetcherKind::InSync) {
             task.fetching = None;
             task.waiting
                 .take_if(|step| matches!(step, Waiting::ToApply(_)));
@@ -151,14 +151,14 @@ impl Cluster {
     fn situation(&mut self, node: usize) -> Option<Situation> {
         let broker_epoch = self.nodes[node].broker_epoch()?;
         // Sometimes a disk is full.
-        let has_room = !self.is_faulty || !self.dice.one_in(100);
+        let has_capacity = !self.is_faulty || !self.dice.one_in(100);
         Some(Situation {
             node: node_id(node),
             broker_epoch,
             now: self.moment(node),
             random: self.dice.below(u64::MAX),
             wait_ms_max: self.plan.pace().long_poll_ms,
-            bytes_max: has_room.then(|| 200 + self.dice.below(4000) as u32),
+            bytes_max: has_capacity.then(|| 200 + self.dice.below(4000) as u32),
             catchup_bytes: u64::MAX,
             catchup_wait_ms: 0,
             move_bytes: u64::MAX,
@@ -236,14 +236,14 @@ impl Cluster {
         node: usize,
         leader: usize,
         call: u64,
-        answer: Option<FetchResponse>,
+        response: Option<FetchResponse>,
     ) {
         let link = self.link(node, leader);
         if link.reporting.as_ref().is_some_and(|one| one.call == call) {
-            self.on_reported(node, leader, answer.as_ref());
+            self.on_reported(node, leader, response.as_ref());
         } else if let Some((fetcher_kind, sent)) = link.take_fetch(call) {
             let fetcher = &mut link.tasks[fetcher_kind as usize].fetcher;
-            match answer.and_then(|answer| fetcher.on_answer(sent, answer)) {
+            match response.and_then(|response| fetcher.on_response(sent, response)) {
                 Some(received) => self.take_in(node, leader, fetcher_kind, received),
                 None => self.on_fetch_failure(node, leader, fetcher_kind),
             }
@@ -251,15 +251,15 @@ impl Cluster {
     }
 
     /// Handles the response to a report, or its timeout.
-    fn on_reported(&mut self, node: usize, leader: usize, answer: Option<&FetchResponse>) {
+    fn on_reported(&mut self, node: usize, leader: usize, response: Option<&FetchResponse>) {
         let link = self.link(node, leader);
         let Some(reporting) = link.reporting.take() else {
             return;
         };
-        link.source.on_reported(&reporting.keys, answer);
-        if let Some(answer) = answer {
+        link.source.on_reported(&reporting.keys, response);
+        if let Some(response) = response {
             self.oracle
-                .on_report_answered(node, leader, &reporting.request, answer);
+                .on_report_answered(node, leader, &reporting.request, response);
         }
         self.report(node, leader);
     }
@@ -304,7 +304,7 @@ impl Cluster {
             .filter_map(Received::to_write_back)
             .collect();
         let is_disk_quick = self.dice.one_in(2) && self.ailments.sync_ms(node) == 0;
-        let applied = self.apply_answers(node, received, is_disk_quick);
+        let applied = self.apply_responses(node, received, is_disk_quick);
         if is_disk_quick {
             self.write_back(node, leader, fetcher_kind);
         }
@@ -371,7 +371,7 @@ impl Cluster {
         self.note_sources(node);
     }
 
-    fn apply_answers(
+    fn apply_responses(
         &mut self,
         node: usize,
         received: Vec<Received>,
@@ -441,7 +441,7 @@ impl Cluster {
         let now = self.moment(node);
         let process = self.nodes[node].running();
         let fetches = process.replicas.fetches(&self.plan, node);
-        match fetches.answer_from(request.clone(), Locality::Unknown, now) {
+        match fetches.begin_from(request.clone(), Locality::Unknown, now) {
             Ok(fetch) => {
                 let poll = Poll {
                     from,
@@ -453,7 +453,7 @@ impl Cluster {
                 self.touch_all(node);
                 self.finish_or_wait(node, poll);
             }
-            Err(error) => self.answer(node, from, Message::Fetched(Err(error.code))),
+            Err(error) => self.respond(node, from, Message::Fetched(Err(error.code))),
         }
     }
 
@@ -480,8 +480,8 @@ impl Cluster {
             return;
         }
         poll.fetch.bring_in();
-        let mut answer = poll.fetch.finish(&process.replicas.sessions);
-        for topic in &mut answer.topics {
+        let mut reply = poll.fetch.finish(&process.replicas.sessions);
+        for topic in &mut reply.topics {
             for result in &mut topic.partitions {
                 // Copied, because data in transit does not change any more.
                 result.records = Bytes::copy_from_slice(&result.records);
@@ -492,13 +492,13 @@ impl Cluster {
             Some((partition.leads_in()?, partition.log().end()))
         };
         self.oracle
-            .on_fetch_answered(poll.from.0, node, &poll.request, &answer, leads);
+            .on_fetch_answered(poll.from.0, node, &poll.request, &reply, leads);
         let response = FetchResponse {
             throttle_ms: 0,
-            topics: answer.topics,
+            topics: reply.topics,
             redirects: Vec::new(),
             session_id: None,
         };
-        self.answer(node, poll.from, Message::Fetched(Ok(response)));
+        self.respond(node, poll.from, Message::Fetched(Ok(response)));
     }
 }

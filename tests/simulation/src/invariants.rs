@@ -100,7 +100,7 @@ pub(crate) struct Shadow {
     /// The records that a compacted log has, by offset.
     records: BTreeMap<u64, compaction::Keyed>,
     /// The end of the records because of which this replica has removed others.
-    witness_end: u64,
+    evidence_end: u64,
 }
 
 /// The known history of a partition.

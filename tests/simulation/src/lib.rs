@@ -49,6 +49,7 @@ mod members;
 mod message;
 mod network;
 mod node;
+mod peer_leases;
 pub mod plan;
 mod probes;
 mod queues;
@@ -67,7 +68,6 @@ mod verification;
 mod volumes;
 mod wall_clocks;
 mod watch;
-mod witnesses;
 mod workers;
 mod wrong_disk;
 

@@ -4,7 +4,7 @@
 //! - No running broker is fenced early.
 //! - No lease lapses, unless all brokers stand still: neither in a short pause, nor while there is no controller.
 
-use highwater_cluster::liveness::witness::{Incarnation, ROUNDS_PER_TIMEOUT};
+use highwater_cluster::liveness::peer_lease::{Incarnation, ROUNDS_PER_TIMEOUT};
 
 use crate::cluster::Cluster;
 use crate::controller::SUCCESSION_MS;

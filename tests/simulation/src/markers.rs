@@ -24,13 +24,13 @@ use crate::node::number_of;
 use crate::plan::Coordinated;
 
 /// Time limit for a response, in ms.
-const ANSWER_MS: u64 = 300;
+const RESPONSE_MS: u64 = 300;
 /// Time limit for markers to be committed, in ms.
 const COMMIT_MS: u64 = 100;
 
 /// The markers that a coordinator has to write.
 #[derive(Debug)]
-pub(crate) struct PendingRpc {
+pub(crate) struct PendingMarkers {
     shard: Arc<Shard<Transactions>>,
     sender: MarkerSender,
     poll: Option<Receiver<Outcome<Transactions>>>,
@@ -47,7 +47,7 @@ pub(crate) struct Marking {
     until: u64,
 }
 
-fn refusal(code: ErrorCode) -> ApiError {
+fn rejection(code: ErrorCode) -> ApiError {
     ApiError {
         code,
         message: String::new(),
@@ -71,7 +71,7 @@ impl Cluster {
             let process = self.nodes[node].running_mut();
             let mut pending_rpc = match process.pending_rpcs.remove(&shard.index()) {
                 Some(pending_rpc) if Arc::ptr_eq(&pending_rpc.shard, &shard) => pending_rpc,
-                _ => PendingRpc {
+                _ => PendingMarkers {
                     shard: Arc::clone(&shard),
                     sender: MarkerSender::new(shard.partition().key().1),
                     poll: None,
@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    fn run_pending_rpc(&mut self, node: usize, pending_rpc: &mut PendingRpc) {
+    fn run_pending_rpc(&mut self, node: usize, pending_rpc: &mut PendingMarkers) {
         let now = self.moment(node);
         if let Some(poll) = &mut pending_rpc.poll {
             let markers = match poll.try_recv() {
@@ -108,7 +108,7 @@ impl Cluster {
         let image = Arc::clone(&self.nodes[node].running().image);
         for delivery in pending_rpc.sender.due(&image, now) {
             let body = Message::WriteMarkers(delivery.request.clone());
-            let call = self.ask(node, number_of(delivery.to), body, ANSWER_MS);
+            let call = self.ask(node, number_of(delivery.to), body, RESPONSE_MS);
             pending_rpc.in_flight.insert(call, delivery);
         }
     }
@@ -124,8 +124,8 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         for pending_rpc in process.pending_rpcs.values_mut() {
             if let Some(delivery) = pending_rpc.in_flight.remove(&call) {
-                let delivered = response.map_or(Delivered::Unknown, Delivered::Answered);
-                pending_rpc.sender.on_answer(&delivery, &delivered, now);
+                let delivered = response.map_or(Delivered::Unknown, Delivered::Responded);
+                pending_rpc.sender.on_response(&delivery, &delivered, now);
                 return true;
             }
         }
@@ -152,13 +152,13 @@ impl Cluster {
                     let leaders = process.replicas.fetches(&self.plan, node).leaders;
                     let partition = leaders.find(key, epoch)?;
                     if !self.has_lease(node) {
-                        return Err(refusal(ErrorCode::NotLeader));
+                        return Err(rejection(ErrorCode::NotLeader));
                     }
                     self.touched.push((node, key));
                     let decided = decided.unwrap_or(wall);
                     let appended =
                         partition.append_marker_in(epoch, &marker, version, decided, wall);
-                    let appended = appended.map_err(|error| refusal(error.code()))?;
+                    let appended = appended.map_err(|error| rejection(error.code()))?;
                     batches.push((place, partition, appended.epoch, appended.ack));
                 }
                 MarkerWrite::Offsets(end) => {
@@ -181,10 +181,10 @@ impl Cluster {
     }
 
     /// Answers the requests whose markers are committed, or will not be in time.
-    pub(crate) fn answer_markers(&mut self, node: usize) {
+    pub(crate) fn respond_to_markers(&mut self, node: usize) {
         let (now, has_lease) = (self.now, self.has_lease(node));
         let process = self.nodes[node].running_mut();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for mut marking in std::mem::take(&mut process.marking) {
             marking.look(now);
             if !marking.batches.is_empty() || !marking.offsets.is_empty() {
@@ -192,12 +192,12 @@ impl Cluster {
                 continue;
             }
             if !has_lease {
-                write::fail_all(&mut marking.response, &refusal(ErrorCode::NotLeader));
+                write::fail_all(&mut marking.response, &rejection(ErrorCode::NotLeader));
             }
-            answers.push((marking.from, marking.response));
+            responses.push((marking.from, marking.response));
         }
-        for (from, response) in answers {
-            self.answer(node, from, Message::MarkersWritten(response));
+        for (from, response) in responses {
+            self.respond(node, from, Message::MarkersWritten(response));
         }
     }
 }
@@ -211,7 +211,7 @@ impl Marking {
                 Acknowledgement::Waiting if !is_over => return true,
                 _ => {}
             }
-            write::fail(response, *place, refusal(ErrorCode::RequestTimedOut));
+            write::fail(response, *place, rejection(ErrorCode::RequestTimedOut));
             false
         });
         self.offsets.retain_mut(|(place, outcome)| {
@@ -220,7 +220,7 @@ impl Marking {
                 Err(TryRecvError::Empty) if !is_over => return true,
                 _ => {}
             }
-            write::fail(response, *place, refusal(ErrorCode::RequestTimedOut));
+            write::fail(response, *place, rejection(ErrorCode::RequestTimedOut));
             false
         });
     }

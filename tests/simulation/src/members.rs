@@ -309,14 +309,14 @@ impl Cluster {
             self.schedule.at(until, Event::Deliver(Box::new(envelope)));
             return;
         }
-        let Message::Grouped(answer) = envelope.body else {
+        let Message::Grouped(received) = envelope.body else {
             return;
         };
         let group = member.group.clone();
         let is_call = |(call, _): &mut (u64, u64)| *call == envelope.call;
         if let Some((_, sent)) = member.heartbeat.take_if(is_call) {
             let before = member.epoch;
-            let wrong = match answer.as_deref() {
+            let wrong = match received.as_deref() {
                 Ok(GroupReply::Heartbeat(response)) => {
                     member.on_heartbeat(response, sent);
                     (member.epoch < before).then(|| format!("{before} becomes {response:?}"))
@@ -343,7 +343,7 @@ impl Cluster {
         let Some(call) = member.other.take_if(|call| call.number == envelope.call) else {
             return;
         };
-        let Ok(reply) = answer else { return };
+        let Ok(reply) = received else { return };
         if self.is_unclean_group(&group) {
             return;
         }

@@ -18,12 +18,12 @@ use highwater_protocol::messages::{
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 
-use crate::comparisons::Answered;
+use crate::comparisons::Responded;
+use crate::peer_leases::{Ping, Question, Testimony};
 use crate::probes::ProbeCall;
 use crate::queues::Work;
-use crate::racks::{RackAnswer, RackRead};
+use crate::racks::{RackRead, RackResponse};
 use crate::store;
-use crate::witnesses::{Ping, Question, Testimony};
 
 /// A partition in the trace.
 pub(crate) struct Name(pub(crate) Key);
@@ -70,13 +70,13 @@ pub(crate) enum Message {
     Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
     Ping(Ping),
     /// The answer to a ping, and when that was sent.
-    Vouched(Testimony, Moment),
+    Granted(Testimony, Moment),
     Probe(Box<ProbeCall>),
     Probed(Box<ProbeCall>),
     Question(Question),
     GivenUp(Testimony),
     AskForLogs(LogQuestion),
-    Logs(Box<Answered>),
+    Logs(Box<Responded>),
     Alter(AlterPartitionRequest),
     Altered(Result<AlterPartitionResponse, ErrorCode>),
     Produce(Key, Acks, Bytes),
@@ -85,7 +85,7 @@ pub(crate) enum Message {
     /// Records, and the log start.
     Records(Result<(Bytes, Offset), ErrorCode>),
     ReadInRack(RackRead),
-    RackRecords(Box<RackAnswer>),
+    RackRecords(Box<RackResponse>),
     /// A request to a coordinator.
     Count(CounterRequest),
     Counted(Result<CounterReply, ErrorCode>),
@@ -106,7 +106,7 @@ pub(crate) enum Message {
     WriteMarkers(WriteMarkersRequest),
     MarkersWritten(WriteMarkersResponse),
     ToStore(store::Request),
-    FromStore(store::Answer),
+    FromStore(store::StoreResponse),
     CommitTier(CommitTierRequest),
     /// The index of the metadata that shows the commit; `None` if it was refused.
     TierCommitted(Option<usize>),
@@ -132,7 +132,7 @@ impl Message {
     pub(crate) const fn is_of_pings(&self) -> bool {
         matches!(
             self,
-            Self::Ping(_) | Self::Vouched(..) | Self::Probe(_) | Self::Probed(_)
+            Self::Ping(_) | Self::Granted(..) | Self::Probe(_) | Self::Probed(_)
         )
     }
 
@@ -150,7 +150,7 @@ impl Message {
             Self::Heartbeat(_) => "heartbeat",
             Self::Heard(_) => "heard",
             Self::Ping(_) => "ping",
-            Self::Vouched(..) => "vouched",
+            Self::Granted(..) => "vouched",
             Self::Probe(_) => "probe",
             Self::Probed(_) => "probed",
             Self::Question(_) => "question about a silent broker",

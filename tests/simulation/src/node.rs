@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_cluster::cluster_time::{ClusterClock, HeardClocks};
 use highwater_cluster::controller::active::{
-    ActiveController, Inquired, Judged, LogQuestion, Tick, Ticked,
+    ActiveController, HeartbeatDecision, Inquired, LogQuestion, Tick, Ticked,
 };
 use highwater_cluster::liveness::lease::LeaseState;
-use highwater_cluster::liveness::witness::Witness;
+use highwater_cluster::liveness::peer_lease::PeerLeases;
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::AckWhen;
@@ -35,17 +35,17 @@ use highwater_storage::{Background, Engine, EngineOptions, EngineStats};
 
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;
-use crate::comparisons::Answered;
+use crate::comparisons::Responded;
 use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
-use crate::markers::{Marking, PendingRpc};
+use crate::markers::{Marking, PendingMarkers};
 use crate::message::Sender;
+use crate::peer_leases::Inquiry;
 use crate::probes::Health;
 use crate::queues::Queueing;
 use crate::quorum::Leadership;
 use crate::replicas::Replicas;
 use crate::verification::Unverified;
-use crate::witnesses::Inquiry;
 
 /// The data directory of every broker.
 pub(crate) const DATA: &str = "/data";
@@ -117,7 +117,7 @@ pub(crate) struct Altering {
 #[derive(Debug)]
 pub(crate) struct Renewal {
     pub(crate) sent: Moment,
-    pub(crate) answer: BrokerHeartbeatResponse,
+    pub(crate) response: BrokerHeartbeatResponse,
     /// The response expires at this time, in ms of the machine's clock.
     pub(crate) ends_ms: u64,
 }
@@ -136,7 +136,7 @@ pub(crate) enum ControllerCall {
     /// A suspect, and the witnesses that have given it up.
     Silence(Vec<Inquired>),
     /// The answers to questions about logs, and the questions that are still open.
-    Compare(Vec<Answered>, Vec<LogQuestion>),
+    Compare(Vec<Responded>, Vec<LogQuestion>),
     PeriodicWork(Tick),
     Operator(Operation),
 }
@@ -146,7 +146,7 @@ pub(crate) enum ControllerCall {
 pub(crate) enum Reply {
     Registered(RegisterBrokerResponse),
     DeathNoted(ReportDeathResponse),
-    Heard(Judged),
+    Heard(HeartbeatDecision),
     Altered(AlterPartitionResponse),
     /// Whether the commit was accepted.
     TierCommitted(bool),
@@ -179,7 +179,7 @@ pub(crate) struct ControllerTerm {
     /// This controller was replaced without knowing it: the index of the image from which it still answers.
     pub(crate) ended_at: Option<usize>,
     /// The last answer of each broker about its logs.
-    pub(crate) answers: BTreeMap<NodeId, Answered>,
+    pub(crate) responses: BTreeMap<NodeId, Responded>,
     /// A round of periodic work is running.
     pub(crate) is_ticking: bool,
     /// When the last round ended.
@@ -217,7 +217,7 @@ pub(crate) struct Process {
     pub(crate) known_clocks: u32,
     /// The clocks that this broker has heard as the controller.
     pub(crate) heard_clocks: HeardClocks,
-    pub(crate) witness: Witness,
+    pub(crate) peer_leases: PeerLeases,
     /// `None` in a plan without probes.
     pub(crate) health: Option<Health>,
     /// The controller's questions to witnesses, by call.
@@ -249,7 +249,7 @@ pub(crate) struct Process {
     pub(crate) groups: Coordinators<Groups>,
     /// The coordinators of transactions, and the markers that each has to write.
     pub(crate) transactions: Coordinators<Transactions>,
-    pub(crate) pending_rpcs: BTreeMap<PartitionId, PendingRpc>,
+    pub(crate) pending_rpcs: BTreeMap<PartitionId, PendingMarkers>,
     /// The newest request for markers of each coordinator.
     pub(crate) arrivals: Arc<Arrivals>,
     /// Requests for markers that are not committed yet.
@@ -339,7 +339,7 @@ impl Process {
             time: ClusterClock::default(),
             known_clocks: 0,
             heard_clocks,
-            witness: Witness::default(),
+            peer_leases: PeerLeases::default(),
             health: None,
             inquiries: BTreeMap::new(),
             renewal: None,

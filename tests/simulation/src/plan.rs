@@ -255,7 +255,7 @@ pub enum Focus {
     /// Transactions and their offsets, while leaders are replaced that do not learn of it.
     Handovers,
     /// The plan of the seed without a failover timeout: only the end of a session fences a silent broker.
-    NoWitnesses,
+    NoGrantors,
     /// Five brokers that are often cut off for a little longer than the failover timeout, and slow early fencings.
     Silences,
     /// A calm network and one fault at a time, whose effect is limited.
@@ -391,7 +391,7 @@ impl Plan {
         plan.failover = None;
         if !matches!(
             focus,
-            Focus::Exiles | Focus::NoWitnesses | Focus::WrongBroker | Focus::Volumes
+            Focus::Exiles | Focus::NoGrantors | Focus::WrongBroker | Focus::Volumes
         ) {
             plan.coordinated = match focus {
                 Focus::Counters => Coordinated::Counters,
@@ -453,7 +453,7 @@ impl Plan {
             Focus::Handovers => plan.add_handovers(&mut dice),
             Focus::Tiers => plan.focus_on_tiers(seed, &mut dice),
             Focus::Queues => plan.add_queue(seed, &mut dice),
-            Focus::NoWitnesses => {}
+            Focus::NoGrantors => {}
             Focus::Racks => plan.add_racks(&mut dice),
             Focus::Liveness => return Self::of_trial(seed, Trial::drawn(&mut dice)),
             Focus::WrongBroker | Focus::Volumes => {
@@ -465,7 +465,7 @@ impl Plan {
             }
             Focus::Silences => plan.add_silences(&mut dice),
             Focus::LoneFaults => {
-                plan.calm_with_witnesses(450);
+                plan.calm_with_peer_leases(450);
                 plan.faults.lone_every = 25;
             }
         }
@@ -498,7 +498,7 @@ impl Plan {
     }
 
     /// Gives all brokers a failover timeout, and removes the faults and most of the load.
-    fn calm_with_witnesses(&mut self, session_ms: u64) {
+    fn calm_with_peer_leases(&mut self, session_ms: u64) {
         self.session_ms = session_ms;
         self.policy.session_ms = session_ms;
         self.failover = Some(Failover::of(session_ms));
@@ -515,7 +515,7 @@ impl Plan {
     }
 
     fn add_silences(&mut self, dice: &mut Dice) {
-        self.calm_with_witnesses(600);
+        self.calm_with_peer_leases(600);
         self.nodes = 5;
         self.faults = Faults {
             isolate_every: 400,

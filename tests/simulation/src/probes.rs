@@ -53,7 +53,7 @@ pub(crate) struct ProbeCall {
 
 /// Verdicts without a reason.
 #[derive(Debug, Default)]
-pub(crate) struct WrongVerdicts {
+pub(crate) struct WrongConditions {
     view: HealthView,
     /// The brokers that get them.
     believers: Vec<usize>,
@@ -125,7 +125,7 @@ impl Cluster {
             let call = self.next_call();
             self.ask_again(node, number_of(other), call, body);
         }
-        self.add_wrong_verdicts(node, &mut view);
+        self.add_wrong_conditions(node, &mut view);
         self.act_on(node, view);
         self.plan_round(node, pause_ms);
     }
@@ -174,7 +174,7 @@ impl Cluster {
     pub(crate) fn on_probe(&mut self, node: usize, sender: Sender, mut call: ProbeCall) {
         if let Some(health) = self.health_mut(node) {
             call.probe = health.monitor.on_probe(node_id(sender.0), call.probe);
-            self.answer(node, sender, Message::Probed(Box::new(call)));
+            self.respond(node, sender, Message::Probed(Box::new(call)));
         }
     }
 
@@ -184,7 +184,7 @@ impl Cluster {
             now.millis_since(call.sent) <= Timers::of(DEFAULT_SESSION_MS).probe_timeout_ms();
         if let Some(health) = self.health_mut(node).filter(|_| is_in_time) {
             let monitor = &mut health.monitor;
-            monitor.on_answer(node_id(from), call.probe, call.due, now);
+            monitor.on_response(node_id(from), call.probe, call.due, now);
         }
     }
 
@@ -196,13 +196,13 @@ impl Cluster {
     }
 
     /// A heartbeat of a running broker was answered.
-    pub(crate) fn note_presence(&mut self, node: usize, answer: &BrokerHeartbeatResponse) {
+    pub(crate) fn note_presence(&mut self, node: usize, response: &BrokerHeartbeatResponse) {
         let now = self.probe_time(node, self.now);
         let process = self.nodes[node].running_mut();
         if let Some(health) = &mut process.health {
             health.was_answered = true;
             let applied = process.newest.0 as u64;
-            health.presence.on_answer(answer, applied, now);
+            health.presence.on_response(response, applied, now);
         }
     }
 
@@ -217,7 +217,7 @@ impl Cluster {
         let scaled = |moment: Moment| Moment::from_millis(moment.millis() * health.speed);
         let mut lease = LeaseState::default();
         lease.change(LeaseChange::ValidUntil(scaled(process.lease.session_end())));
-        lease.vouched(scaled(process.lease.valid_until()), 0);
+        lease.on_granted(scaled(process.lease.valid_until()), 0);
         lease.watch(true);
         let facts = Facts {
             applied: process.newest.0 as u64,
@@ -259,17 +259,22 @@ impl Cluster {
 
     // ---- wrong verdicts ----
 
-    fn add_wrong_verdicts(&mut self, node: usize, view: &mut HealthView) {
-        if !self.is_faulty || !self.plan.health.is_some_and(|plan| plan.has_wrong_verdicts) {
+    fn add_wrong_conditions(&mut self, node: usize, view: &mut HealthView) {
+        if !self.is_faulty
+            || !self
+                .plan
+                .health
+                .is_some_and(|plan| plan.has_wrong_conditions)
+        {
             return;
         }
-        if self.now >= self.wrong_verdicts.until {
+        if self.now >= self.wrong_conditions.until {
             if !self.ailments.dice.one_in(6 * self.nodes.len() as u64) {
                 return;
             }
-            self.draw_wrong_verdicts();
+            self.draw_wrong_conditions();
         }
-        let wrong = &self.wrong_verdicts;
+        let wrong = &self.wrong_conditions;
         if wrong.believers.contains(&node) {
             for (of, condition) in wrong.view.troubled_disks() {
                 view.set_disk(of, condition);
@@ -281,7 +286,7 @@ impl Cluster {
     }
 
     /// Accuses the disk or some links of a broker, often for long enough that the controller replaces it as a leader.
-    fn draw_wrong_verdicts(&mut self) {
+    fn draw_wrong_conditions(&mut self) {
         let (nodes, dice) = (self.nodes.len(), &mut self.ailments.dice);
         let accused = dice.below(nodes as u64) as usize;
         let conditions = [Condition::Held, Condition::Slow, Condition::Down];
@@ -299,7 +304,7 @@ impl Cluster {
         self.note(format_args!(
             "{believers:?} accuse {accused} wrongly for {length}"
         ));
-        self.wrong_verdicts = WrongVerdicts {
+        self.wrong_conditions = WrongConditions {
             view,
             believers,
             until: self.now + length,

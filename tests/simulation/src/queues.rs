@@ -81,16 +81,16 @@ pub(crate) fn to_coordinator(request: QueueRequest) -> Message {
 /// The coordinator's reply in a response, if one has come.
 pub(crate) fn reply_in(response: Option<Message>) -> Result<QueueReply, ApiError> {
     let Some(Message::Grouped(outcome)) = response else {
-        return Err(refusal(ErrorCode::CoordinatorUnavailable));
+        return Err(rejection(ErrorCode::CoordinatorUnavailable));
     };
-    match *outcome.map_err(refusal)? {
+    match *outcome.map_err(rejection)? {
         GroupReply::Queue(reply) => Ok(*reply),
         GroupReply::Refused(error) => Err(error.into()),
         other => unreachable!("{other:?} is not about queues"),
     }
 }
 
-fn refusal(code: ErrorCode) -> ApiError {
+fn rejection(code: ErrorCode) -> ApiError {
     let message = String::new();
     ApiError { code, message }
 }
@@ -131,16 +131,16 @@ impl Cluster {
                 let poll = Poll::new(queue, worker, &request, now);
                 self.look_for_leases(node, sender, poll, deadline);
             }
-            Work::Settle(asked) => {
-                let epoch = self.epoch_at(node, (asked.at.topic_id, asked.at.partition));
+            Work::Settle(requested) => {
+                let epoch = self.epoch_at(node, (requested.at.topic_id, requested.at.partition));
                 let replicas = &self.nodes[node].running().replicas;
                 let leaders = replicas.fetches(&self.plan, node).leaders;
-                match queue.settle(leaders, &worker, asked.clone(), now) {
+                match queue.settle(leaders, &worker, requested.clone(), now) {
                     Ok(settling) => {
-                        let waiting = (sender, asked, epoch, settling);
+                        let waiting = (sender, requested, epoch, settling);
                         self.queueing(node).verdicts.push(waiting);
                     }
-                    Err(error) => self.answer(node, sender, Message::Settled(Err(error.code))),
+                    Err(error) => self.respond(node, sender, Message::Settled(Err(error.code))),
                 }
             }
             Work::Leave(verdict) => queue.leave(&worker.member_id, verdict, now),
@@ -206,7 +206,7 @@ impl Cluster {
                 Some((sender, poll, deadline)) => {
                     self.look_for_leases(node, sender, poll, deadline);
                 }
-                None if queue.marks().is_empty() => return self.answer_verdicts(node),
+                None if queue.marks().is_empty() => return self.respond_to_verdicts(node),
                 None => {}
             }
         }
@@ -263,18 +263,18 @@ impl Cluster {
             let (epoch, held) = (self.epoch_at(node, key), self.held_leases(key));
             self.oracle.on_leased(node, (self.now, epoch), one, &held);
         }
-        self.answer(node, sender, Message::Leased(response));
+        self.respond(node, sender, Message::Leased(response));
     }
 
-    fn answer_verdicts(&mut self, node: usize) {
-        for (sender, asked, epoch, mut settling) in
+    fn respond_to_verdicts(&mut self, node: usize) {
+        for (sender, requested, epoch, mut settling) in
             std::mem::take(&mut self.queueing(node).verdicts)
         {
             let result = match settling.try_recv() {
                 Ok(Ok(_)) if !self.has_lease(node) => Err(ErrorCode::NotLeader),
                 Ok(Ok(settled)) => {
                     self.oracle
-                        .on_settled((self.now, epoch), &asked, &settled.lost);
+                        .on_settled((self.now, epoch), &requested, &settled.lost);
                     Ok((settled.lost, settled.lease_ms))
                 }
                 Ok(Err(error)) => Err(error.code),
@@ -282,12 +282,12 @@ impl Cluster {
                 Err(TryRecvError::Empty) => {
                     self.queueing(node)
                         .verdicts
-                        .push((sender, asked, epoch, settling));
+                        .push((sender, requested, epoch, settling));
                     continue;
                 }
             };
             self.note(format_args!("{node} settles #{}: {result:?}", sender.2));
-            self.answer(node, sender, Message::Settled(result));
+            self.respond(node, sender, Message::Settled(result));
         }
     }
 
@@ -341,7 +341,7 @@ impl Cluster {
         topic: &TopicName,
     ) -> Result<(Key, DeadLetters), ApiError> {
         let topic = self.nodes[node].running().image.topic(topic.as_str());
-        let topic = topic.ok_or_else(|| refusal(ErrorCode::UnknownTopicOrPartition))?;
+        let topic = topic.ok_or_else(|| rejection(ErrorCode::UnknownTopicOrPartition))?;
         let index = served.dead_letter_partition(topic.partitions.len() as u32);
         let key = (topic.id, PartitionId::new(index));
         // As old as the other records of the topic.
@@ -372,7 +372,7 @@ impl Cluster {
     /// A call has ended, unless it had before.
     pub(crate) fn end_pending_rpc(&mut self, node: usize, call: u64, response: Option<Message>) {
         let holds_call = &mut self.queueing(node).holds_call;
-        if holds_call.take_if(|asked| *asked == call).is_some() {
+        if holds_call.take_if(|requested| *requested == call).is_some() {
             return self.on_holds(node, response);
         }
         let time = self.queue_time(node);
@@ -424,7 +424,7 @@ impl Cluster {
                     Some(Message::Produced(result)) => result.map(|_| letters),
                     _ => Err(ErrorCode::RequestTimedOut),
                 };
-                queue.on_dead_letters(&served, result.map_err(refusal), time.now);
+                queue.on_dead_letters(&served, result.map_err(rejection), time.now);
             }
         }
     }

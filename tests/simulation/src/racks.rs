@@ -39,7 +39,7 @@ pub(crate) struct RackRead {
 
 /// The answer of a broker.
 #[derive(Debug, Clone)]
-pub(crate) struct RackAnswer {
+pub(crate) struct RackResponse {
     result: FetchPartitionResult,
     redirect: Option<usize>,
 }
@@ -134,10 +134,10 @@ impl Cluster {
     pub(crate) fn rack_reader_hears(&mut self, envelope: Envelope) {
         let reader = self.rack_reader(envelope.to - CLIENTS);
         let awaited = reader.call.take_if(|(call, _)| *call == envelope.call);
-        let (Some(_), Message::RackRecords(answer)) = (awaited, envelope.body) else {
+        let (Some(_), Message::RackRecords(response)) = (awaited, envelope.body) else {
             return;
         };
-        let RackAnswer { result, redirect } = *answer;
+        let RackResponse { result, redirect } = *response;
         reader.waits_at = None;
         match result.error {
             ErrorCode::None if redirect.is_some() => reader.follower = redirect,
@@ -163,20 +163,20 @@ impl Cluster {
         let image = replicas.published.load_full();
         let locality = Locality::of(&image, node_id(node), &rack_of(read.neighbour), |_| true);
         let fetches = replicas.fetches(&self.plan, node);
-        let fetch = fetches.answer_from(request, locality, self.moment(node));
+        let fetch = fetches.begin_from(request, locality, self.moment(node));
         let mut fetch = fetch.expect("only a fetch in a session is refused as a whole");
         fetch.bring_in();
-        let mut answer = fetch.finish(fetches.sessions);
-        let mut result = answer.topics.remove(0).partitions.remove(0);
+        let mut response = fetch.finish(fetches.sessions);
+        let mut result = response.topics.remove(0).partitions.remove(0);
         // Copied, because data in transit does not change any more.
         result.records = Bytes::copy_from_slice(&result.records);
         if result.error == ErrorCode::None && !self.has_lease(node) {
             result.error = ErrorCode::NotLeader;
         }
         self.check_rack_read(node, read, &result);
-        let redirect = answer.redirects.first().map(|one| number_of(one.node_id));
-        let answer = Box::new(RackAnswer { result, redirect });
-        self.answer(node, from, Message::RackRecords(answer));
+        let redirect = response.redirects.first().map(|one| number_of(one.node_id));
+        let response = Box::new(RackResponse { result, redirect });
+        self.respond(node, from, Message::RackRecords(response));
     }
 
     // ---- checks ----

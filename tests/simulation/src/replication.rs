@@ -81,11 +81,11 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Option<&AlterPartitionResponse>,
+        response: Option<&AlterPartitionResponse>,
     ) {
         let process = self.nodes[node].running_mut();
         if let Some(altering) = process.altering.take_if(|one| one.call == call) {
-            self.resolve(node, altering, answer);
+            self.resolve(node, altering, response);
         }
     }
 
@@ -93,13 +93,16 @@ impl Cluster {
         &mut self,
         node: usize,
         altering: Altering,
-        answer: Option<&AlterPartitionResponse>,
+        response: Option<&AlterPartitionResponse>,
     ) {
         let now = self.moment(node);
         for (partition, proposal) in altering.sent {
             let key = partition.key();
-            let decision = answer.and_then(|answer| {
-                let topic = answer.topics.iter().find(|topic| topic.topic_id == key.0)?;
+            let decision = response.and_then(|response| {
+                let topic = response
+                    .topics
+                    .iter()
+                    .find(|topic| topic.topic_id == key.0)?;
                 topic.partitions.iter().find(|one| one.partition == key.1)
             });
             let outcome = decision.map_or(AlterOutcome::Unknown, AlterOutcome::of);

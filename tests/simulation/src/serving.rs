@@ -27,7 +27,7 @@ impl Cluster {
         let known = self.oracle.verdict(node, key, batch);
         let process = self.nodes[node].running();
         let leaders = process.replicas.fetches(&self.plan, node).leaders;
-        let leader = leaders.find(key, None).map_err(|refusal| refusal.code);
+        let leader = leaders.find(key, None).map_err(|rejection| rejection.code);
         let appended = leader.and_then(|leader| match leader.append_as_leader(batch, acks, now) {
             Ok(appended) => Ok((leader, appended)),
             Err(error) => {
@@ -39,7 +39,7 @@ impl Cluster {
         match appended {
             Err(code) => {
                 self.oracle.on_verdict(key, batch, known, Err(code));
-                self.answer(node, from, Message::Produced(Err(code)));
+                self.respond(node, from, Message::Produced(Err(code)));
             }
             Ok((partition, appended)) => {
                 self.oracle.on_verdict(key, batch, known, Ok(appended));
@@ -81,11 +81,11 @@ impl Cluster {
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut left = Vec::new();
         for waiting in process.waiting.remove(&key).unwrap_or_default() {
             let partition = &waiting.partition;
-            let answer = match partition.acknowledgement(waiting.epoch, waiting.when) {
+            let response = match partition.acknowledgement(waiting.epoch, waiting.when) {
                 Acknowledgement::NotLeader => Err(ErrorCode::NotLeader),
                 Acknowledgement::Waiting => {
                     left.push(waiting);
@@ -96,13 +96,13 @@ impl Cluster {
                 Acknowledgement::Done if !has_lease => Err(ErrorCode::NotLeader),
                 Acknowledgement::Done => Ok(waiting.base_offset),
             };
-            answers.push((waiting, answer));
+            responses.push((waiting, response));
         }
         if !left.is_empty() {
             process.waiting.insert(key, left);
         }
-        for (waiting, answer) in answers {
-            if answer.is_ok() && waiting.acks == Acks::All {
+        for (waiting, response) in responses {
+            if response.is_ok() && waiting.acks == Acks::All {
                 let high_watermark = waiting.partition.high_watermark();
                 self.oracle.on_ack(key, &waiting, high_watermark);
                 self.oracle.acknowledged_at.insert(key, self.now);
@@ -110,7 +110,7 @@ impl Cluster {
             // Brokers produce dead letters.
             let life = self.nodes.get(waiting.client).map_or(0, |node| node.life);
             let client = (waiting.client, life, waiting.call);
-            self.answer(node, client, Message::Produced(answer));
+            self.respond(node, client, Message::Produced(response));
         }
     }
 
@@ -122,8 +122,8 @@ impl Cluster {
         offset: Offset,
         isolation: Isolation,
     ) {
-        let answer = self.serve_read(node, from.0, key, offset, isolation);
-        self.answer(node, from, Message::Records(answer));
+        let response = self.serve_read(node, from.0, key, offset, isolation);
+        self.respond(node, from, Message::Records(response));
     }
 
     /// The records for a reader, and the log start.
@@ -147,13 +147,13 @@ impl Cluster {
         let process = self.nodes[node].running();
         let mut fetches = process.replicas.fetches(&self.plan, node);
         fetches.reader = reader as u64;
-        let answer = fetches.answer(request, now).map(|mut fetch| {
+        let response = fetches.respond(request, now).map(|mut fetch| {
             fetch.bring_in();
             fetch.finish(fetches.sessions).topics
         });
-        let results = answer.map(|topics| topics.into_iter().flat_map(|topic| topic.partitions));
+        let results = response.map(|topics| topics.into_iter().flat_map(|topic| topic.partitions));
         let is_committed = isolation == Isolation::ReadCommitted;
-        let answer = match results.map(|mut results| results.next()) {
+        let response = match results.map(|mut results| results.next()) {
             Ok(Some(result)) if result.error == ErrorCode::None => {
                 if is_committed {
                     let (records, aborted) = (&result.records, &result.aborted);
@@ -165,23 +165,23 @@ impl Cluster {
             Err(error) => Err(error.code),
         };
         // Check the lease after the read and before the answer.
-        let answer = if self.has_lease(node) {
-            answer
+        let response = if self.has_lease(node) {
+            response
         } else {
             Err(ErrorCode::NotLeader)
         };
-        if let Ok((records, _)) = &answer {
+        if let Ok((records, _)) = &response {
             self.oracle.on_shown(key, records);
         }
         if let Some(replica) = &tiered {
-            let records = answer
+            let records = response
                 .as_ref()
                 .map(|(records, _)| records)
                 .map_err(|code| *code);
             self.oracle.on_tier_read(replica, offset, records);
             self.run_tasks(node);
         }
-        answer
+        response
     }
 }
 

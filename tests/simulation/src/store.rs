@@ -45,7 +45,7 @@ pub(crate) enum Wait {
 
 /// The end of a wait. One that fails has none.
 #[derive(Debug, Clone)]
-pub(crate) enum Answer {
+pub(crate) enum StoreResponse {
     Done,
     NotFound,
     /// An error that says nothing about the object.
@@ -55,7 +55,7 @@ pub(crate) enum Answer {
 }
 
 /// The waits that steps have begun.
-pub(crate) type Waits = mpsc::Receiver<(Wait, oneshot::Sender<Answer>)>;
+pub(crate) type Waits = mpsc::Receiver<(Wait, oneshot::Sender<StoreResponse>)>;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -67,25 +67,25 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    fn apply(&mut self, request: Request, now: u64, listed_from: u64) -> Answer {
+    fn apply(&mut self, request: Request, now: u64, listed_from: u64) -> StoreResponse {
         match request {
             Request::Put(name, bytes) => {
                 self.objects.insert(name, (bytes, listed_from));
-                Answer::Done
+                StoreResponse::Done
             }
             Request::Get(name, range) => match self.objects.get(&name) {
                 Some((bytes, _)) => {
                     let within = |at: u64| at.min(bytes.len() as u64) as usize;
-                    Answer::Bytes(bytes.slice(within(range.start)..within(range.end)))
+                    StoreResponse::Bytes(bytes.slice(within(range.start)..within(range.end)))
                 }
-                None => Answer::NotFound,
+                None => StoreResponse::NotFound,
             },
             Request::List(prefix) => {
                 let listed = self
                     .objects
                     .iter()
                     .filter(|(name, (_, from))| name.starts_with(&prefix) && *from <= now);
-                Answer::Names(
+                StoreResponse::Names(
                     listed
                         .map(|(name, (bytes, _))| (name.clone(), bytes.len() as u64))
                         .collect(),
@@ -93,7 +93,7 @@ impl Store {
             }
             Request::Delete(name) => {
                 self.objects.remove(&name);
-                Answer::Done
+                StoreResponse::Done
             }
         }
     }
@@ -137,23 +137,23 @@ impl Cluster {
             Request::Get(..) | Request::List(_) => {}
         }
         let listed_from = self.now + self.dice.below(1 + plan.listing_ms);
-        let mut answer = match plan.misleading_seed.filter(|_| self.is_faulty) {
+        let mut response = match plan.misleading_seed.filter(|_| self.is_faulty) {
             Some(seed) => self
                 .store
                 .apply_misleadingly(seed, request, self.now, listed_from),
             None => self.store.apply(request, self.now, listed_from),
         };
-        match &mut answer {
-            Answer::Bytes(bytes) => self.may_flip(bytes),
-            Answer::Names(names) => {
+        match &mut response {
+            StoreResponse::Bytes(bytes) => self.may_flip(bytes),
+            StoreResponse::Names(names) => {
                 for at in 1..names.len() {
                     names.swap(at, self.dice.below(at as u64 + 1) as usize);
                 }
             }
-            Answer::Done | Answer::NotFound | Answer::Refused => {}
+            StoreResponse::Done | StoreResponse::NotFound | StoreResponse::Refused => {}
         }
         let sender = (from, envelope.from_life, envelope.call);
-        self.answer(STORE, sender, Message::FromStore(answer));
+        self.respond(STORE, sender, Message::FromStore(response));
     }
 
     /// Now and then, a bit changes on the way to or from the store.
@@ -170,7 +170,7 @@ impl Cluster {
 /// The host of one process.
 #[derive(Debug)]
 pub(crate) struct SimHost {
-    waits: mpsc::Sender<(Wait, oneshot::Sender<Answer>)>,
+    waits: mpsc::Sender<(Wait, oneshot::Sender<StoreResponse>)>,
     now_ms: AtomicU64,
     drawn: AtomicU64,
 }
@@ -191,17 +191,17 @@ impl SimHost {
         self.now_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    async fn wait(&self, wait: Wait) -> Option<Answer> {
-        let (waiter, answer) = oneshot::channel();
+    async fn wait(&self, wait: Wait) -> Option<StoreResponse> {
+        let (waiter, response) = oneshot::channel();
         self.waits.send((wait, waiter)).ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 
-    async fn ask(&self, request: Request) -> Result<Answer, StoreError> {
+    async fn ask(&self, request: Request) -> Result<StoreResponse, StoreError> {
         match self.wait(Wait::Store(request)).await {
-            Some(Answer::NotFound) => Err(StoreError::NotFound),
-            Some(Answer::Refused) => Err(StoreError::Failed("refused".to_owned())),
-            answer => answer.ok_or_else(|| StoreError::Failed("timed out".to_owned())),
+            Some(StoreResponse::NotFound) => Err(StoreError::NotFound),
+            Some(StoreResponse::Refused) => Err(StoreError::Failed("refused".to_owned())),
+            response => response.ok_or_else(|| StoreError::Failed("timed out".to_owned())),
         }
     }
 }
@@ -219,14 +219,14 @@ impl Host for SimHost {
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         match self.ask(Request::Get(name.to_owned(), range)).await? {
-            Answer::Bytes(bytes) => Ok(bytes),
+            StoreResponse::Bytes(bytes) => Ok(bytes),
             other => unreachable!("{other:?} answers a GET"),
         }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, StoreError> {
         match self.ask(Request::List(prefix.to_owned())).await? {
-            Answer::Names(names) => Ok(names),
+            StoreResponse::Names(names) => Ok(names),
             other => unreachable!("{other:?} answers a LIST"),
         }
     }
@@ -236,8 +236,8 @@ impl Host for SimHost {
     }
 
     async fn commit(&self, commit: TierCommit, _is_urgent: bool) -> Result<(), ApiError> {
-        let answer = self.wait(Wait::Commit(commit)).await;
-        answer.map(drop).ok_or_else(|| ApiError {
+        let response = self.wait(Wait::Commit(commit)).await;
+        response.map(drop).ok_or_else(|| ApiError {
             code: ErrorCode::NotController,
             message: "refused or timed out".to_owned(),
         })

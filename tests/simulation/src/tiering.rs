@@ -29,7 +29,7 @@ use crate::message::{Message, Name, STORE};
 use crate::node::{Operation, node_id, number_of};
 use crate::plan::TierPlan;
 use crate::schedule::Timer;
-use crate::store::{Answer, Request, SimHost, Wait, Waits};
+use crate::store::{Request, SimHost, StoreResponse, Wait, Waits};
 
 /// A request to the store is given up after this time, in ms.
 const STORE_MS: u64 = 100;
@@ -90,7 +90,7 @@ pub(crate) struct Tiering {
     loads: u64,
     waits: Waits,
     /// Who waits for each call.
-    calls: BTreeMap<u64, oneshot::Sender<Answer>>,
+    calls: BTreeMap<u64, oneshot::Sender<StoreResponse>>,
     /// The calls of accepted commits, and the index of the metadata that shows them.
     accepted: Vec<(u64, usize)>,
 }
@@ -152,9 +152,9 @@ impl Tiering {
         });
     }
 
-    fn end_call(&mut self, call: u64, answer: Option<Answer>) {
-        if let Some((waiter, answer)) = self.calls.remove(&call).zip(answer) {
-            let _ = waiter.send(answer);
+    fn end_call(&mut self, call: u64, response: Option<StoreResponse>) {
+        if let Some((waiter, response)) = self.calls.remove(&call).zip(response) {
+            let _ = waiter.send(response);
         }
     }
 
@@ -251,7 +251,7 @@ impl Cluster {
             .position(|(_, index)| *index <= applied)
         {
             let (call, _) = tiering.accepted.remove(at);
-            tiering.end_call(call, Some(Answer::Done));
+            tiering.end_call(call, Some(StoreResponse::Done));
         }
         let logs = tiering
             .tier_tasks
@@ -294,10 +294,15 @@ impl Cluster {
     }
 
     /// A wait has ended, unless it had before.
-    pub(crate) fn on_tier_answer(&mut self, node: usize, call: u64, answer: Option<Answer>) {
+    pub(crate) fn on_tier_response(
+        &mut self,
+        node: usize,
+        call: u64,
+        response: Option<StoreResponse>,
+    ) {
         let tiering = self.tiering(node);
         if tiering.calls.contains_key(&call) {
-            tiering.end_call(call, answer);
+            tiering.end_call(call, response);
             self.run_tasks(node);
         }
     }

@@ -407,9 +407,9 @@ impl Cluster {
             return;
         }
         let is_refused = match envelope.body {
-            Message::Produced(answer) => self.on_written(number, answer),
-            Message::Grouped(answer) => self.on_offsets(number, answer),
-            Message::Transacted(answer) => self.on_transacted(number, answer),
+            Message::Produced(response) => self.on_written(number, response),
+            Message::Grouped(response) => self.on_offsets(number, response),
+            Message::Transacted(response) => self.on_transacted(number, response),
             _ => return,
         };
         // After a refusal, the next attempt waits for the next event of the client.
@@ -419,12 +419,12 @@ impl Cluster {
     }
 
     /// Takes in the response to a write. Returns whether it was refused.
-    fn on_written(&mut self, number: usize, answer: Result<Option<Offset>, ErrorCode>) -> bool {
+    fn on_written(&mut self, number: usize, response: Result<Option<Offset>, ErrorCode>) -> bool {
         let this = self.transactor(number);
         let (Stage::Open(open), Some(identity)) = (&mut this.stage, this.identity) else {
             return true;
         };
-        match answer {
+        match response {
             Ok(offset) => {
                 open.has_partition = true;
                 this.is_in_doubt = false;
@@ -447,11 +447,11 @@ impl Cluster {
     }
 
     /// Takes in a response of the coordinator of groups. Returns whether it was refused.
-    fn on_offsets(&mut self, number: usize, answer: Result<Box<GroupReply>, ErrorCode>) -> bool {
+    fn on_offsets(&mut self, number: usize, received: Result<Box<GroupReply>, ErrorCode>) -> bool {
         let image = self.image();
         let this = self.transactor(number);
         let id = this.id.clone();
-        let code = match (&mut this.stage, answer.map(|reply| *reply)) {
+        let code = match (&mut this.stage, received.map(|reply| *reply)) {
             (Stage::Open(open), Ok(GroupReply::Commit(response))) => {
                 let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
                 match results.find(|result| result.error != ErrorCode::None) {
@@ -492,7 +492,7 @@ impl Cluster {
     }
 
     /// Takes in a response of the coordinator of transactions. Returns whether it was refused.
-    fn on_transacted(&mut self, number: usize, answer: Result<Box<Reply>, ErrorCode>) -> bool {
+    fn on_transacted(&mut self, number: usize, response: Result<Box<Reply>, ErrorCode>) -> bool {
         let (now, length) = (self.now, 300 + self.dice.below(1700));
         let (reads_offsets, stable_only) = (self.dice.one_in(2), self.dice.one_in(2));
         let drift = self.plan.faults.drift;
@@ -500,7 +500,7 @@ impl Cluster {
         let this = self.transactor(number);
         let (id, before) = (this.id.clone(), this.deed());
         if before.is_none() {
-            let identity = match answer.as_deref() {
+            let identity = match response.as_deref() {
                 Ok(Reply::Identity(identity)) => Some(*identity),
                 _ => None,
             };
@@ -510,7 +510,7 @@ impl Cluster {
             }
             return identity.is_none();
         }
-        let code = match answer.map(|reply| *reply) {
+        let code = match response.map(|reply| *reply) {
             Ok(Reply::Done) => {
                 if let Stage::Open(open) = &mut this.stage {
                     open.has_partition = true;

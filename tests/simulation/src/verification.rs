@@ -22,7 +22,7 @@ use crate::schedule::Timer;
 /// The coordinator is asked until this time has passed, in ms.
 const VERIFY_MS: u64 = 300;
 /// Time limit for a response, and the pause before another attempt, in ms.
-const ANSWER_MS: u64 = 100;
+const RESPONSE_MS: u64 = 100;
 const RETRY_MS: u64 = 20;
 /// How often the coordinator adds the partition of a write.
 const ATTEMPTS_MAX: u32 = 3;
@@ -55,7 +55,7 @@ impl Work {
         }
     }
 
-    fn refusal(&self, code: ErrorCode) -> Message {
+    fn rejection(&self, code: ErrorCode) -> Message {
         match self {
             Self::Write { .. } => Message::Produced(Err(code)),
             Self::Commit(..) => Message::Grouped(Err(code)),
@@ -82,7 +82,7 @@ impl Cluster {
                 let work = Work::Write { write, attempts: 0 };
                 self.go_on(node, self.unverified(from, transaction, version, work));
             }
-            Err(error) => self.answer(node, from, Message::Produced(Err(error.code))),
+            Err(error) => self.respond(node, from, Message::Produced(Err(error.code))),
         }
     }
 
@@ -114,7 +114,7 @@ impl Cluster {
                 let work = Work::Commit(shard, Box::new(request));
                 self.verify(node, self.unverified(from, transaction, version, work));
             }
-            Err(error) => self.answer(node, from, Message::Grouped(Err(error.code))),
+            Err(error) => self.respond(node, from, Message::Grouped(Err(error.code))),
         }
     }
 
@@ -160,7 +160,7 @@ impl Cluster {
         };
         let request = Box::new(request);
         let number = match coordinator {
-            Some(to) => self.ask(node, to, Message::Transact { id, request }, ANSWER_MS),
+            Some(to) => self.ask(node, to, Message::Transact { id, request }, RESPONSE_MS),
             None => self.verify_later(node),
         };
         let unverified = &mut self.nodes[node].running_mut().unverified;
@@ -188,23 +188,23 @@ impl Cluster {
         &mut self,
         node: usize,
         call: u64,
-        answer: Result<&Reply, ErrorCode>,
+        response: Result<&Reply, ErrorCode>,
     ) {
         let Some(waiting) = self.take_unverified(node, call) else {
             return;
         };
-        let code = match answer {
+        let code = match response {
             Ok(Reply::Done) => return self.go_on(node, waiting),
             Ok(Reply::Refused(error)) => error.code,
             Ok(_) => ErrorCode::Internal,
             Err(code) => code,
         };
         if !code.is_retriable() {
-            let error = waiting.work.refusal(code);
-            self.answer(node, waiting.from, error);
+            let error = waiting.work.rejection(code);
+            self.respond(node, waiting.from, error);
         } else if self.now >= waiting.until {
-            let error = waiting.work.refusal(ErrorCode::Busy);
-            self.answer(node, waiting.from, error);
+            let error = waiting.work.rejection(ErrorCode::Busy);
+            self.respond(node, waiting.from, error);
         } else {
             let number = self.verify_later(node);
             let unverified = &mut self.nodes[node].running_mut().unverified;
@@ -229,8 +229,8 @@ impl Cluster {
             return;
         }
         if !self.has_lease(node) {
-            let refusal = waiting.work.refusal(ErrorCode::NotLeader);
-            return self.answer(node, waiting.from, refusal);
+            let rejection = waiting.work.rejection(ErrorCode::NotLeader);
+            return self.respond(node, waiting.from, rejection);
         }
         let (write, attempts) = match &mut waiting.work {
             Work::Write { write, attempts } => (write, attempts),
@@ -250,7 +250,7 @@ impl Cluster {
             Some(appended) => appended.map_err(|error| error.code()),
         };
         match appended {
-            Err(code) => self.answer(node, waiting.from, Message::Produced(Err(code))),
+            Err(code) => self.respond(node, waiting.from, Message::Produced(Err(code))),
             Ok(appended) => {
                 self.await_ack(node, waiting.from, partition, appended, &records, Acks::All);
             }

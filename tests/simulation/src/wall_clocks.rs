@@ -117,7 +117,7 @@ impl Cluster {
         &mut self,
         node: usize,
         (request, arrived): (&BrokerHeartbeatRequest, Moment),
-        mut answer: BrokerHeartbeatResponse,
+        mut response: BrokerHeartbeatResponse,
     ) -> BrokerHeartbeatResponse {
         let (own, now) = (self.machine_time(node), self.moment(node));
         let process = self.nodes[node].running_mut();
@@ -129,9 +129,9 @@ impl Cluster {
             if let Some(clock) = request.clock {
                 clocks.hear(term.leadership.term, request.node_id, clock, arrived);
             }
-            answer.medians = Some(clocks.medians(image, node_id(node), own, now));
+            response.medians = Some(clocks.medians(image, node_id(node), own, now));
         }
-        answer
+        response
     }
 
     /// A broker takes the cluster's time from the answer to its heartbeat.
@@ -139,20 +139,20 @@ impl Cluster {
         &mut self,
         node: usize,
         sent: Moment,
-        answer: &BrokerHeartbeatResponse,
+        response: &BrokerHeartbeatResponse,
     ) {
-        let Some(medians) = &answer.medians else {
+        let Some(medians) = &response.medians else {
             return;
         };
         let exchange = Exchange {
             sent,
             received: self.moment(node),
             own: self.machine_time(node),
-            session_ms: answer.session_timeout_ms.into(),
+            session_ms: response.session_timeout_ms.into(),
             medians: medians.clone(),
         };
         let process = self.nodes[node].running_mut();
-        process.time.on_answer(&exchange);
+        process.time.on_response(&exchange);
         // An answer that is older than a lease tells no time.
         let is_timely = exchange.received.millis_since(sent) < lease_ms(exchange.session_ms);
         if !medians.is_complete || !is_timely {
@@ -245,7 +245,7 @@ impl Cluster {
             };
             let own = Timestamp::from_millis(self.wall(node).millis() + 400 * DAY_MS);
             let (mut clock, now) = (ClusterClock::default(), self.moment(node));
-            clock.on_answer(&Exchange {
+            clock.on_response(&Exchange {
                 sent: now,
                 received: now,
                 own,

@@ -22,7 +22,7 @@ impl Cluster {
             self.acknowledge(*node, *key);
             self.look_at_members(*key);
             self.look_at_leader(*node, *key);
-            self.look_at_answering(*key);
+            self.look_at_responding(*key);
         }
         touched.clear();
         self.touched = touched;
@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     /// Checks every broker that would answer clients as the leader of a partition.
-    fn look_at_answering(&mut self, key: Key) {
+    fn look_at_responding(&mut self, key: Key) {
         for node in 0..self.nodes.len() {
             if self.has_lease(node)
                 && let Some(replica) = self.replica(node, key)
@@ -156,7 +156,7 @@ impl Cluster {
                 && !replica.is_offline()
             {
                 let end = replica.log().end().get();
-                self.oracle.check_answering(node, key, end);
+                self.oracle.check_responding(node, key, end);
             }
         }
     }

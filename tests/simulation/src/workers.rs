@@ -260,16 +260,16 @@ impl Cluster {
         this.jobs.retain(|(at, ..), _| partitions.contains(at));
         let (worker, has_session) = (this.identity(number), this.has_session);
         let (at, work) = match this.verdicts(&mut call, after_ms) {
-            Some(mut asked) => {
-                let name = Name((asked.at.topic_id, asked.at.partition));
-                let (token, verdicts) = (asked.token, &asked.settlements);
+            Some(mut requested) => {
+                let name = Name((requested.at.topic_id, requested.at.partition));
+                let (token, verdicts) = (requested.token, &requested.settlements);
                 self.note(format_args!(
                     "{} settles {name} under {token:?}: {verdicts:?}",
                     CLIENTS + number
                 ));
-                self.oracle.on_verdicts(&asked);
-                asked.token.take_if(|_| has_session);
-                (asked.at, Work::Settle(asked))
+                self.oracle.on_verdicts(&requested);
+                requested.token.take_if(|_| has_session);
+                (requested.at, Work::Settle(requested))
             }
             None if partitions.is_empty() || self.is_break() => return,
             None => {
@@ -399,7 +399,7 @@ impl Cluster {
 
     pub(crate) fn operator_hears(&mut self, envelope: Envelope) {
         let this = self.operator(envelope.to - CLIENTS);
-        let Some((sent, asked)) = this.calls.remove(&envelope.call) else {
+        let Some((sent, requested)) = this.calls.remove(&envelope.call) else {
             return;
         };
         match reply_in(Some(envelope.body)).map_err(|error| error.code) {
@@ -407,7 +407,7 @@ impl Cluster {
                 for stored in queue
                     .partitions
                     .iter()
-                    .filter(|one| asked.contains(&one.at))
+                    .filter(|one| requested.contains(&one.at))
                 {
                     self.oracle.on_queue_state(sent, stored);
                 }

@@ -96,9 +96,9 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
             Mutant::MoveDropsFormerLeader
             | Mutant::ShutdownDropsFormerLeader
             | Mutant::UnheardReplicaDropped => Some(Focus::Handovers),
-            Mutant::LeaseOutlastsVouch
-            | Mutant::VouchedAfterGivingUp
-            | Mutant::OneWitnessSuffices => Some(Focus::Silences),
+            Mutant::LeaseOutlastsGrant
+            | Mutant::GrantedAfterGivingUp
+            | Mutant::OneGrantorSuffices => Some(Focus::Silences),
             Mutant::TierCommitUnfenced => Some(Focus::Tiers),
             Mutant::CandidateLeadsUnseen | Mutant::StampsByOwnClock | Mutant::ExpiresByOwnClock => {
                 Some(Focus::WrongBroker)
@@ -117,19 +117,19 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
             ReplicaMutant::EvictedBeforeCommit => (0, Focus::Tiers),
             ReplicaMutant::ResumedWithoutProducers => (19, Focus::Tiers),
             ReplicaMutant::TakeOverIgnoresTier => (42, Focus::Tiers),
-            _ => (0, Focus::NoWitnesses),
+            _ => (0, Focus::NoGrantors),
         };
         unnoticed.extend(survivor_from(seed, mutant, replica::switch_on, focus));
     }
     for mutant in HostMutant::ALL {
         let focus = match mutant {
-            HostMutant::AnsweredBeforeWatermark | HostMutant::ReadNotParked => Focus::Counters,
+            HostMutant::RespondedBeforeWatermark | HostMutant::ReadNotParked => Focus::Counters,
             HostMutant::OvertakenMarkerWritten => Focus::OlderTransactions,
         };
         unnoticed.extend(survivor_from(0, mutant, hosts::switch_on, focus));
     }
     // Markers are a response of their coordinator: with this mutant, they are sent before the decision is committed.
-    let (early, focus) = (HostMutant::AnsweredBeforeWatermark, Focus::Transactions);
+    let (early, focus) = (HostMutant::RespondedBeforeWatermark, Focus::Transactions);
     unnoticed.extend(survivor(early, hosts::switch_on, Some(focus)));
     for (mutant, focus) in OF_STORAGE {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
@@ -161,7 +161,7 @@ fn the_simulation_catches_every_mutant_within_200_seeds() {
             TierMutant::TrimMakesNoRound => 34,
             TierMutant::BlockNotVerified => 24,
             TierMutant::TierHidesAborted => 8,
-            TierMutant::OneAnswerProvesLoss => 14,
+            TierMutant::OneResponseProvesLoss => 14,
         };
         unnoticed.extend(survivor_from(seed, mutant, tier::switch_on, Focus::Tiers));
     }
@@ -201,7 +201,7 @@ fn survivor<M: Copy + std::fmt::Debug>(
     switch_on: fn(Option<M>),
     focus: Option<Focus>,
 ) -> Option<String> {
-    survivor_from(0, mutant, switch_on, focus.unwrap_or(Focus::NoWitnesses))
+    survivor_from(0, mutant, switch_on, focus.unwrap_or(Focus::NoGrantors))
 }
 
 /// The same, beginning with the seed `first`.

@@ -24,7 +24,7 @@ pub(crate) const BROKERS: u16 = 3;
 /// Each zone has one replica of every partition, and two brokers.
 const ZONES: u16 = BROKERS;
 /// Longest wait for any state of the cluster.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Pause between two looks for files that are being removed.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
@@ -121,7 +121,7 @@ impl Cluster {
         };
         let runtime = background_runtime()?;
         let client = runtime.block_on(connect(brokers.seeds()))?;
-        let observer = Observer::new(client.admin(), PATIENCE);
+        let observer = Observer::new(client.admin(), WAIT_TIMEOUT);
         runtime.block_on(observer.voters(BROKERS.into()))?;
         Ok(Cluster {
             admin: client.admin(),
@@ -185,7 +185,7 @@ impl Cluster {
                 .any(|entry| entry.file_name().to_string_lossy().starts_with(&id))
             {
                 ensure!(
-                    began.elapsed() < PATIENCE,
+                    began.elapsed() < WAIT_TIMEOUT,
                     "broker {node} keeps files of the deleted topic"
                 );
                 std::thread::sleep(REMOVAL_PAUSE);

@@ -57,7 +57,7 @@ fn read_all(args: &WorkloadArgs, target: &Target, expected: u64) -> Result<LoadO
         let start = Instant::now();
         let mut sampled = start;
         while check.records < expected {
-            let asked = Instant::now();
+            let requested = Instant::now();
             let batch = timeout(STALL_TIMEOUT, reader.next_batch())
                 .await
                 .with_context(|| format!("nothing came after {} records", check.records))??
@@ -67,7 +67,7 @@ fn read_all(args: &WorkloadArgs, target: &Target, expected: u64) -> Result<LoadO
                 let record = record?;
                 check.take(batch.partition(), record.offset, record.value)?;
             }
-            latencies.record_many(asked.elapsed(), check.records - records_before);
+            latencies.record_many(requested.elapsed(), check.records - records_before);
             if sampled.elapsed() > SAMPLE_INTERVAL {
                 meter.sample();
                 sampled = Instant::now();

@@ -16,11 +16,11 @@ pub(crate) fn echo(scratch: &Scratch, bytes: usize, duration: Duration) -> Resul
     let mut peer = Peer::start(scratch, Role::Echo, bytes as u64, None)?;
     peer.go()?;
     let message = patterned_bytes(bytes);
-    let mut answer = vec![0; bytes];
+    let mut response = vec![0; bytes];
     let mut exchange = || -> Result<Duration> {
         let begin = Instant::now();
         peer.stream().write_all(&message)?;
-        peer.stream().read_exact(&mut answer)?;
+        peer.stream().read_exact(&mut response)?;
         Ok(begin.elapsed())
     };
     for _ in 0..UNCOUNTED {

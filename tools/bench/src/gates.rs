@@ -125,8 +125,8 @@ mod tests {
         let next_call_is = |name: &str| {
             let (mut called, _) = broker.accept().unwrap();
             let mut heard = vec![0; name.len()];
-            let patience = Duration::from_secs(60);
-            called.set_read_timeout(Some(patience)).unwrap();
+            let wait_timeout = Duration::from_secs(60);
+            called.set_read_timeout(Some(wait_timeout)).unwrap();
             called.read_exact(&mut heard).unwrap();
             assert_eq!(heard, name.as_bytes());
         };

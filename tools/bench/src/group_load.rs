@@ -16,7 +16,7 @@ const TOPIC: &str = "highwater-bench";
 /// The committed offsets of each group.
 const OF_GROUP: u32 = 1000;
 /// Time limit for the load.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The load of a coordinator.
@@ -73,7 +73,7 @@ pub(crate) fn measure_load(broker: &mut Cluster, offsets: u32) -> Result<LoadRep
             });
         }
         ensure!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < WAIT_TIMEOUT,
             "the offsets were not loaded in time"
         );
         std::thread::sleep(LOOK_INTERVAL);

@@ -15,7 +15,7 @@ const SYNCS: &str = "fsync,fdatasync,msync";
 /// Longer than any outage for which the benchmark waits.
 const HANG: Duration = Duration::from_secs(600);
 /// Longest time for `strace` to attach to all threads.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The syncs go on when this is dropped. `strace` also ends with the broker.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl HungDisk {
             .spawn()
             .context("it needs the program strace, which cannot be started")?;
         let mut disk = Self { tracer };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !is_traced(pid, disk.tracer.id()) {
             if disk.tracer.try_wait()?.is_some() {
                 let mut said = String::new();
@@ -50,7 +50,7 @@ impl HungDisk {
             }
             ensure!(
                 Instant::now() < deadline,
-                "strace has not attached to a broker after {PATIENCE:?}"
+                "strace has not attached to a broker after {WAIT_TIMEOUT:?}"
             );
             thread::sleep(Duration::from_millis(2));
         }

@@ -38,7 +38,7 @@ const JOB_TIME: Duration = Duration::from_millis(10);
 const FULL_PARTITIONS: u32 = 10;
 const MEMORY_GOAL_BYTES: f64 = 64.0;
 /// Longest time by which a measurement may exceed its duration.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Options of `bench queue`.
 #[derive(Debug, Clone, Args)]
@@ -111,7 +111,10 @@ async fn run(args: &QueueArgs, part: Part, broker: &mut Cluster) -> Result<Sampl
         Part::Memory => bench.fill_delayed(args.records).await?,
         _ => bench.fill(args.batch.try_into()?).await?,
     }
-    let limit = bench.duration.saturating_mul(2).saturating_add(PATIENCE);
+    let limit = bench
+        .duration
+        .saturating_mul(2)
+        .saturating_add(WAIT_TIMEOUT);
     let sample = timeout(limit, bench.sample(part)).await;
     sample.with_context(|| format!("{part:?}: records are still missing after {limit:?}"))?
 }
@@ -275,7 +278,7 @@ impl Bench<'_> {
                     consumer.commit(&batch.up_to(Offset::new(read))).await?;
                     let elapsed = began.elapsed();
                     if read == self.records || elapsed >= self.duration {
-                        consumer.close(PATIENCE).await?;
+                        consumer.close(WAIT_TIMEOUT).await?;
                         return Ok(rate(read, elapsed));
                     }
                 }
@@ -309,7 +312,7 @@ impl Bench<'_> {
             Ok(consumer.commit(&batch).await?)
         });
         let latency = latency.await?;
-        consumer.close(PATIENCE).await?;
+        consumer.close(WAIT_TIMEOUT).await?;
         Ok(latency)
     }
 

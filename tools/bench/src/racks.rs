@@ -29,7 +29,7 @@ const BATCH_RECORDS: usize = 100;
 const LONE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Time limit of every wait.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of `bench racks`.
 #[derive(Debug, Clone, Args)]
@@ -90,7 +90,7 @@ async fn measure(args: &RacksArgs, seeds: &[String]) -> Result<Vec<Figure>> {
 
 /// Creates a topic, and returns the leader of its first partition.
 async fn create(client: &Client, name: &str, partitions: u32) -> Result<NodeId> {
-    let observer = Observer::new(client.admin(), PATIENCE);
+    let observer = Observer::new(client.admin(), WAIT_TIMEOUT);
     observer.voters(RACKS.into()).await?;
     let topic = NewTopic::new(name).partitions(partitions).replicas(RACKS);
     client.admin().create_topic(topic).await?;
@@ -107,7 +107,7 @@ async fn reader_beside(seeds: &[String], topic: &str, broker: NodeId) -> Result<
 }
 
 async fn next_batch(reader: &mut Reader) -> Result<ReadBatch> {
-    let batch = timeout(PATIENCE, reader.next_batch()).await;
+    let batch = timeout(WAIT_TIMEOUT, reader.next_batch()).await;
     let batch = batch.context("a reader did not get an acknowledged record")??;
     batch.context("a reader has ended early")
 }
@@ -167,7 +167,7 @@ async fn lone_micros(
     let (began, mut times) = (Instant::now(), Vec::new());
     while times.is_empty() || began.elapsed() < duration {
         ensure!(
-            !times.is_empty() || began.elapsed() < PATIENCE,
+            !times.is_empty() || began.elapsed() < WAIT_TIMEOUT,
             "broker {broker} does not serve the reader in its rack; is follower.reads off?"
         );
         sleep(LONE_PAUSE).await;

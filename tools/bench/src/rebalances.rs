@@ -20,7 +20,7 @@ const TOPIC: &str = "highwater-bench";
 /// Members that share a connection. Each could be a process of its own, but this one may only have so many files open.
 pub(crate) const MEMBERS_OF_CLIENT: u32 = 10;
 /// Time limit of a rebalance.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The times of rebalances: the medians of the runs.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -159,7 +159,7 @@ async fn member(
             batch = consumer.next_batch() => {
                 batch?;
             }
-            () = leave.notified() => return Ok(consumer.close(PATIENCE).await?),
+            () = leave.notified() => return Ok(consumer.close(WAIT_TIMEOUT).await?),
         }
     }
 }
@@ -170,7 +170,7 @@ async fn until_even(
     members: u32,
     partitions: u32,
 ) -> Result<()> {
-    let even = timeout(PATIENCE, shares.are_even(members, partitions));
+    let even = timeout(WAIT_TIMEOUT, shares.are_even(members, partitions));
     tokio::pin!(even);
     loop {
         tokio::select! {

@@ -181,9 +181,9 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (far, _) = listener.accept().unwrap();
-        let patience = Duration::from_secs(60);
-        near.set_read_timeout(Some(patience)).unwrap();
-        far.set_read_timeout(Some(patience)).unwrap();
+        let wait_timeout = Duration::from_secs(60);
+        near.set_read_timeout(Some(wait_timeout)).unwrap();
+        far.set_read_timeout(Some(wait_timeout)).unwrap();
         let (mut sender, mut receiver) = thread::scope(|scope| {
             let sender = scope.spawn(|| connect(dir.path(), near).unwrap());
             let receiver = accept(dir.path(), far.try_clone().unwrap()).unwrap();
@@ -195,7 +195,7 @@ mod tests {
         sender.write_all(&sent).unwrap();
         let (mut buffer, began) = (vec![0; PIECE_BYTES], Instant::now());
         while far.peek(&mut buffer).unwrap() < sent.len() + overhead {
-            assert!(began.elapsed() < patience, "the records did not arrive");
+            assert!(began.elapsed() < wait_timeout, "the records did not arrive");
             thread::yield_now();
         }
         let length = receiver.read(&mut buffer).unwrap();

@@ -24,7 +24,7 @@ Examples:
   highwater acl delete alice")]
 pub(crate) struct AclArgs {
     #[command(subcommand)]
-    verb: AclSubcommand,
+    subcommand: AclSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -196,14 +196,14 @@ impl SelectArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &AclArgs) -> Outcome {
-    if let AclSubcommand::Allow(add) | AclSubcommand::Deny(add) = &args.verb
+    if let AclSubcommand::Allow(add) | AclSubcommand::Deny(add) = &args.subcommand
         && add.resources.named().is_empty()
     {
         let failure = Failure::usage("the rule names no resource");
         return Err(failure.hint("add --topic, --group, --transactional-id or --cluster"));
     }
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         AclSubcommand::Allow(args) => add(args.rules(AclPermission::Allow), &session).await,
         AclSubcommand::Deny(args) => add(args.rules(AclPermission::Deny), &session).await,
         AclSubcommand::List(args) => print(&args.selected(&session).await?, &session),

@@ -58,7 +58,7 @@ Try first:
 pub(crate) struct Cli {
     /// The verb.
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) subcommand: TopCommand,
     /// No colours (as does the environment variable NO_COLOR)
     #[arg(
         long,
@@ -71,7 +71,7 @@ pub(crate) struct Cli {
 
 /// The verbs.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum TopCommand {
     /// Run a broker
     Broker(BrokerArgs),
     /// Run the web console for any cluster
@@ -152,7 +152,7 @@ pub(crate) enum Verb {
     Manual(ManualArgs),
 }
 
-impl Verb {
+impl TopCommand {
     /// Whether results and errors are printed as JSON.
     pub(crate) fn reports_json(&self) -> bool {
         match self {
@@ -216,8 +216,8 @@ mod tests {
         let document = std::fs::read_to_string(path).unwrap();
         let table = document.lines().filter(|line| line.starts_with('|'));
         let table: String = table.collect();
-        for verb in Cli::command().get_subcommands() {
-            let name = format!("`highwater {}", verb.get_name());
+        for subcommand in Cli::command().get_subcommands() {
+            let name = format!("`highwater {}", subcommand.get_name());
             assert!(table.contains(&name), "docs/reference/CLI.md has no {name}");
         }
     }
@@ -438,8 +438,8 @@ mod tests {
 
     #[test]
     fn bootstrap_and_output_options_are_accepted_before_or_after_the_subcommand() {
-        let topic_args = |line: &str| match parse(line).map(|cli| cli.verb) {
-            Ok(Verb::Topic(args)) => args,
+        let topic_args = |line: &str| match parse(line).map(|cli| cli.subcommand) {
+            Ok(TopCommand::Topic(args)) => args,
             _ => panic!("{line}"),
         };
         for line in ["topic -b h:1 -o json list", "topic list -b h:1 -o json"] {

@@ -27,7 +27,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
     #[command(subcommand)]
-    verb: BalanceSubcommand,
+    subcommand: BalanceSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -76,7 +76,7 @@ struct WatchArgs {
 pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
-    match &args.verb {
+    match &args.subcommand {
         BalanceSubcommand::Plan => print(&admin.plan_balance().await?, "to make", session.json)?,
         BalanceSubcommand::Run(args) => {
             if args.watch {

@@ -19,7 +19,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
-    verb: ClusterSubcommand,
+    subcommand: ClusterSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -54,11 +54,11 @@ Examples:
 
 /// Runs the command.
 pub(crate) async fn run(args: &ClusterArgs) -> Outcome {
-    if let ClusterSubcommand::Health(health) = &args.verb {
+    if let ClusterSubcommand::Health(health) = &args.subcommand {
         return health::run(health, &args.connect, &args.output).await;
     }
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         ClusterSubcommand::Info | ClusterSubcommand::Health(_) => info::run(&session).await,
         ClusterSubcommand::Quorum => quorum::run(&session).await,
         ClusterSubcommand::Settings(which) => {

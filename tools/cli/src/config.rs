@@ -20,7 +20,7 @@ use crate::security;
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
-    verb: ConfigSubcommand,
+    subcommand: ConfigSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -75,7 +75,7 @@ pub(crate) fn file_name() -> impl TypedValueParser<Value = PathBuf> {
 /// Runs the command.
 pub(crate) fn run(args: &ConfigArgs) -> Outcome {
     let json = args.output.json();
-    match &args.verb {
+    match &args.subcommand {
         ConfigSubcommand::Check(check) => run_check(check, json),
         ConfigSubcommand::Explain(explain) => run_explain(explain, json),
     }

@@ -27,7 +27,7 @@ Exit status: 0 the client passed, 2 it did not.";
 #[derive(Debug, Args)]
 pub(crate) struct ConformanceArgs {
     #[command(subcommand)]
-    verb: ConformanceSubcommand,
+    subcommand: ConformanceSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -61,7 +61,7 @@ struct RunArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &ConformanceArgs) -> Outcome {
     let json = args.output.json();
-    match &args.verb {
+    match &args.subcommand {
         ConformanceSubcommand::List => list(json),
         ConformanceSubcommand::Run(run) => run_scenarios(run, json).await,
     }

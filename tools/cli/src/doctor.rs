@@ -20,7 +20,7 @@ use crate::output::{self, Column, Rows, count, printable, short_duration};
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time limit of the client that asks why no broker has answered.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
+const ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Width of wrapped lines.
 const WIDTH: usize = 100;
@@ -96,16 +96,16 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
 /// The gap of a snapshot if access rules may hide topics from it, and with them their faults.
 pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Option<Gap> {
     let admin = session.admin();
-    let asked = hidden::may_miss_topics(&admin);
-    let answer = tokio::time::timeout(part_of(timeout, DEADLINE), asked).await;
-    matches!(answer, Ok(Ok(true))).then(|| Gap::Refused(hidden::TOPICS_HIDDEN.to_owned()))
+    let requested = hidden::may_miss_topics(&admin);
+    let response = tokio::time::timeout(part_of(timeout, DEADLINE), requested).await;
+    matches!(response, Ok(Ok(true))).then(|| Gap::Refused(hidden::TOPICS_HIDDEN.to_owned()))
 }
 
 /// A snapshot whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
 /// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
 async fn refused_snapshot(args: &DoctorArgs) -> Option<ClusterSnapshot> {
     let mut connect = args.connect.clone();
-    connect.timeout = part_of(connect.timeout, REFUSAL_TIMEOUT);
+    connect.timeout = part_of(connect.timeout, ERROR_TIMEOUT);
     let session = Session::open(&connect, &args.output).await.ok()?;
     let snapshot = snapshot(&session, Scope::EVERYTHING, args.connect.timeout).await;
     matches!(snapshot.topics, Err(Gap::Failed(_))).then_some(snapshot)

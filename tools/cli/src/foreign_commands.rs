@@ -113,20 +113,22 @@ pub(crate) fn ours(arguments: &[&str]) -> Option<String> {
         all => all,
     };
     let root = Cli::command();
-    let (verbs, rest) = of_rpk(words).or_else(|| of_kafka(words)).or_else(|| {
+    let (subcommands, rest) = of_rpk(words).or_else(|| of_kafka(words)).or_else(|| {
         let (first, rest) = words.split_first()?;
         Some((*first, rest))
     })?;
     // Verbs such as `list` are the same everywhere, although Kafka writes them as options.
-    let command = find(&root, verbs)?;
+    let command = find(&root, subcommands)?;
     let mut names = rest.iter().map(|word| word.trim_start_matches("--"));
     let found = match names.find(|name| command.find_subcommand(name).is_some()) {
-        Some(name) => format!("{verbs} {name}"),
-        None => verbs.to_owned(),
+        Some(name) => format!("{subcommands} {name}"),
+        None => subcommands.to_owned(),
     };
     // If the user has typed our verbs, the mistake is elsewhere.
     let is_typed = found.split(' ').next() == arguments.first().copied()
-        && found.split(' ').all(|verb| arguments.contains(&verb));
+        && found
+            .split(' ')
+            .all(|subcommand| arguments.contains(&subcommand));
     (!is_typed).then_some(found)
 }
 
@@ -153,8 +155,10 @@ fn of_kafka<'a>(words: &'a [&'a str]) -> Option<Match<'a>> {
     Some((*ours, rest))
 }
 
-fn find<'a>(root: &'a Command, verbs: &str) -> Option<&'a Command> {
-    verbs.split(' ').try_fold(root, Command::find_subcommand)
+fn find<'a>(root: &'a Command, subcommands: &str) -> Option<&'a Command> {
+    subcommands
+        .split(' ')
+        .try_fold(root, Command::find_subcommand)
 }
 
 #[cfg(test)]
@@ -166,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn every_foreign_verb_leads_to_a_command_that_exists() {
+    fn every_foreign_subcommand_leads_to_a_command_that_exists() {
         for (theirs, ours) in OF_RPK.iter().chain(OF_KAFKA) {
             assert_eq!(hint(theirs).as_deref(), Some(*ours), "{theirs}");
         }
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn other_mistakes_get_no_hint_about_foreign_verbs() {
+    fn other_mistakes_get_no_hint_about_foreign_subcommands() {
         for line in [
             "",
             "rpk",

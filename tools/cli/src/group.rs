@@ -22,7 +22,7 @@ use crate::topic::partitions_of;
 #[derive(Debug, Args)]
 pub(crate) struct GroupArgs {
     #[command(subcommand)]
-    verb: GroupSubcommand,
+    subcommand: GroupSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -46,7 +46,7 @@ enum GroupSubcommand {
 /// Runs the command.
 pub(crate) async fn run(args: &GroupArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         GroupSubcommand::List(args) => list::run(args, &session).await,
         GroupSubcommand::Describe(args) => describe::run(args, &session).await,
         GroupSubcommand::Reset(args) => reset::run(args, &session).await,

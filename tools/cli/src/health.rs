@@ -13,7 +13,7 @@ use crate::options::parse_duration;
 use crate::output;
 
 /// Larger than any response of `/readyz`.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Arguments of `highwater health`.
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &HealthArgs) -> Outcome {
         Some(url) => Target::parse(url)?,
         None => Target::configured(args.config.clone())?,
     };
-    let asking = http::get(&target.address, &target.path, ANSWER_BYTES_MAX);
+    let asking = http::get(&target.address, &target.path, RESPONSE_BYTES_MAX);
     let (status, body) = tokio::time::timeout(args.timeout, asking)
         .await
         .map_err(|_| {

@@ -71,7 +71,7 @@ use highwater_terminal::{
     packing, pattern, progress, registry_failure,
 };
 
-use crate::args::{Cli, Verb};
+use crate::args::{Cli, TopCommand};
 use crate::exit::{Exit, Failure, Outcome};
 
 /// Runs the command that the arguments of the process name.
@@ -94,7 +94,7 @@ pub fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
             print_usage_error(&error);
-            hint_at_our_verb(&error);
+            hint_at_our_subcommand(&error);
             return Exit::Usage.into();
         }
         Err(help) => return status(output::finish(help.print()).map(|()| Exit::Ok), false),
@@ -104,8 +104,8 @@ pub fn main() -> ExitCode {
         Ok(None) => {}
         Err(failure) => return status(Err(failure), false),
     }
-    let json = cli.verb.reports_json();
-    status(run(cli.verb), json)
+    let json = cli.subcommand.reports_json();
+    status(run(cli.subcommand), json)
 }
 
 /// The message may quote an argument, whose control characters must not reach the terminal.
@@ -121,7 +121,7 @@ fn print_usage_error(error: &clap::Error) {
     }
 }
 
-fn hint_at_our_verb(error: &clap::Error) {
+fn hint_at_our_subcommand(error: &clap::Error) {
     if !matches!(
         error.kind(),
         ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument
@@ -130,9 +130,9 @@ fn hint_at_our_verb(error: &clap::Error) {
     }
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let words: Vec<&str> = arguments.iter().filter_map(|word| word.to_str()).collect();
-    if let Some(verbs) = foreign_commands::ours(&words) {
+    if let Some(subcommands) = foreign_commands::ours(&words) {
         output::note(format_args!(
-            "hint: the nearest command is `highwater {verbs}`; its --help has examples"
+            "hint: the nearest command is `highwater {subcommands}`; its --help has examples"
         ));
     }
 }
@@ -147,64 +147,64 @@ fn status(outcome: Outcome, json: bool) -> ExitCode {
     }
 }
 
-fn run(verb: Verb) -> Outcome {
+fn run(subcommand: TopCommand) -> Outcome {
     // Only a broker has a log.
-    if !matches!(verb, Verb::Broker(_)) {
+    if !matches!(subcommand, TopCommand::Broker(_)) {
         highwater_security::set_warning_handler(|warning| {
             output::note(format_args!("warning: {}", output::printable(warning)));
         });
     }
-    match verb {
-        Verb::Broker(args) => broker::run(&args),
-        Verb::Console(args) => block_on(Box::pin(console::run(&args))),
-        Verb::Topic(args) => block_on(Box::pin(topic::run(&args))),
-        Verb::Produce(args) => block_on(Box::pin(produce::run(&args))),
-        Verb::Consume(args) => block_on(Box::pin(consume::run(&args))),
-        Verb::Schema(args) => block_on(Box::pin(schema::run(&args))),
-        Verb::Import(args) => block_on(highwater_transfer::run_import(&args)),
-        Verb::Mirror(args) => block_on(highwater_transfer::run_mirror(&args)),
-        Verb::Backup(args) => block_on(highwater_transfer::run_backup(&args)),
-        Verb::Tier(args) => block_on(highwater_transfer::run_tier(&args)),
-        Verb::Apply(args) => block_on(Box::pin(apply::run(&args))),
-        Verb::Group(args) => block_on(Box::pin(group::run(&args))),
-        Verb::Queue(args) => block_on(Box::pin(queue::run(&args))),
-        Verb::Txn(args) => block_on(Box::pin(txn::run(&args))),
-        Verb::User(args) => block_on(Box::pin(user::run(&args))),
-        Verb::Token(args) => block_on(Box::pin(token::run(&args))),
-        Verb::Acl(args) => block_on(Box::pin(acl::run(&args))),
-        Verb::Quota(args) => block_on(Box::pin(quota::run(&args))),
-        Verb::Cluster(args) => block_on(Box::pin(cluster::run(&args))),
-        Verb::Node(args) => block_on(Box::pin(node::run(&args))),
-        Verb::Partition(args) => block_on(Box::pin(partition::run(&args))),
-        Verb::Balance(args) => block_on(Box::pin(balance::run(&args))),
-        Verb::Top(args) => block_on(Box::pin(top::run(&args))),
-        Verb::Support(args) => block_on(Box::pin(support::run(&args))),
-        Verb::Security(args) => block_on(Box::pin(security::run(&args))),
-        Verb::Doctor(args) => block_on(Box::pin(doctor::run(&args))),
-        Verb::Monitoring(args) => monitoring::run(&args),
-        Verb::Health(args) => block_on(Box::pin(health::run(&args))),
-        Verb::KafkaScript(args) => kafka_script::run(&args),
-        Verb::Quorum(args) => block_on(Box::pin(quorum::run(&args))),
-        Verb::Verify(args) => block_on(Box::pin(verify::run(&args))),
-        Verb::Conformance(args) => block_on(Box::pin(conformance::run(&args))),
-        Verb::Log(args) => log::run(&args),
-        Verb::Config(args) => config::run(&args),
-        Verb::Bench(args) => block_on(Box::pin(highwater_bench::run(args))),
-        Verb::Demo(args) => block_on(Box::pin(async { Ok(demo::run(args).await?.into()) })),
-        Verb::Profile(args) => profile::run(&args),
-        Verb::Completion(args) => completion::run(&args),
-        Verb::Manual(args) => manual::run(&args),
+    match subcommand {
+        TopCommand::Broker(args) => broker::run(&args),
+        TopCommand::Console(args) => block_on(Box::pin(console::run(&args))),
+        TopCommand::Topic(args) => block_on(Box::pin(topic::run(&args))),
+        TopCommand::Produce(args) => block_on(Box::pin(produce::run(&args))),
+        TopCommand::Consume(args) => block_on(Box::pin(consume::run(&args))),
+        TopCommand::Schema(args) => block_on(Box::pin(schema::run(&args))),
+        TopCommand::Import(args) => block_on(highwater_transfer::run_import(&args)),
+        TopCommand::Mirror(args) => block_on(highwater_transfer::run_mirror(&args)),
+        TopCommand::Backup(args) => block_on(highwater_transfer::run_backup(&args)),
+        TopCommand::Tier(args) => block_on(highwater_transfer::run_tier(&args)),
+        TopCommand::Apply(args) => block_on(Box::pin(apply::run(&args))),
+        TopCommand::Group(args) => block_on(Box::pin(group::run(&args))),
+        TopCommand::Queue(args) => block_on(Box::pin(queue::run(&args))),
+        TopCommand::Txn(args) => block_on(Box::pin(txn::run(&args))),
+        TopCommand::User(args) => block_on(Box::pin(user::run(&args))),
+        TopCommand::Token(args) => block_on(Box::pin(token::run(&args))),
+        TopCommand::Acl(args) => block_on(Box::pin(acl::run(&args))),
+        TopCommand::Quota(args) => block_on(Box::pin(quota::run(&args))),
+        TopCommand::Cluster(args) => block_on(Box::pin(cluster::run(&args))),
+        TopCommand::Node(args) => block_on(Box::pin(node::run(&args))),
+        TopCommand::Partition(args) => block_on(Box::pin(partition::run(&args))),
+        TopCommand::Balance(args) => block_on(Box::pin(balance::run(&args))),
+        TopCommand::Top(args) => block_on(Box::pin(top::run(&args))),
+        TopCommand::Support(args) => block_on(Box::pin(support::run(&args))),
+        TopCommand::Security(args) => block_on(Box::pin(security::run(&args))),
+        TopCommand::Doctor(args) => block_on(Box::pin(doctor::run(&args))),
+        TopCommand::Monitoring(args) => monitoring::run(&args),
+        TopCommand::Health(args) => block_on(Box::pin(health::run(&args))),
+        TopCommand::KafkaScript(args) => kafka_script::run(&args),
+        TopCommand::Quorum(args) => block_on(Box::pin(quorum::run(&args))),
+        TopCommand::Verify(args) => block_on(Box::pin(verify::run(&args))),
+        TopCommand::Conformance(args) => block_on(Box::pin(conformance::run(&args))),
+        TopCommand::Log(args) => log::run(&args),
+        TopCommand::Config(args) => config::run(&args),
+        TopCommand::Bench(args) => block_on(Box::pin(highwater_bench::run(args))),
+        TopCommand::Demo(args) => block_on(Box::pin(async { Ok(demo::run(args).await?.into()) })),
+        TopCommand::Profile(args) => profile::run(&args),
+        TopCommand::Completion(args) => completion::run(&args),
+        TopCommand::Manual(args) => manual::run(&args),
     }
 }
 
 /// Runs a verb that needs the runtime. Tasks that are still running when it returns are aborted:
 /// the verb has waited for everything that it needs. The box keeps the runtime from being compiled for each verb.
-fn block_on(verb: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
+fn block_on(subcommand: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
-    let outcome = runtime.block_on(verb);
+    let outcome = runtime.block_on(subcommand);
     runtime.shutdown_background();
     outcome
 }

@@ -56,7 +56,7 @@ const LISTS: &[(&str, &str, &[&str])] = &[
 /// The layout, if the command line asks for CSV. A command without a list is refused here, before it changes anything.
 pub(crate) fn csv_layout(matches: &ArgMatches) -> Result<Option<CsvLayout>, Failure> {
     let below = successors(matches.subcommand(), |(_, sub)| sub.subcommand());
-    let (verbs, levels): (Vec<&str>, Vec<&ArgMatches>) = below.unzip();
+    let (subcommands, levels): (Vec<&str>, Vec<&ArgMatches>) = below.unzip();
     let own = levels.last().copied().unwrap_or(matches);
     if !matches!(
         own.try_get_one::<OutputFormat>("output"),
@@ -70,7 +70,7 @@ pub(crate) fn csv_layout(matches: &ArgMatches) -> Result<Option<CsvLayout>, Fail
             Ok(Some(true))
         )
     };
-    let command = verbs.join(" ");
+    let command = subcommands.join(" ");
     let found = LISTS
         .iter()
         .find(|(words, ..)| match words.split_once(" --") {
@@ -100,12 +100,16 @@ mod tests {
     use crate::args::Cli;
 
     #[test]
-    fn every_verb_named_list_has_a_csv_layout_and_every_layout_has_a_command() {
+    fn every_subcommand_named_list_has_a_csv_layout_and_every_layout_has_a_command() {
         let root = Cli::command();
-        for verb in root.get_subcommands() {
-            let name = format!("{} list", verb.get_name());
+        for subcommand in root.get_subcommands() {
+            let name = format!("{} list", subcommand.get_name());
             let has_layout = LISTS.iter().any(|(words, ..)| *words == name);
-            assert_eq!(verb.find_subcommand("list").is_some(), has_layout, "{name}");
+            assert_eq!(
+                subcommand.find_subcommand("list").is_some(),
+                has_layout,
+                "{name}"
+            );
         }
         for (words, ..) in LISTS {
             let mut command = &root;

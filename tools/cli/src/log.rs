@@ -19,7 +19,7 @@ use crate::options::OutputArgs;
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
     #[command(subcommand)]
-    verb: LogSubcommand,
+    subcommand: LogSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -36,7 +36,7 @@ enum LogSubcommand {
 
 /// Runs the command.
 pub(crate) fn run(args: &LogArgs) -> Outcome {
-    match &args.verb {
+    match &args.subcommand {
         LogSubcommand::Dump(dump) => dump::run(dump, args.output.json()),
         LogSubcommand::Verify(verify) => verify::run(verify, args.output.json()),
         LogSubcommand::Replay(replay) => replay::run(replay, args.output.json()),

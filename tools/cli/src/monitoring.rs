@@ -15,7 +15,7 @@ use crate::output;
 #[command(after_help = "docs/operating/MONITORING.md has the configuration of Prometheus.")]
 pub(crate) struct MonitoringArgs {
     #[command(subcommand)]
-    verb: MonitoringSubcommand,
+    subcommand: MonitoringSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -58,7 +58,7 @@ enum Kind {
 
 /// Runs the command.
 pub(crate) fn run(args: &MonitoringArgs) -> Outcome {
-    output::print(match &args.verb {
+    output::print(match &args.subcommand {
         MonitoringSubcommand::Alerts { skip, pending_max } => alert_rules(skip, *pending_max),
         MonitoringSubcommand::Dashboard {
             kind: Kind::Cluster,

@@ -19,7 +19,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
-    verb: NodeSubcommand,
+    subcommand: NodeSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -53,13 +53,13 @@ pub(crate) async fn run(args: &NodeArgs) -> Outcome {
     // The question names the profile.
     args.connect.settings()?;
     // Before a connection is opened, because the user may take long to answer.
-    match &args.verb {
+    match &args.subcommand {
         NodeSubcommand::Remove(args) => remove::confirm(args)?,
         NodeSubcommand::Replace(args) => replace::confirm(args)?,
         _ => {}
     }
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         NodeSubcommand::List => list::run(&session).await,
         NodeSubcommand::Describe(args) => describe::run(args, &session).await,
         NodeSubcommand::LogLevel(args) => log_level::run(args, &session).await,

@@ -41,29 +41,29 @@ impl Brokers {
     /// Starts `count` brokers, and waits until all of them serve clients. The name of their
     /// directory begins with `highwater-` and the verb. It also has their store for tiered topics.
     pub(crate) fn start(
-        verb: &str,
+        subcommand: &str,
         count: u16,
         settings: &[String],
         cleanup: &Cleanup,
     ) -> Result<Self, Failure> {
-        Self::start_with(verb, count, settings, cleanup, |_| Vec::new())
+        Self::start_with(subcommand, count, settings, cleanup, |_| Vec::new())
     }
 
     /// Like [`Self::start`], with the brokers spread over three racks, in which followers serve readers.
     pub(crate) fn start_in_racks(
-        verb: &str,
+        subcommand: &str,
         count: u16,
         settings: &[String],
         cleanup: &Cleanup,
     ) -> Result<Self, Failure> {
         let settings = [&["follower.reads=on".to_owned()][..], settings].concat();
-        Self::start_with(verb, count, &settings, cleanup, |at| {
+        Self::start_with(subcommand, count, &settings, cleanup, |at| {
             vec![format!("rack=zone-{}", at % 3 + 1)]
         })
     }
 
     fn start_with(
-        verb: &str,
+        subcommand: &str,
         count: u16,
         settings: &[String],
         cleanup: &Cleanup,
@@ -71,7 +71,7 @@ impl Brokers {
     ) -> Result<Self, Failure> {
         let failed = |what: &str, error: std::io::Error| Failure::error(format!("{what}: {error}"));
         let dir = tempfile::Builder::new()
-            .prefix(&format!("highwater-{verb}-"))
+            .prefix(&format!("highwater-{subcommand}-"))
             .permissions(Permissions::from_mode(0o700))
             .tempdir()
             .map_err(|error| failed("no temporary directory", error))?;

@@ -19,7 +19,7 @@ use crate::output;
 #[derive(Debug, Args)]
 pub(crate) struct PartitionArgs {
     #[command(subcommand)]
-    verb: PartitionSubcommand,
+    subcommand: PartitionSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -39,7 +39,7 @@ enum PartitionSubcommand {
 /// Runs the command.
 pub(crate) async fn run(args: &PartitionArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         PartitionSubcommand::List(args) => list::run(args, &session).await,
         PartitionSubcommand::Move(args) => move_replicas::run(args, &session).await,
         PartitionSubcommand::Elect(args) => elect::run(args, &session).await,

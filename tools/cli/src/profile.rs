@@ -26,7 +26,7 @@ Examples:
   highwater profile use prod")]
 pub(crate) struct ProfileArgs {
     #[command(subcommand)]
-    verb: ProfileSubcommand,
+    subcommand: ProfileSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -120,7 +120,7 @@ struct Listed {
 /// Runs the command.
 pub(crate) fn run(args: &ProfileArgs) -> Outcome {
     let (profiles, json) = (Profiles::of_user()?, args.output.json());
-    let text = match &args.verb {
+    let text = match &args.subcommand {
         ProfileSubcommand::List => return list(&profiles, json),
         ProfileSubcommand::Add(args) => {
             let file = add(&profiles, args)?;

@@ -41,7 +41,7 @@ Examples:
   highwater queue delete mail")]
 pub(crate) struct QueueArgs {
     #[command(subcommand)]
-    verb: QueueSubcommand,
+    subcommand: QueueSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -87,7 +87,7 @@ struct Named {
 /// Runs the command.
 pub(crate) async fn run(args: &QueueArgs) -> Outcome {
     let session = &Session::open(&args.connect, &args.output).await?;
-    let outcome = match &args.verb {
+    let outcome = match &args.subcommand {
         QueueSubcommand::Create(args) => config::create(args, session).await,
         QueueSubcommand::Work(args) => work::run(args, session).await,
         QueueSubcommand::List => show::list(session).await,
@@ -118,9 +118,9 @@ fn with_hint(failure: Failure) -> Failure {
 }
 
 /// A command for a queue, as a hint quotes it.
-fn suggest(verb: &str, name: &str) -> String {
+fn suggest(subcommand: &str, name: &str) -> String {
     let dashes = if name.starts_with('-') { "-- " } else { "" };
-    format!("`highwater queue {verb} {dashes}{}`", quote(name))
+    format!("`highwater queue {subcommand} {dashes}{}`", quote(name))
 }
 
 /// All queues, and the status of a command that prints them.

@@ -19,7 +19,7 @@ use crate::{output, replicas};
 #[derive(Debug, Args)]
 pub(crate) struct QuorumArgs {
     #[command(subcommand)]
-    verb: QuorumSubcommand,
+    subcommand: QuorumSubcommand,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
 }
@@ -73,7 +73,7 @@ struct RecoverArgs {
 
 /// Runs the command.
 pub(crate) async fn run(quorum: &QuorumArgs) -> Outcome {
-    match &quorum.verb {
+    match &quorum.subcommand {
         QuorumSubcommand::Recover(args) => recover(quorum, args).await,
         QuorumSubcommand::Rejoin(args) => rejoin::run(args, &quorum.output).await,
         QuorumSubcommand::StopWaiting(args) => stop_waiting::run(args, &quorum.output),

@@ -39,7 +39,7 @@ Examples:
   highwater quota list")]
 pub(crate) struct QuotaArgs {
     #[command(subcommand)]
-    verb: QuotaSubcommand,
+    subcommand: QuotaSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -134,7 +134,7 @@ pub(crate) fn parse_value(limit: QuotaLimit, text: &str) -> Result<u64, &'static
 /// Runs the command.
 pub(crate) async fn run(args: &QuotaArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    let quotas: Vec<_> = match &args.verb {
+    let quotas: Vec<_> = match &args.subcommand {
         QuotaSubcommand::List => return list(&session).await,
         QuotaSubcommand::Set { entity, limits } => limits
             .iter()
@@ -152,7 +152,7 @@ pub(crate) async fn run(args: &QuotaArgs) -> Outcome {
             .collect(),
     };
     let changed = session.admin().alter_quotas(quotas).await?;
-    if changed == 0 && matches!(args.verb, QuotaSubcommand::Delete { .. }) {
+    if changed == 0 && matches!(args.subcommand, QuotaSubcommand::Delete { .. }) {
         let failure = Failure::new(Exit::NotFound, "NoQuota", "there is no such quota");
         return Err(failure.hint("`highwater quota list` lists all quotas"));
     }

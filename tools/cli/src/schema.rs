@@ -32,7 +32,7 @@ Examples:
   highwater schema import --from http://registry:8081 --skip-subject 'test-*' --dry-run")]
 pub(crate) struct SchemaArgs {
     #[command(subcommand)]
-    verb: Verb,
+    subcommand: SchemaSubcommand,
     /// Check the command, and change nothing
     #[arg(long, global = true)]
     dry_run: bool,
@@ -43,7 +43,7 @@ pub(crate) struct SchemaArgs {
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Verb {
+enum SchemaSubcommand {
     /// Register a .avsc, .proto or .json file as a version of a subject, such as TOPIC-value
     Add(Add),
     /// List the subjects with their latest versions
@@ -107,19 +107,23 @@ type Reply = Result<(Value, String), rest::Failure>;
 pub(crate) async fn run(args: &SchemaArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let (api, is_dry) = (&Registry::of(session.client()), args.dry_run);
-    let reply = match &args.verb {
-        Verb::Add(new) => add(api, new, files::read(&new.file, new.r#type)?, is_dry).await,
-        Verb::List => list(api).await,
-        Verb::Show(at) => show(api, &at.subject, at.version).await,
-        Verb::Diff { at, to } => compare(api, at, *to).await,
-        Verb::Config { subject, level } => config(api, subject.as_deref(), *level, is_dry).await,
-        Verb::Delete { at, permanent, yes } => {
+    let reply = match &args.subcommand {
+        SchemaSubcommand::Add(new) => {
+            add(api, new, files::read(&new.file, new.r#type)?, is_dry).await
+        }
+        SchemaSubcommand::List => list(api).await,
+        SchemaSubcommand::Show(at) => show(api, &at.subject, at.version).await,
+        SchemaSubcommand::Diff { at, to } => compare(api, at, *to).await,
+        SchemaSubcommand::Config { subject, level } => {
+            config(api, subject.as_deref(), *level, is_dry).await
+        }
+        SchemaSubcommand::Delete { at, permanent, yes } => {
             let what = (at.version).map_or("all versions".into(), |n| format!("version {n}"));
             warn_of_demand(&session, at).await;
             confirm(&format!("Delete {what} of {}?", at.subject), *yes || is_dry)?;
             delete(api, at, *permanent, is_dry).await
         }
-        Verb::Import(import) => return import::run(&session, import, is_dry).await,
+        SchemaSubcommand::Import(import) => return import::run(&session, import, is_dry).await,
     };
     let (value, text) = reply.map_err(refused)?;
     let prefix = if is_dry { "dry run: " } else { "" };

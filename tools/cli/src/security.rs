@@ -27,7 +27,7 @@ use crate::output;
 )]
 pub(crate) struct SecurityArgs {
     #[command(subcommand)]
-    verb: SecuritySubcommand,
+    subcommand: SecuritySubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -170,7 +170,7 @@ const HAND_OUT: &str = "Copy each directory to its machine. Running brokers use 
 
 /// Runs the command.
 pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
-    let (pki, changed, advice) = match &args.verb {
+    let (pki, changed, advice) = match &args.subcommand {
         SecuritySubcommand::Check(check) => {
             return check::run(check, &args.connect, &args.output).await;
         }

@@ -26,7 +26,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub(crate) struct SupportArgs {
     #[command(subcommand)]
-    verb: SupportSubcommand,
+    subcommand: SupportSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -53,7 +53,7 @@ Examples:
 
 /// Runs the command.
 pub(crate) async fn run(args: &SupportArgs) -> Outcome {
-    let SupportSubcommand::Bundle { file } = &args.verb;
+    let SupportSubcommand::Bundle { file } = &args.subcommand;
     let now = moment::now();
     let name = name(now);
     let path = file

@@ -25,7 +25,7 @@ Examples:
   highwater token revoke deploy")]
 pub(crate) struct TokenArgs {
     #[command(subcommand)]
-    verb: TokenSubcommand,
+    subcommand: TokenSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -61,7 +61,7 @@ enum TokenSubcommand {
 pub(crate) async fn run(args: &TokenArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
-    match &args.verb {
+    match &args.subcommand {
         TokenSubcommand::Create {
             name,
             owner,

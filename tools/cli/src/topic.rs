@@ -25,7 +25,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct TopicArgs {
     #[command(subcommand)]
-    verb: TopicSubcommand,
+    subcommand: TopicSubcommand,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
     #[command(flatten)]
@@ -100,7 +100,7 @@ pub(crate) async fn meant_topic(client: &Client, typed: &str) -> Option<String> 
 /// Runs the command.
 pub(crate) async fn run(args: &TopicArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         TopicSubcommand::Create(args) => create::run(args, &session).await,
         TopicSubcommand::List(args) => list::run(args, &session).await,
         TopicSubcommand::Describe(args) => describe::run(args, &session).await,

@@ -16,7 +16,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct TxnArgs {
     #[command(subcommand)]
-    verb: TxnSubcommand,
+    subcommand: TxnSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -38,7 +38,7 @@ enum TxnSubcommand {
 /// Runs the command.
 pub(crate) async fn run(args: &TxnArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         TxnSubcommand::List(args) => list::run(args, &session).await,
         TxnSubcommand::Describe(args) => describe::run(args, &session).await,
         TxnSubcommand::Hanging(args) => hanging::run(args, &session).await,

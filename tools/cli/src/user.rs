@@ -28,7 +28,7 @@ Examples:
   highwater user delete billing")]
 pub(crate) struct UserArgs {
     #[command(subcommand)]
-    verb: UserSubcommand,
+    subcommand: UserSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -80,7 +80,7 @@ enum UserSubcommand {
 pub(crate) async fn run(args: &UserArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
     let admin = session.admin();
-    let (user, done) = match &args.verb {
+    let (user, done) = match &args.subcommand {
         UserSubcommand::Create {
             name,
             administrator,

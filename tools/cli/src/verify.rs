@@ -16,7 +16,7 @@ use crate::options::{ConnectArgs, OutputArgs};
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     #[command(subcommand)]
-    verb: VerifySubcommand,
+    subcommand: VerifySubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -34,7 +34,7 @@ enum VerifySubcommand {
 /// Runs the command.
 pub(crate) async fn run(args: &VerifyArgs) -> Outcome {
     let json = args.output.json();
-    match &args.verb {
+    match &args.subcommand {
         VerifySubcommand::Run(run) => run::run(run, &args.connect, json).await,
         VerifySubcommand::Check(check) => check::run(check, json),
     }

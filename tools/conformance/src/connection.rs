@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
 
-use super::answers::{self, Answer, Peer};
+use super::reactions::{self, Peer, Reaction};
 use super::script::Script;
 use super::stage::Stage;
 use crate::run::RunError;
@@ -102,10 +102,10 @@ async fn serve(theatre: &Arc<Theatre>, node: NodeId, socket: TcpStream) {
     // Without this option, responses are only slower.
     let _ = socket.set_nodelay(true);
     let (mut read, write) = socket.into_split();
-    let (outbox, answers) = mpsc::unbounded_channel();
+    let (outbox, responses) = mpsc::unbounded_channel();
     let mut fetches = JoinSet::new();
     let mut writing = JoinSet::new();
-    writing.spawn(write_answers(write, answers));
+    writing.spawn(write_responses(write, responses));
     let mut frames = FrameReader::new(theatre.play.lock().0.frame_bytes_max);
     let mut buffer = BytesMut::new();
     let mut peer = Peer::new(node);
@@ -128,22 +128,22 @@ async fn serve(theatre: &Arc<Theatre>, node: NodeId, socket: TcpStream) {
                 break;
             }
         };
-        let answer = answers::answer(theatre, &mut peer, Decoder::new(frame));
+        let response = reactions::respond(theatre, &mut peer, Decoder::new(frame));
         if theatre.play.lock().0.is_over() {
             theatre.over.notify_one();
         }
-        match answer {
-            Answer::Now(frame) => drop(outbox.send(frame)),
-            Answer::Later(fetch) => {
+        match response {
+            Reaction::Now(frame) => drop(outbox.send(frame)),
+            Reaction::Later(fetch) => {
                 let outbox = outbox.clone();
                 fetches.spawn(async move { drop(outbox.send(fetch.await)) });
             }
-            Answer::Never => {}
-            Answer::Last(frame) => {
+            Reaction::Never => {}
+            Reaction::Last(frame) => {
                 let _ = outbox.send(frame);
                 break;
             }
-            Answer::HangUp => return,
+            Reaction::HangUp => return,
         }
     }
     drop(outbox);
@@ -156,8 +156,8 @@ async fn serve(theatre: &Arc<Theatre>, node: NodeId, socket: TcpStream) {
     }
 }
 
-async fn write_answers(mut socket: OwnedWriteHalf, mut answers: UnboundedReceiver<Vec<Bytes>>) {
-    while let Some(frame) = answers.recv().await {
+async fn write_responses(mut socket: OwnedWriteHalf, mut responses: UnboundedReceiver<Vec<Bytes>>) {
+    while let Some(frame) = responses.recv().await {
         for part in frame {
             if socket.write_all(&part).await.is_err() {
                 return;

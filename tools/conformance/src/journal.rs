@@ -70,7 +70,7 @@ pub(super) struct Journal {
     pub(super) open: usize,
     pub(super) requests: usize,
     /// Time of each request that was refused completely or partly.
-    pub(super) refusals: Vec<Duration>,
+    pub(super) errors: Vec<Duration>,
     pub(super) sent: Vec<Sent>,
     pub(super) fetched: Vec<Fetched>,
     /// Violations of the protocol, which no scenario allows.
@@ -84,7 +84,7 @@ impl Journal {
             connections: Vec::new(),
             open: 0,
             requests: 0,
-            refusals: Vec::new(),
+            errors: Vec::new(),
             sent: Vec::new(),
             fetched: Vec::new(),
             breaches: Vec::new(),
@@ -101,7 +101,7 @@ impl Journal {
     }
 
     pub(super) fn refused(&mut self) {
-        self.refusals.push(self.elapsed());
+        self.errors.push(self.elapsed());
     }
 
     /// Records a violation, once for each kind.

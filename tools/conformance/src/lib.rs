@@ -11,12 +11,12 @@
 //! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
 
-mod answers;
 mod connection;
+mod evaluation;
 mod group;
 mod journal;
-mod judge;
 pub mod log;
+mod reactions;
 pub mod responses;
 mod run;
 mod scenario;

@@ -12,7 +12,7 @@ use highwater_protocol::record_batch::{
 };
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::SequenceError;
-use highwater_storage::producer::state::{EndedTransaction, Producers, UnitVerdict};
+use highwater_storage::producer::state::{BatchesCheck, EndedTransaction, Producers};
 
 /// The time of what the brokers write.
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
@@ -92,7 +92,7 @@ impl Log {
     /// The producer whose transaction would begin here with these batches.
     pub fn begins(&self, records: &Bytes) -> Option<ProducerStamp> {
         match self.check(records, LeaderEpoch::ZERO) {
-            Ok((UnitVerdict::Begins(producer), _)) => Some(producer),
+            Ok((BatchesCheck::Begins(producer), _)) => Some(producer),
             _ => None,
         }
     }
@@ -104,8 +104,8 @@ impl Log {
         records: &Bytes,
         epoch: LeaderEpoch,
     ) -> Result<Option<Offset>, Refused> {
-        let (verdict, stamped) = self.check(records, epoch)?;
-        if let UnitVerdict::Duplicate { first_offset, .. } = verdict {
+        let (check, stamped) = self.check(records, epoch)?;
+        if let BatchesCheck::Duplicate { first_offset, .. } = check {
             return Ok(first_offset);
         }
         let first = self.end;
@@ -133,7 +133,7 @@ impl Log {
             return Err(Refused::new(ErrorCode::InvalidBatch, "no records"));
         }
         let headers = stamped.iter().map(|(header, _)| header);
-        let verdict = self.producers.check_all(headers).map_err(|error| {
+        let check = self.producers.check_all(headers).map_err(|error| {
             let code = match error {
                 SequenceError::InvalidEpoch { .. } => ErrorCode::InvalidProducerEpoch,
                 SequenceError::InTransaction { .. } => ErrorCode::InvalidTransactionState,
@@ -141,7 +141,7 @@ impl Log {
             };
             Refused::new(code, error.to_string())
         })?;
-        Ok((verdict, stamped))
+        Ok((check, stamped))
     }
 
     /// Whole batches, starting with the one that contains the offset; at least one, if there is
@@ -203,7 +203,7 @@ impl Log {
 }
 
 /// The verdict on batches, and the batches with their offsets.
-type Checked = (UnitVerdict, Vec<(BatchHeader, Bytes)>);
+type Checked = (BatchesCheck, Vec<(BatchHeader, Bytes)>);
 
 fn marker_in(header: &BatchHeader, batch: &[u8]) -> Option<Marker> {
     match header.is_control.then(|| Control::parse(batch)) {

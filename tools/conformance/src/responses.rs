@@ -156,14 +156,14 @@ pub fn list_offsets(
     find: impl Fn(TopicId, &m::ListOffsetsPartition) -> Result<(Option<Offset>, LeaderEpoch), Refused>,
 ) -> m::ListOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|asked| {
-            let (error, message, found) = match find(topic.topic_id, asked) {
+        let partitions = topic.partitions.iter().map(|requested| {
+            let (error, message, found) = match find(topic.topic_id, requested) {
                 Ok(found) => (ErrorCode::None, None, Some(found)),
                 Err(refused) => (refused.code, Some(refused.message), None),
             };
             let (offset, leader_epoch) = found.unwrap_or((None, LeaderEpoch::ZERO));
             m::ListOffsetsPartitionResult {
-                partition: asked.partition,
+                partition: requested.partition,
                 error,
                 message,
                 offset,
@@ -202,10 +202,10 @@ pub fn fetch<'a>(
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             let mut result = m::FetchPartitionResult {
                 aborted: Vec::new(),
-                partition: asked.partition,
+                partition: requested.partition,
                 error: ErrorCode::None,
                 message: None,
                 high_watermark: Offset::ZERO,
@@ -216,23 +216,23 @@ pub fn fetch<'a>(
                 settled_end: None,
                 time_floor: None,
             };
-            let read = find(topic.topic_id, asked).and_then(|log| {
+            let read = find(topic.topic_id, requested).and_then(|log| {
                 let (start, end) = (log.start, log.end());
                 result.high_watermark = end;
                 result.last_stable = log.stable();
                 result.log_start = start;
-                if !(start..=end).contains(&asked.offset) {
-                    let message = match asked.offset < start {
+                if !(start..=end).contains(&requested.offset) {
+                    let message = match requested.offset < start {
                         true => format!("the partition starts at {start}"),
                         false => format!("the partition ends at {end}"),
                     };
                     return Err(Refused::new(ErrorCode::OffsetOutOfRange, message));
                 }
-                let room = (request.bytes_max as usize).saturating_sub(bytes);
-                let room = room.min(asked.bytes_max as usize);
-                if bytes == 0 || room > 0 {
+                let capacity = (request.bytes_max as usize).saturating_sub(bytes);
+                let capacity = capacity.min(requested.bytes_max as usize);
+                if bytes == 0 || capacity > 0 {
                     (result.records, result.aborted) =
-                        log.read(asked.offset, request.isolation, room);
+                        log.read(requested.offset, request.isolation, capacity);
                 }
                 Ok(())
             });

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::Cluster;
-use crate::judge::Findings;
+use crate::evaluation::Findings;
 use crate::scenario::{Scenario, Task};
 
 /// A client that should give up has done so when it has not connected for this long.
@@ -66,8 +66,8 @@ pub async fn play(
     let play = cluster.theatre.play.lock();
     let (stage, script) = &*play;
     let mut findings = Findings::default();
-    findings.judge_conduct(stage);
-    script.judge(stage, &mut findings);
+    findings.evaluate_conduct(stage);
+    script.evaluate(stage, &mut findings);
     match ended {
         Ok(result) => result?,
         Err(_) => findings.fault(format!("it did not finish within {time_limit:?}")),

@@ -159,7 +159,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: "Sends the same bytes again, with the same producer id, epoch and sequence \
                    numbers.",
         rule: "One partition of an idempotent producer",
-        script: new::<produce::LostAnswer>,
+        script: new::<produce::LostResponse>,
     },
     Scenario {
         name: "duplicate-sequence",
@@ -409,8 +409,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::evaluation::{ABORTED, NUMBERS_COUNT};
     use crate::group::GROUP;
-    use crate::judge::{ABORTED, NUMBERS_COUNT};
     use crate::scripts::consume::{END, ERROR};
     use crate::stage::{DONE, NUMBERS, REPORT};
     use crate::transactions::TRANSACTIONAL_ID;

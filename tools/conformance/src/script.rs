@@ -4,8 +4,8 @@ use highwater_protocol::api::Api;
 use highwater_protocol::ids::{NodeId, Offset};
 use highwater_protocol::messages::EndTransactionRequest;
 
+use super::evaluation::Findings;
 use super::journal::Sent;
-use super::judge::Findings;
 use super::log::Refused;
 use super::stage::Stage;
 
@@ -54,5 +54,5 @@ pub(super) trait Script: Send {
     }
 
     /// Judges the client.
-    fn judge(&self, stage: &Stage, findings: &mut Findings);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings);
 }

@@ -42,7 +42,7 @@ pub(super) struct Behind {
     leader: Option<NodeId>,
     epoch: LeaderEpoch,
     /// Number of times that they told the client so.
-    pub(super) answers: usize,
+    pub(super) responses: usize,
 }
 
 impl Leadership {
@@ -66,7 +66,7 @@ impl Leadership {
             brokers: brokers.to_vec(),
             leader: self.leader,
             epoch: self.epoch,
-            answers: 0,
+            responses: 0,
         });
         self.elect(Some(leader));
     }
@@ -75,7 +75,7 @@ impl Leadership {
     pub(super) fn told_by(&mut self, node: NodeId) -> (Option<NodeId>, LeaderEpoch) {
         match &mut self.behind {
             Some(behind) if behind.brokers.contains(&node) => {
-                behind.answers += 1;
+                behind.responses += 1;
                 (behind.leader, behind.epoch)
             }
             _ => (self.leader, self.epoch),

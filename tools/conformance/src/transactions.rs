@@ -53,7 +53,7 @@ impl Transactions {
     /// Starts a producer. `fresh` is a producer id that was never used.
     pub(super) fn start(
         &mut self,
-        asked: Option<&ProducerIdentity>,
+        requested: Option<&ProducerIdentity>,
         fresh: ProducerId,
     ) -> Result<ProducerIdentity, Refused> {
         if self.unwritten.is_some() {
@@ -61,10 +61,11 @@ impl Transactions {
             return Err(Refused::new(ErrorCode::CoordinatorUnavailable, message));
         }
         let last = self.last.as_ref().map(|(identity, _)| identity);
-        if let Some(asked) = asked.filter(|asked| Some(*asked) != self.present.as_ref())
-            && Some(asked) != last
+        if let Some(requested) =
+            requested.filter(|requested| Some(*requested) != self.present.as_ref())
+            && Some(requested) != last
         {
-            return Err(self.not_in_force(asked));
+            return Err(self.not_in_force(requested));
         }
         self.starts += 1;
         Ok(self.replace(fresh))
@@ -83,9 +84,9 @@ impl Transactions {
     }
 
     /// A producer writes its first batch of a transaction.
-    pub(super) fn begin(&mut self, asked: &ProducerIdentity) -> Result<(), Refused> {
-        if self.present.as_ref() != Some(asked) {
-            return Err(self.not_in_force(asked));
+    pub(super) fn begin(&mut self, requested: &ProducerIdentity) -> Result<(), Refused> {
+        if self.present.as_ref() != Some(requested) {
+            return Err(self.not_in_force(requested));
         }
         if self.unwritten.is_some() {
             let message = "the last transaction has not ended yet";
@@ -98,17 +99,17 @@ impl Transactions {
     /// A producer ends its transaction.
     pub(super) fn end(
         &mut self,
-        asked: &ProducerIdentity,
+        requested: &ProducerIdentity,
         result: TransactionResult,
     ) -> Result<ProducerIdentity, Refused> {
         let present = self.present.clone();
-        let present = present.ok_or_else(|| self.not_in_force(asked))?;
+        let present = present.ok_or_else(|| self.not_in_force(requested))?;
         // The response to an earlier attempt was lost.
-        if self.last == Some((asked.clone(), result)) {
+        if self.last == Some((requested.clone(), result)) {
             return Ok(present);
         }
-        if *asked != present {
-            return Err(self.not_in_force(asked));
+        if *requested != present {
+            return Err(self.not_in_force(requested));
         }
         if !self.is_open && result == TransactionResult::Commit {
             let message = "the producer has no open transaction";
@@ -132,8 +133,8 @@ impl Transactions {
     }
 
     /// The reason for refusing an identity that is not in force.
-    fn not_in_force(&self, asked: &ProducerIdentity) -> Refused {
-        let last = self.last.as_ref().filter(|(last, _)| last == asked);
+    fn not_in_force(&self, requested: &ProducerIdentity) -> Refused {
+        let last = self.last.as_ref().filter(|(last, _)| last == requested);
         let (code, message) = match last {
             Some((_, TransactionResult::Abort)) => (
                 ErrorCode::TransactionAbortable,

@@ -12,14 +12,14 @@ use maud::{Html, html};
 
 use crate::look::{self, Page, Section, Tone};
 use crate::problem::Problem;
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
 /// What an action would do.
 pub(crate) struct Plan<'a> {
     effect: Html,
     command: String,
     /// Does nothing until it is polled.
-    work: BoxFuture<'a, Answer>,
+    work: BoxFuture<'a, PageResult>,
     shown: Option<String>,
     /// What the plan depends on besides its command.
     content: String,
@@ -29,7 +29,7 @@ impl<'a> Plan<'a> {
     pub(crate) fn new(
         effect: Html,
         command: String,
-        work: impl Future<Output = Answer> + Send + 'a,
+        work: impl Future<Output = PageResult> + Send + 'a,
     ) -> Self {
         Self {
             effect,
@@ -121,7 +121,7 @@ impl Action {
         self.dangerous()
     }
 
-    pub(crate) async fn run(self, visit: &Visit, plan: Result<Plan<'_>, Problem>) -> Answer {
+    pub(crate) async fn run(self, visit: &Visit, plan: Result<Plan<'_>, Problem>) -> PageResult {
         let acts = visit.is_post && !visit.fields.has("preview");
         let plan = match plan {
             Ok(plan) => plan,

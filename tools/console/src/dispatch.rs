@@ -18,8 +18,8 @@ use crate::look::Header;
 use crate::pages::login;
 use crate::problem::Problem;
 use crate::shares::{Permit, Pools, Share};
-use crate::viewers::{Refusal, Viewers};
-use crate::visit::{Answer, Visit, see_other};
+use crate::viewers::{ViewerError, Viewers};
+use crate::visit::{PageResult, Visit, see_other};
 use crate::{Allow, Cluster, Options, assets, body, guard, records, routes};
 
 /// Maximum size of a form.
@@ -28,7 +28,7 @@ const BODY_BYTES_MAX: usize = 4 << 20;
 const SMALL_BODY_BYTES: usize = 16 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit from the head of a request to the head of its response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The other end of a connection.
@@ -128,11 +128,11 @@ async fn read_fields(
 }
 
 /// Answers a request.
-pub(crate) async fn answer(state: Arc<State>, peer: Peer, request: Request<Body>) -> Response {
+pub(crate) async fn serve(state: Arc<State>, peer: Peer, request: Request<Body>) -> Response {
     let (request, body) = request.into_parts();
     let mut header = Header::default();
-    let answering = respond(&state, peer, &request, body, &mut header);
-    let answered = timeout(ANSWER_TIMEOUT, answering).await;
+    let responding = respond(&state, peer, &request, body, &mut header);
+    let answered = timeout(RESPONSE_TIMEOUT, responding).await;
     let answered = answered.unwrap_or_else(|_| {
         let message = "The cluster did not respond in time.";
         Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, message).hint("A change may still be made."))
@@ -149,7 +149,7 @@ async fn respond(
     request: &Parts,
     body: Body,
     header: &mut Header,
-) -> Answer {
+) -> PageResult {
     let path = request.uri.path();
     let target = request.uri.path_and_query().map_or("/", |all| all.as_str());
     // They are public, and the page of a refusal needs them.
@@ -167,12 +167,12 @@ async fn respond(
     state.visited.notify_one();
     if matches!(path, "/login" | "/logout") {
         let (fields, _) = read_fields(request, body, &["next"], None).await?;
-        return login::answer(viewers, peer, request, &fields).await;
+        return login::respond(viewers, peer, request, &fields).await;
     }
     let viewer = match viewers.admit(&request.headers, peer).await {
         Ok(viewer) => viewer,
-        Err(Refusal::NeedsLogin) => return login::demand(request, target),
-        Err(Refusal::Unreachable(error)) => return Err(Problem::unreachable(&error)),
+        Err(ViewerError::NeedsLogin) => return login::demand(request, target),
+        Err(ViewerError::Unreachable(error)) => return Err(Problem::unreachable(&error)),
     };
     let is_local = state.options.listen.ip().is_loopback() && guard::is_direct(request);
     let is_trusted = is_local || viewer.session.until.is_some();
@@ -194,16 +194,16 @@ async fn respond(
     let _turn = state.pools.pages.share(user).take().await;
     let state = Arc::clone(state);
     let visit = Visit::new(state, viewer.clone(), allow, request, parts, fields);
-    let answer = (route.handler)(visit).await;
+    let reply = (route.handler)(visit).await;
     if request.method == Method::POST {
         // The next page shows the change.
         viewer.link.cache.clear();
     }
     let Some(permit) = memory else {
-        return answer;
+        return reply;
     };
     // The response may repeat the form.
-    let response = answer.unwrap_or_else(|problem| problem.respond(request, header));
+    let response = reply.unwrap_or_else(|problem| problem.respond(request, header));
     Ok(body::paid_page(&viewer.session, permit, response).await)
 }
 

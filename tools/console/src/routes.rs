@@ -4,7 +4,7 @@ use axum::http::{Method, StatusCode};
 use futures_util::future::BoxFuture;
 
 use crate::problem::Problem;
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 use crate::{Allow, address, pages, records};
 
 pub(crate) struct Route {
@@ -12,7 +12,7 @@ pub(crate) struct Route {
     /// A segment in braces matches any name.
     pub(crate) path: &'static str,
     pub(crate) needs: Allow,
-    pub(crate) handler: fn(Visit) -> BoxFuture<'static, Answer>,
+    pub(crate) handler: fn(Visit) -> BoxFuture<'static, PageResult>,
 }
 
 macro_rules! route {

@@ -89,7 +89,7 @@ async fn serve(stream: TcpStream, remote: SocketAddr, state: Arc<State>) {
                 };
                 peer.owner = known_owner.get_or_try_init(find).await.ok().copied();
             }
-            Ok::<_, !>(dispatch::answer(state, peer, request.map(Body::new)).await)
+            Ok::<_, !>(dispatch::serve(state, peer, request.map(Body::new)).await)
         }
     });
     let stream = TokioIo::new(TimedStream::new(stream, WRITE_TIMEOUT));

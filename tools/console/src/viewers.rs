@@ -72,7 +72,7 @@ pub(crate) struct Viewer {
 }
 
 /// The reason why a request has no viewer.
-pub(crate) enum Refusal {
+pub(crate) enum ViewerError {
     NeedsLogin,
     Unreachable(ConnectError),
 }
@@ -130,7 +130,11 @@ impl Viewers {
     }
 
     /// The viewer of a request.
-    pub(crate) async fn admit(&self, headers: &HeaderMap, peer: Peer) -> Result<Viewer, Refusal> {
+    pub(crate) async fn admit(
+        &self,
+        headers: &HeaderMap,
+        peer: Peer,
+    ) -> Result<Viewer, ViewerError> {
         if let Some(session) = self.session(headers, peer) {
             match session.open().await {
                 Ok(viewer) => return Ok(viewer),
@@ -138,20 +142,20 @@ impl Viewers {
                 Err(error) if is_wrong_login(&error) && session.user.is_some() => {
                     self.log_out(headers, peer);
                 }
-                Err(error) => return Err(Refusal::Unreachable(error)),
+                Err(error) => return Err(ViewerError::Unreachable(error)),
             }
         }
         self.admit_stranger().await
     }
 
     /// The viewer without a session, if the cluster is open.
-    pub(crate) async fn admit_stranger(&self) -> Result<Viewer, Refusal> {
+    pub(crate) async fn admit_stranger(&self) -> Result<Viewer, ViewerError> {
         if self.key.is_some() || self.cluster.is_closed {
-            return Err(Refusal::NeedsLogin);
+            return Err(ViewerError::NeedsLogin);
         }
         self.shared.open().await.map_err(|error| match error {
-            ConnectError::AuthenticationNeeded { .. } => Refusal::NeedsLogin,
-            other => Refusal::Unreachable(other),
+            ConnectError::AuthenticationNeeded { .. } => ViewerError::NeedsLogin,
+            other => ViewerError::Unreachable(other),
         })
     }
 

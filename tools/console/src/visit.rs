@@ -22,7 +22,7 @@ use crate::shares::{Full, Permit, Pool, Pools, Share};
 use crate::viewers::Viewer;
 use crate::{Allow, Cluster, address, fields, records, routes};
 
-pub(crate) type Answer = Result<Response, Problem>;
+pub(crate) type PageResult = Result<Response, Problem>;
 
 /// The address that commands use without `-b`.
 const DEFAULT_BROKER: &str = "127.0.0.1:7171";

@@ -56,14 +56,14 @@ pub struct Check {
     pub see: Option<&'static str>,
     /// The condition for Prometheus, if metrics show it.
     pub alert: Option<Alert>,
-    pub(crate) judge: Judge,
+    pub(crate) evaluator: Evaluator,
 }
 
 impl Check {
     /// Whether a snapshot can show the condition. The others need a longer history, and only their alert finds them.
     #[must_use]
     pub const fn is_run_by_doctor(&self) -> bool {
-        !matches!(self.judge, Judge::AlertOnly)
+        !matches!(self.evaluator, Evaluator::AlertOnly)
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) const WARNING: Check = Check {
     command: None,
     see: None,
     alert: None,
-    judge: Judge::AlertOnly,
+    evaluator: Evaluator::AlertOnly,
 };
 
 pub(crate) const NOTE: Check = Check {
@@ -111,7 +111,7 @@ pub(crate) const fn alert(expression: &'static str, pending_minutes: u64) -> Opt
 
 /// The test of a check.
 #[derive(Debug)]
-pub(crate) enum Judge {
+pub(crate) enum Evaluator {
     /// Looks at the whole snapshot.
     ClusterSnapshot(fn(&ClusterSnapshot) -> Part<Option<Seen>>),
     /// Looks at each broker. Returns the rest of a sentence that begins with the broker.

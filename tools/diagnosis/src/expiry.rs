@@ -12,7 +12,7 @@ use crate::job_losses::TopicLimits;
 use crate::trim_losses::FirstKept;
 
 /// Time for a broker to tell the sizes of its partitions.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A value of a setting, with the unit that brokers give to a bare number: `30` is `30 ms`, and not 30 days.
 #[must_use]
@@ -124,7 +124,7 @@ async fn records_within(
 ) -> Result<BTreeMap<PartitionId, u64>, AdminError> {
     let cluster = admin.describe_cluster().await?;
     let query = LoadQuery::new().replicas().only([topic]);
-    let loads = admin.describe_loads(&cluster, &query, PATIENCE).await;
+    let loads = admin.describe_loads(&cluster, &query, WAIT_TIMEOUT).await;
     let topics = loads
         .iter()
         .flat_map(|(_, load)| load)

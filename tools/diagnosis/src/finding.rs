@@ -7,7 +7,7 @@ use highwater_client::{NodeId, PartitionName};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use crate::check::{Check, Judge, Seen, Severity};
+use crate::check::{Check, Evaluator, Seen, Severity};
 use crate::checks::checks;
 use crate::fixes::{Fix, fixes};
 use crate::snapshot::{ClusterSnapshot, Gap, Part};
@@ -132,13 +132,13 @@ pub fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         let count = seen.subjects.len();
         seen.subjects.truncate(SUBJECTS_MAX);
         let mut remedy = seen.remedy.unwrap_or(check.remedy).replace('`', "");
-        if matches!(check.judge, Judge::Recent(_)) {
+        if matches!(check.evaluator, Evaluator::Recent(_)) {
             remedy += OUTLASTS;
         }
         Some(Finding {
             check,
-            severity: match check.judge {
-                Judge::Passing(_) => Severity::Note,
+            severity: match check.evaluator {
+                Evaluator::Passing(_) => Severity::Note,
                 _ => check.severity,
             },
             fixes: fixes(check.code, &seen.subjects, snapshot),
@@ -160,10 +160,10 @@ pub fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
 pub fn unchecked(snapshot: &ClusterSnapshot) -> Vec<(&'static Check, String)> {
     let without_loads = snapshot.loads_gap().map(|gap| gap.to_string());
     let reasons = checks().filter_map(|check| {
-        let reason = match (apply(check, snapshot), &check.judge) {
-            (Err(Gap::NotAsked), _) => None,
+        let reason = match (apply(check, snapshot), &check.evaluator) {
+            (Err(Gap::NotRequested), _) => None,
             (Err(gap), _) => Some(gap.to_string()),
-            (Ok(_), Judge::Broker(_) | Judge::Passing(_) | Judge::Recent(_)) => {
+            (Ok(_), Evaluator::Broker(_) | Evaluator::Passing(_) | Evaluator::Recent(_)) => {
                 without_loads.clone()
             }
             (Ok(_), _) => None,
@@ -174,14 +174,17 @@ pub fn unchecked(snapshot: &ClusterSnapshot) -> Vec<(&'static Check, String)> {
 }
 
 pub(crate) fn apply(check: &Check, snapshot: &ClusterSnapshot) -> Part<Option<Seen>> {
-    match check.judge {
-        Judge::ClusterSnapshot(judge) => judge(snapshot),
-        Judge::Broker(judge) | Judge::Passing(judge) | Judge::Recent(judge) => {
+    match check.evaluator {
+        Evaluator::ClusterSnapshot(evaluator) => evaluator(snapshot),
+        Evaluator::Broker(evaluator)
+        | Evaluator::Passing(evaluator)
+        | Evaluator::Recent(evaluator) => {
             snapshot.require_loads()?;
             let readings = snapshot.readings();
-            let cases = readings.filter_map(|(node, one)| Some(Seen::broker(node, &judge(one)?)));
+            let cases =
+                readings.filter_map(|(node, one)| Some(Seen::broker(node, &evaluator(one)?)));
             Ok(Seen::fold(cases))
         }
-        Judge::AlertOnly => Err(Gap::NotAsked),
+        Evaluator::AlertOnly => Err(Gap::NotRequested),
     }
 }

@@ -146,11 +146,11 @@ pub fn job_losses(
         .filter_map(|topic| Some((limits.size(topic.as_str())?, topic)));
     if queue.copies_dead
         && let Some((largest, topic)) = sizes.max()
-        && let Some(room) = limits.size(dead)
-        && room < largest
+        && let Some(capacity) = limits.size(dead)
+        && capacity < largest
     {
-        let [room, largest] = [room, largest].map(format_size);
-        losses.push(format!("loses the values of large dead jobs: topic {dead} has {SIZE}={room}, and topic {topic} has {largest}"));
+        let [capacity, largest] = [capacity, largest].map(format_size);
+        losses.push(format!("loses the values of large dead jobs: topic {dead} has {SIZE}={capacity}, and topic {topic} has {largest}"));
     }
     losses
 }

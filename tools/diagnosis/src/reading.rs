@@ -51,8 +51,8 @@ impl Reading {
         let millis = latest.map(|step| step.duration_ms as f64);
         let bytes_per_second = loss as f64 * 1000.0 / millis.sum::<f64>();
         let free = self.load.current.disk_free_bytes;
-        let room = free.saturating_sub(self.load.disk_free_bytes_min);
-        Duration::try_from_secs_f64(room as f64 / bytes_per_second).ok()
+        let space = free.saturating_sub(self.load.disk_free_bytes_min);
+        Duration::try_from_secs_f64(space as f64 / bytes_per_second).ok()
     }
 
     /// Whether the broker's lease has expired, so that it serves no clients.

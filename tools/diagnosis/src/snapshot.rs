@@ -55,7 +55,7 @@ pub(crate) const INACTIVE: &str = "the broker serves no clients";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Gap {
     /// The [`Scope`] does not include it.
-    NotAsked,
+    NotRequested,
     /// There was no response within this time.
     TimedOut(Duration),
     /// The client lacks a right.
@@ -69,7 +69,7 @@ pub enum Gap {
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotAsked => f.write_str("not requested"),
+            Self::NotRequested => f.write_str("not requested"),
             Self::TimedOut(after) => write!(f, "no response within {}", short_duration(*after)),
             Self::Refused(why) | Self::Unreachable(why) | Self::Failed(why) => f.write_str(why),
         }
@@ -353,7 +353,7 @@ impl ClusterSnapshot {
         }
         let mut gaps = self.loads.values().filter_map(|load| load.as_ref().err());
         let gap = gaps.next().or(self.topics.as_ref().err());
-        Err(gap.cloned().unwrap_or(Gap::NotAsked))
+        Err(gap.cloned().unwrap_or(Gap::NotRequested))
     }
 
     /// The reading of the broker whose clock is the lower median of all.
@@ -379,10 +379,10 @@ impl ClusterSnapshot {
         Duration::from_millis(millis.try_into().unwrap_or(0))
     }
 
-    fn note_inactive_brokers(&mut self, refusals: Vec<(NodeId, Gap)>) {
-        let refusals = refusals.into_iter();
+    fn note_inactive_brokers(&mut self, errors: Vec<(NodeId, Gap)>) {
+        let errors = errors.into_iter();
         self.loads
-            .extend(refusals.map(|(node, gap)| (node, Err(gap))));
+            .extend(errors.map(|(node, gap)| (node, Err(gap))));
         let brokers = self.brokers().unwrap_or_default();
         let nodes: Vec<NodeId> = brokers.iter().map(|broker| broker.node_id).collect();
         for node in nodes {
@@ -458,8 +458,8 @@ impl SnapshotTaker {
             let names = Vec::from_iter(known.iter().map(|topic| topic.name.clone()));
             let (isr_mins, safety, unmet_demands, groups, queues) = tokio::join!(
                 within(deadline, IsrMins::ask(admin, known)),
-                if_asked(scope.safety, safety::ask(admin, known, deadline)),
-                if_asked(
+                if_requested(scope.safety, safety::ask(admin, known, deadline)),
+                if_requested(
                     scope.safety,
                     within(deadline, Box::pin(Demand::unmet(admin, &names)))
                 ),
@@ -470,7 +470,7 @@ impl SnapshotTaker {
         };
         let loads_and_addresses = async {
             if !scope.addresses {
-                return (self.loads(&nodes, scope).await, Err(Gap::NotAsked));
+                return (self.loads(&nodes, scope).await, Err(Gap::NotRequested));
             }
             let prober = Prober::new(admin, deadline);
             let (loads, mut probes) =
@@ -493,14 +493,14 @@ impl SnapshotTaker {
         let tiers = Tiers::ask(admin, &nodes, None, deadline);
         let (of_cluster, quorum, moves, of_topics, (loads, addresses), transactions, tiers) = tokio::join!(
             cluster_and_inactive,
-            if_asked(scope.controller, within(deadline, admin.describe_quorum())),
-            if_asked(scope.controller, within(deadline, admin.balance_status())),
+            if_requested(scope.controller, within(deadline, admin.describe_quorum())),
+            if_requested(scope.controller, within(deadline, admin.balance_status())),
             topics_and_groups,
             loads_and_addresses,
-            if_asked(scope.transactions, transactions),
-            if_asked(scope.load != LoadScope::None, tiers),
+            if_requested(scope.transactions, transactions),
+            if_requested(scope.load != LoadScope::None, tiers),
         );
-        let (cluster, (inactive, refusals)) = of_cluster;
+        let (cluster, (inactive, errors)) = of_cluster;
         let (topics, isr_mins, safety, unmet_demands, mut groups, queues) = of_topics;
         if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
             paces.update(&mut groups.groups, Instant::now());
@@ -524,7 +524,7 @@ impl SnapshotTaker {
             tiers,
         };
         if scope.load != LoadScope::None {
-            snapshot.note_inactive_brokers(refusals);
+            snapshot.note_inactive_brokers(errors);
         }
         snapshot
     }
@@ -566,14 +566,14 @@ async fn within<T>(
     deadline: Duration,
     asking: impl Future<Output = Result<T, AdminError>>,
 ) -> Part<T> {
-    let answer = tokio::time::timeout(deadline, asking).await;
-    Ok(answer.map_err(|_| Gap::TimedOut(deadline))??)
+    let response = tokio::time::timeout(deadline, asking).await;
+    Ok(response.map_err(|_| Gap::TimedOut(deadline))??)
 }
 
-async fn if_asked<T>(is_asked: bool, asking: impl Future<Output = Part<T>>) -> Part<T> {
-    match is_asked {
+async fn if_requested<T>(is_requested: bool, asking: impl Future<Output = Part<T>>) -> Part<T> {
+    match is_requested {
         true => asking.await,
-        false => Err(Gap::NotAsked),
+        false => Err(Gap::NotRequested),
     }
 }
 
@@ -587,8 +587,8 @@ async fn of_each<T, F: Future<Output = Result<T, AdminError>>>(
     for node in nodes {
         asking.push(within(deadline, ask(*node)));
     }
-    let answers = join_all(asking).await;
-    nodes.iter().copied().zip(answers).collect()
+    let responses = join_all(asking).await;
+    nodes.iter().copied().zip(responses).collect()
 }
 
 /// Responses by broker, and the brokers without one.

@@ -11,7 +11,7 @@ use crate::snapshot::Group;
 use crate::text::count;
 
 /// Counting dead letters reads them, which must not hold up a preview.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first offset that stays in each partition that loses records.
 pub type FirstKept = BTreeMap<PartitionId, Offset>;
@@ -65,7 +65,7 @@ pub async fn pending_letters(
         None => Some(Offset::MAX),
     };
     let counting = admin.dead_letters_before(queue, &first_kept);
-    match tokio::time::timeout(PATIENCE, counting).await {
+    match tokio::time::timeout(WAIT_TIMEOUT, counting).await {
         Ok(Ok(0)) => None,
         Ok(Ok(letters)) => Some(format!("loses {}", count(letters, "pending dead letter"))),
         Ok(Err(_)) | Err(_) => Some("may lose pending dead letters".to_owned()),

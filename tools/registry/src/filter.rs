@@ -144,20 +144,20 @@ impl Node {
             Self::Bytes(part, test) => FilterResult::of(part.passes(test, record, cancel)),
             Self::Field(field) => field.check(record.value, numeric, cancel),
             Self::All(nodes) => {
-                let mut verdicts = nodes.iter().map(|node| node.check(record, numeric, cancel));
-                let failed = verdicts.find(|verdict| *verdict != FilterResult::Hit);
+                let mut results = nodes.iter().map(|node| node.check(record, numeric, cancel));
+                let failed = results.find(|result| *result != FilterResult::Hit);
                 failed.unwrap_or(FilterResult::Hit)
             }
             Self::Any(nodes) => {
-                let mut verdict = FilterResult::Miss;
+                let mut result = FilterResult::Miss;
                 for node in nodes {
                     match node.check(record, numeric, cancel) {
                         FilterResult::Hit => return FilterResult::Hit,
-                        FilterResult::NotJson => verdict = FilterResult::NotJson,
+                        FilterResult::NotJson => result = FilterResult::NotJson,
                         FilterResult::Miss => {}
                     }
                 }
-                verdict
+                result
             }
         }
     }
@@ -317,13 +317,13 @@ mod tests {
         }
     }
 
-    fn verdict_in(case: Case, text: &str, value: &str) -> FilterResult {
+    fn result_in(case: Case, text: &str, value: &str) -> FilterResult {
         let filter = Filter::parse(text, case).unwrap_or_else(|error| panic!("{text}: {error}"));
         filter.check(&record(value), &Cancel::default())
     }
 
-    fn verdict(filter: &str, value: &str) -> FilterResult {
-        verdict_in(Case::Match, filter, value)
+    fn outcome(filter: &str, value: &str) -> FilterResult {
+        result_in(Case::Match, filter, value)
     }
 
     #[test]
@@ -348,7 +348,7 @@ mod tests {
                 (r#"A and("B" or($.c=true))"#, a && (b || c)),
                 ("( ( A ) or (B and $.c != false) )", a || (b && c)),
             ] {
-                let found = verdict(filter, &value);
+                let found = outcome(filter, &value);
                 assert_eq!(found, FilterResult::of(expected), "{filter}: {value}");
             }
         }
@@ -364,8 +364,8 @@ mod tests {
             ("value = :)", ":)", ":"),
             ("f(x) or g", "f(x)", "f(x"),
         ] {
-            assert_eq!(verdict(filter, hit), FilterResult::Hit, "{filter}");
-            assert_eq!(verdict(filter, miss), FilterResult::Miss, "{filter}");
+            assert_eq!(outcome(filter, hit), FilterResult::Hit, "{filter}");
+            assert_eq!(outcome(filter, miss), FilterResult::Miss, "{filter}");
         }
     }
 
@@ -378,7 +378,7 @@ mod tests {
             ("$.a = 1 and other", FilterResult::Miss),
             ("($.a = 1 or $.b = 1) and other", FilterResult::Miss),
         ] {
-            assert_eq!(verdict(filter, "plain"), expected, "{filter}");
+            assert_eq!(outcome(filter, "plain"), expected, "{filter}");
         }
     }
 
@@ -394,8 +394,8 @@ mod tests {
             "$.name > a",
             "$.tags contains gift",
         ] {
-            assert_eq!(verdict(filter, value), FilterResult::Miss, "{filter}");
-            let found = verdict_in(Case::Ignore, filter, value);
+            assert_eq!(outcome(filter, value), FilterResult::Miss, "{filter}");
+            let found = result_in(Case::Ignore, filter, value);
             assert_eq!(found, FilterResult::Hit, "{filter}");
         }
         for filter in [
@@ -404,7 +404,7 @@ mod tests {
             "$.NAME = Müller",
             "key = 0x6b6579",
         ] {
-            let found = verdict_in(Case::Ignore, filter, value);
+            let found = result_in(Case::Ignore, filter, value);
             assert_eq!(found, FilterResult::Miss, "{filter}");
         }
     }
@@ -424,7 +424,7 @@ mod tests {
             "$.items[0].price = 15e-1 and $.items[0].price <= 1.5",
             "$.tags contains x and $.tags contains 2.0",
         ] {
-            assert_eq!(verdict(hit, value), FilterResult::Hit, "{hit}");
+            assert_eq!(outcome(hit, value), FilterResult::Hit, "{hit}");
         }
         for miss in [
             "$.id = 9223372036854775806",
@@ -436,14 +436,14 @@ mod tests {
             "$.c = c7 and $.ok = false",
             "$.tags contains y",
         ] {
-            assert_eq!(verdict(miss, value), FilterResult::Miss, "{miss}");
+            assert_eq!(outcome(miss, value), FilterResult::Miss, "{miss}");
         }
-        assert_eq!(verdict("$ = 5", " 5 "), FilterResult::Hit);
+        assert_eq!(outcome("$ = 5", " 5 "), FilterResult::Hit);
         assert_eq!(
-            verdict("$.a = 1", "\0\0\0\0\x07{\"a\":1}"),
+            outcome("$.a = 1", "\0\0\0\0\x07{\"a\":1}"),
             FilterResult::Hit
         );
-        assert_eq!(verdict("$.a = 1", r#"{"a":1,"#), FilterResult::NotJson);
+        assert_eq!(outcome("$.a = 1", r#"{"a":1,"#), FilterResult::NotJson);
     }
 
     #[test]
@@ -460,7 +460,7 @@ mod tests {
                 FilterResult::Hit,
             ),
         ] {
-            assert_eq!(verdict(filter, value), expected, "{filter}");
+            assert_eq!(outcome(filter, value), expected, "{filter}");
         }
     }
 
@@ -471,8 +471,8 @@ mod tests {
             value in any_json(),
         ) {
             if let Ok(filter) = Filter::parse(&text, Case::Ignore) {
-                let verdict = filter.check(&record(&value), &Cancel::default());
-                prop_assert_ne!(verdict, FilterResult::NotJson);
+                let result = filter.check(&record(&value), &Cancel::default());
+                prop_assert_ne!(result, FilterResult::NotJson);
             }
         }
 
@@ -483,7 +483,7 @@ mod tests {
             let wanted = wanted.as_str().unwrap_or("a");
             let filter = format!("$[0] < {}", Value::from(wanted));
             let expected = read(&a).as_str().is_some_and(|found| found < wanted);
-            prop_assert_eq!(verdict(&filter, &value) == FilterResult::Hit, expected);
+            prop_assert_eq!(outcome(&filter, &value) == FilterResult::Hit, expected);
         }
     }
 }

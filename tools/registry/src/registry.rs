@@ -56,8 +56,8 @@ impl Api for Registry {
         match &self.route {
             Route::Http(endpoint) => endpoint.send(method, target, body).await,
             Route::Native(admin) => {
-                let answer = admin.call_registry(method, target, body).await;
-                answer.map_err(|error| {
+                let response = admin.call_registry(method, target, body).await;
+                response.map_err(|error| {
                     if error.may_have_committed() && method != "GET" {
                         let message = format!("{error}; the change may have been made");
                         return Failure::new(OUTCOME_UNKNOWN, message);
@@ -117,7 +117,7 @@ impl Endpoint {
             .body(body)
             .map_err(|error| Failure::new(BAD_REQUEST, error))?;
         let reason = match tokio::time::timeout(HTTP_TIMEOUT, self.http.send(request)).await {
-            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(fault)) => reworded(&fault.to_string()),
             Err(_) => format!("{} takes over {HTTP_TIMEOUT:?}", self.url),
         };

@@ -203,17 +203,17 @@ fn mutations(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 fn pretty_printing_fuzzed_json_preserves_its_value_and_filter_results() {
     let record = r#"{"a":[[ ],{},"\\","é,{\" ",{"b":2.5}], "c.d":null,"e":{"\u0066":"tea"}}"#;
     let conditions = ["e.f=tea", "a.b=2.5", "c.d=null", "="];
-    let verdicts = |json: &[u8]| conditions.map(|condition| meets(condition, json));
+    let results = |json: &[u8]| conditions.map(|condition| meets(condition, json));
     let mut valid = 0;
     for bytes in mutations(record.as_bytes()) {
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let (shown, found) = (pretty(&text), verdicts(&bytes));
+        let (shown, found) = (pretty(&text), results(&bytes));
         match text.parse::<Value>() {
             Ok(tree) => assert_eq!(shown.parse::<Value>().ok(), Some(tree), "{text}"),
             Err(_) => assert_eq!(shown, text),
         }
         if let Ok(tree) = serde_json::from_slice::<Value>(&bytes) {
-            assert_eq!(verdicts(shown.as_bytes()), found, "{text}");
+            assert_eq!(results(shown.as_bytes()), found, "{text}");
             assert!(found[0] || tree["e"]["f"] != "tea", "{text}");
             assert!(!found[0] || text.contains("\"tea\""), "{text}");
             valid += 1;

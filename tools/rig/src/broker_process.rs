@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::cleanup::Cleanup;
 
 /// Longest time for a broker to become ready, to pause, or to shut down cleanly.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval at which the state of a process is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -215,13 +215,13 @@ impl BrokerProcess {
                 }
             }
         });
-        let what = match ready.recv_timeout(PATIENCE) {
+        let what = match ready.recv_timeout(WAIT_TIMEOUT) {
             Ok(line) => return Ok(line),
             Err(RecvTimeoutError::Disconnected) => match self.child.wait() {
                 Ok(status) => format!("ended before it served, {status}"),
                 Err(error) => format!("ended before it served, {error}"),
             },
-            Err(RecvTimeoutError::Timeout) => format!("does not serve after {PATIENCE:?}"),
+            Err(RecvTimeoutError::Timeout) => format!("does not serve after {WAIT_TIMEOUT:?}"),
         };
         Err(self.launch.error(what))
     }
@@ -279,13 +279,13 @@ impl BrokerProcess {
     /// [`BrokerError`] if it exits with an error, or still runs after a minute.
     pub fn stop(mut self) -> Result<(), BrokerError> {
         self.signal(Signal::TERM)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let what = loop {
             match self.child.try_wait() {
                 Ok(Some(status)) if status.success() => return Ok(()),
                 Ok(Some(status)) => break format!("ended with {status}"),
                 Ok(None) if Instant::now() < deadline => thread::sleep(LOOK_EVERY),
-                Ok(None) => break format!("has not stopped after {PATIENCE:?}"),
+                Ok(None) => break format!("has not stopped after {WAIT_TIMEOUT:?}"),
                 Err(error) => break format!("cannot be waited for: {error}"),
             }
         };
@@ -298,7 +298,7 @@ impl BrokerProcess {
     /// [`BrokerError`] if it has exited or still runs.
     pub fn pause(&self) -> Result<(), BrokerError> {
         self.signal(Signal::STOP)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.has_paused() {
             if Instant::now() > deadline {
                 return Err(self.launch.error("is not paused"));

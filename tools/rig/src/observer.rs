@@ -112,8 +112,8 @@ impl Observer {
         let seen = loop {
             // Requests may fail while brokers are down.
             match ask().await {
-                Ok(answer) if is_so(&answer) => return Ok(answer),
-                Ok(answer) if began.elapsed() > self.within => break format!("{answer:?}"),
+                Ok(response) if is_so(&response) => return Ok(response),
+                Ok(response) if began.elapsed() > self.within => break format!("{response:?}"),
                 Err(error) if began.elapsed() > self.within => break error.to_string(),
                 Ok(_) | Err(_) => {}
             }

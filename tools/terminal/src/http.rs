@@ -24,8 +24,8 @@ pub async fn get(address: &str, path: &str, bytes_max: usize) -> Result<(u16, St
         .map_err(|error| failed(&error))?;
     // A time limit is up to the caller.
     let http = Http::with_tls(None, Duration::MAX);
-    let answer = http.send_once(request, bytes_max).await;
-    let (status, body) = answer.map_err(|fault| match fault.source() {
+    let response = http.send_once(request, bytes_max).await;
+    let (status, body) = response.map_err(|fault| match fault.source() {
         _ if !fault.is::<hyper::Error>() => failed(&*fault),
         Some(cause) if cause.is::<std::io::Error>() => failed(cause),
         _ => {
@@ -61,8 +61,8 @@ mod tests {
     async fn http_responses_are_parsed_and_malformed_ones_are_refused() {
         for (body, kept) in [("{}", "{}"), ("123456", "1234")] {
             let text = format!("HTTP/1.1 503 Service Unavailable\r\na: b\r\n\r\n{body}");
-            let answer = get_from_server_that_says(&text).await;
-            assert_eq!(answer, Ok((503, kept.to_owned())));
+            let response = get_from_server_that_says(&text).await;
+            assert_eq!(response, Ok((503, kept.to_owned())));
         }
         for text in [
             "",

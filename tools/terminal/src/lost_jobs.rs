@@ -18,14 +18,14 @@ use highwater_protocol::views::{QueuePartitionView, QueueView};
 use crate::output::note;
 
 /// A broker that is down must not hold up a command for longer than this.
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queues that are looked up at the same time.
 const AT_ONCE: usize = 64;
 
 /// The result of a look-up, or a note if it fails or takes too long.
 pub async fn or_note<T: Default>(look_up: impl Future<Output = Result<T, AdminError>>) -> T {
-    let why = match tokio::time::timeout(PATIENCE, look_up).await {
+    let why = match tokio::time::timeout(WAIT_TIMEOUT, look_up).await {
         Ok(Ok(found)) => return found,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "a broker does not respond".to_owned(),
@@ -146,11 +146,11 @@ async fn warn_if_used(
     Ok(())
 }
 
-fn if_visible<T>(answer: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
+fn if_visible<T>(response: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     let hidden = [ErrorCode::GroupNotFound, ErrorCode::NotAuthorized].map(Some);
-    match answer {
+    match response {
         Err(error) if hidden.contains(&error.broker_code()) => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 

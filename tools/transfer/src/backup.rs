@@ -61,7 +61,7 @@ Examples:
   highwater backup restore orders.tar.gz --as orders-before --until 2026-01-31T12:00Z")]
 pub struct BackupArgs {
     #[command(subcommand)]
-    verb: BackupSubcommand,
+    subcommand: BackupSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -93,7 +93,7 @@ enum BackupSubcommand {
 pub(crate) async fn run(args: &BackupArgs) -> Outcome {
     let json = args.output.json();
     let store = |backup: &Path| args.bucket.open(backup, args.connect.timeout);
-    match &args.verb {
+    match &args.subcommand {
         BackupSubcommand::Create(create) => {
             create::run(create, store(&create.backup)?, &args.connect, json).await
         }
@@ -120,13 +120,13 @@ fn point_in_time(until: Option<Moment>) -> Result<Option<Timestamp>, Failure> {
 
 /// Repeats a request while brokers fail over, or have not applied the newest metadata yet.
 pub(crate) async fn patiently<T>(
-    patience: Duration,
+    retry_timeout: Duration,
     request: impl AsyncFn() -> Result<T, AdminError>,
 ) -> Result<T, AdminError> {
     let began = Instant::now();
     loop {
         match request().await {
-            Err(error) if error.is_retriable() && began.elapsed() < patience => {
+            Err(error) if error.is_retriable() && began.elapsed() < retry_timeout => {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             result => return result,

@@ -30,24 +30,24 @@ pub use crate::mirror::MirrorArgs;
 pub use crate::tier::TierArgs;
 
 /// The future of a verb. The box keeps its code in this crate: an `async fn` is compiled by the crate that polls it.
-pub type VerbFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
+pub type SubcommandFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
 
 /// Runs `highwater backup`.
-pub fn run_backup(args: &BackupArgs) -> VerbFuture<'_> {
+pub fn run_backup(args: &BackupArgs) -> SubcommandFuture<'_> {
     Box::pin(backup::run(args))
 }
 
 /// Runs `highwater import`.
-pub fn run_import(args: &ImportArgs) -> VerbFuture<'_> {
+pub fn run_import(args: &ImportArgs) -> SubcommandFuture<'_> {
     Box::pin(import::run(args))
 }
 
 /// Runs `highwater mirror`.
-pub fn run_mirror(args: &MirrorArgs) -> VerbFuture<'_> {
+pub fn run_mirror(args: &MirrorArgs) -> SubcommandFuture<'_> {
     Box::pin(mirror::run(args))
 }
 
 /// Runs `highwater tier`.
-pub fn run_tier(args: &TierArgs) -> VerbFuture<'_> {
+pub fn run_tier(args: &TierArgs) -> SubcommandFuture<'_> {
     Box::pin(tier::run(args))
 }

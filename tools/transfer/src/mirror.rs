@@ -68,7 +68,7 @@ Examples:
   highwater mirror promote '*' --force                         # the source is lost")]
 pub struct MirrorArgs {
     #[command(subcommand)]
-    verb: MirrorSubcommand,
+    subcommand: MirrorSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -97,11 +97,11 @@ struct SourceArgs {
 }
 
 impl SourceArgs {
-    fn cluster(&self, patience: Duration) -> Result<Cluster, Failure> {
+    fn cluster(&self, retry_timeout: Duration) -> Result<Cluster, Failure> {
         if self.from.is_empty() {
             return Err(Failure::usage("--from must name a broker of the source"));
         }
-        Cluster::new(&self.from, patience, self.security.load()?)
+        Cluster::new(&self.from, retry_timeout, self.security.load()?)
     }
 }
 
@@ -152,10 +152,12 @@ impl GroupsArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &MirrorArgs) -> Outcome {
     let json = args.output.json();
-    match &args.verb {
-        MirrorSubcommand::Run(verb) => run::run(verb, &args.connect, json).await,
-        MirrorSubcommand::Status(verb) => status::run(verb, &args.connect, json).await,
-        MirrorSubcommand::Promote(verb) => promote::run(verb, &args.connect, json).await,
+    match &args.subcommand {
+        MirrorSubcommand::Run(subcommand) => run::run(subcommand, &args.connect, json).await,
+        MirrorSubcommand::Status(subcommand) => status::run(subcommand, &args.connect, json).await,
+        MirrorSubcommand::Promote(subcommand) => {
+            promote::run(subcommand, &args.connect, json).await
+        }
     }
 }
 

@@ -26,17 +26,17 @@ const CONSEQUENCE: &str = "may count the offsets before the log start as expired
 
 pub(crate) struct QueueStarts<'a> {
     admin: &'a Admin,
-    patience: Duration,
+    retry_timeout: Duration,
     warn: &'a dyn Fn(&str),
     /// The names of the queues by topic, from the first time that they were needed.
     readers: OnceCell<BTreeMap<String, Vec<String>>>,
 }
 
 impl<'a> QueueStarts<'a> {
-    pub(crate) fn new(admin: &'a Admin, patience: Duration, warn: &'a dyn Fn(&str)) -> Self {
+    pub(crate) fn new(admin: &'a Admin, retry_timeout: Duration, warn: &'a dyn Fn(&str)) -> Self {
         Self {
             admin,
-            patience,
+            retry_timeout,
             warn,
             readers: OnceCell::new(),
         }
@@ -65,7 +65,7 @@ impl<'a> QueueStarts<'a> {
         let readers = self.readers.get_or_init(|| self.find_readers()).await;
         for queue in readers.get(name).into_iter().flatten() {
             let advance = || self.advance_queue(queue, &positions);
-            if let Err(error) = patiently(self.patience, advance).await {
+            if let Err(error) = patiently(self.retry_timeout, advance).await {
                 (self.warn)(&format!(
                     "queue {queue:?} {CONSEQUENCE}, because its position in topic {name} cannot be set ({error}); \
                      `highwater queue discard` removes their dead letters"
@@ -105,7 +105,7 @@ impl<'a> QueueStarts<'a> {
             let listed = self.admin.list_queues().await?;
             groups::check_loaded(listed.loading).map(|()| listed)
         };
-        let wait = part_of(self.patience, LIST_WAIT_MAX);
+        let wait = part_of(self.retry_timeout, LIST_WAIT_MAX);
         let Ok(all) = "*".parse::<Pattern>();
         // A refusal needs no coordinator, and the list reports one that is offline.
         if let Ok(Ok(true)) = timeout(wait, may_miss_groups(self.admin, &all)).await {

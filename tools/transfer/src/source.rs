@@ -123,7 +123,7 @@ pub(crate) struct Cluster {
     /// Brokers, as HOST:PORT.
     pub(crate) brokers: Vec<String>,
     /// Time limit for a response, and for failures in a row.
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
     pub(crate) security: Security,
 }
 
@@ -131,20 +131,20 @@ impl Cluster {
     /// Checks the addresses of `--from`.
     pub(crate) fn new(
         from: &[String],
-        patience: Duration,
+        retry_timeout: Duration,
         security: Security,
     ) -> Result<Self, Failure> {
         let brokers = parse_list(&from.join(","), KAFKA_PORT, security.tls.is_some());
         Ok(Self {
             brokers: brokers.map_err(|error| Failure::usage(format!("--from: {error}")))?,
-            patience,
+            retry_timeout,
             security,
         })
     }
 
     pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Problem> {
         let tls = self.security.tls.as_ref();
-        let mut connection = Connection::open(address, tls, self.patience).await?;
+        let mut connection = Connection::open(address, tls, self.retry_timeout).await?;
         self.security.log_in(&mut connection).await?;
         connection.learn_versions().await?;
         Ok(connection)
@@ -202,7 +202,9 @@ impl Cluster {
                 Err(problem) => problem,
             };
             let limit = match &problem {
-                Problem::Passing(_) | Problem::OfTarget(_) | Problem::Throttled(_) => self.patience,
+                Problem::Passing(_) | Problem::OfTarget(_) | Problem::Throttled(_) => {
+                    self.retry_timeout
+                }
                 Problem::UnknownTopic(_) => unknown_for,
                 Problem::Final(_) => Duration::ZERO,
             };

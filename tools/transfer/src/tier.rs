@@ -27,7 +27,7 @@ const TOPICS_AT_ONCE: usize = 1000;
 #[derive(Debug, Args)]
 pub struct TierArgs {
     #[command(subcommand)]
-    verb: TierSubcommand,
+    subcommand: TierSubcommand,
     #[command(flatten)]
     connect: ConnectArgs,
     /// The format of the results.
@@ -54,7 +54,7 @@ enum TierSubcommand {
 /// Runs the command.
 pub(crate) async fn run(args: &TierArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    match &args.verb {
+    match &args.subcommand {
         TierSubcommand::Status(args) => status::run(args, &session).await,
         TierSubcommand::Flush(args) => flush::run(args, &session).await,
         TierSubcommand::Check(args) => check::check(args, &session).await,
@@ -69,14 +69,14 @@ async fn ask(session: &Session, topic: Option<TopicId>) -> Result<Tiers, Failure
     let admin = session.admin();
     let brokers = admin.active_brokers().await?;
     let nodes: Vec<_> = brokers.iter().map(|broker| broker.node_id).collect();
-    let asked = Tiers::ask(
+    let requested = Tiers::ask(
         &admin,
         &nodes,
         topic,
         part_of(session.timeout, DEADLINE_MAX),
     )
     .await;
-    asked.map_err(|gap| match gap {
+    requested.map_err(|gap| match gap {
         Gap::Refused(why) => Failure::new(Exit::Denied, "NotAuthorized", why),
         Gap::TimedOut(_) => Failure::new(Exit::Timeout, "timeout", gap.to_string()),
         _ => Failure::error(gap.to_string()),

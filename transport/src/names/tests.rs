@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use super::race::{Miss, Race, alternate_families};
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const NAME: &str = "broker.test";
 
 fn host(number: u8, port: u16) -> SocketAddr {
@@ -18,15 +18,15 @@ fn host(number: u8, port: u16) -> SocketAddr {
 struct Scene {
     names: Names,
     /// A look-up hangs until it gets an answer.
-    answers: mpsc::Sender<Vec<SocketAddr>>,
+    responses: mpsc::Sender<Vec<SocketAddr>>,
     port: u16,
     _listeners: [TcpListener; 2],
 }
 
 impl Scene {
     fn new() -> Self {
-        let (answers, asked) = mpsc::channel::<Vec<SocketAddr>>();
-        let asked = Mutex::new(asked);
+        let (responses, requested) = mpsc::channel::<Vec<SocketAddr>>();
+        let requested = Mutex::new(requested);
         let bound = (0..100).find_map(|_| {
             let first = TcpListener::bind(host(1, 0)).unwrap();
             let port = first.local_addr().unwrap().port();
@@ -34,16 +34,16 @@ impl Scene {
         });
         let (port, listeners) = bound.unwrap();
         Self {
-            names: Names::new(move |_| asked.lock().recv().map_err(io::Error::other)),
-            answers,
+            names: Names::new(move |_| requested.lock().recv().map_err(io::Error::other)),
+            responses,
             port,
             _listeners: listeners,
         }
     }
 
-    fn answer(&self, hosts: &[u8]) {
-        let answer = hosts.iter().map(|number| host(*number, 0)).collect();
-        self.answers.send(answer).unwrap();
+    fn respond(&self, hosts: &[u8]) {
+        let response = hosts.iter().map(|number| host(*number, 0)).collect();
+        self.responses.send(response).unwrap();
     }
 
     /// Makes the next dial start a look-up.
@@ -72,7 +72,7 @@ impl Scene {
     /// The peer was found at host 1.
     async fn after_meeting() -> Self {
         let scene = Self::new();
-        scene.answer(&[1]);
+        scene.respond(&[1]);
         scene.dial(checking(), 1, false).await.unwrap();
         scene.age();
         scene
@@ -81,7 +81,7 @@ impl Scene {
     /// A look-up finds these hosts, and so do the next ones.
     async fn change_to(&self, hosts: &[u8]) {
         for _ in 0..5 {
-            self.answer(hosts);
+            self.respond(hosts);
         }
         self.names.query("broker.test:1").unwrap().end().await;
     }
@@ -90,7 +90,7 @@ impl Scene {
 fn checking() -> Race<()> {
     Race {
         checks_peer: true,
-        ..Race::new(PATIENCE)
+        ..Race::new(WAIT_TIMEOUT)
     }
 }
 
@@ -107,24 +107,24 @@ fn assert_blames_dns(outcome: &Result<(), Miss<()>>) {
 async fn a_dial_gets_past_addresses_that_refuse_hang_or_belong_to_a_stranger() {
     for hangs in [false, true] {
         let scene = Scene::new();
-        scene.answer(&[3, 1, 2]);
+        scene.respond(&[3, 1, 2]);
         scene.dial(checking(), 2, hangs).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn the_last_good_answer_is_used_while_a_look_up_hangs_or_fails() {
+async fn the_last_good_response_is_used_while_a_look_up_hangs_or_fails() {
     let scene = Scene::after_meeting().await;
     scene.dial(checking(), 1, false).await.unwrap();
-    scene.dial(Race::new(PATIENCE), 1, false).await.unwrap();
+    scene.dial(Race::new(WAIT_TIMEOUT), 1, false).await.unwrap();
     assert_eq!(scene.names.failing(Instant::now() + SLOW), [NAME]);
     scene.change_to(&[]).await;
-    scene.dial(Race::new(PATIENCE), 1, false).await.unwrap();
+    scene.dial(Race::new(WAIT_TIMEOUT), 1, false).await.unwrap();
     let found = scene
         .names
         .query("broker.test:1")
         .unwrap()
-        .or_last(PATIENCE);
+        .or_last(WAIT_TIMEOUT);
     assert_eq!(found.await.unwrap(), [host(1, 1)]);
 }
 
@@ -137,7 +137,7 @@ async fn one_look_up_outlives_the_dials_that_gave_up_and_serves_a_later_one() {
     }
     let threads = Arc::strong_count(&scene.names.resolver) - 1;
     assert_eq!(threads, 1);
-    scene.answer(&[1]);
+    scene.respond(&[1]);
     scene.dial(checking(), 1, false).await.unwrap();
 }
 
@@ -150,11 +150,11 @@ async fn a_stranger_at_the_last_known_address_is_blamed_on_dns_and_does_not_stic
 }
 
 #[tokio::test]
-async fn a_late_answer_joins_a_dial_that_hangs_at_the_last_known_address() {
+async fn a_late_response_joins_a_dial_that_hangs_at_the_last_known_address() {
     let scene = Scene::after_meeting().await;
     let late = async {
         tokio::time::sleep(2 * GRACE).await;
-        scene.answer(&[2]);
+        scene.respond(&[2]);
     };
     let (outcome, ()) = tokio::join!(scene.dial(checking(), 2, true), late);
     outcome.unwrap();
@@ -165,7 +165,7 @@ async fn an_address_that_dns_has_withdrawn_is_tried_only_by_callers_that_check_t
     let scene = Scene::after_meeting().await;
     scene.change_to(&[3]).await;
     scene.dial(checking(), 1, false).await.unwrap();
-    let unchecked = scene.dial(Race::new(PATIENCE), 1, false).await;
+    let unchecked = scene.dial(Race::new(WAIT_TIMEOUT), 1, false).await;
     assert!(matches!(unchecked, Err(Miss::Io(_))), "{unchecked:?}");
     // The refusal of a stranger there might be taken as final.
     let moved = scene.dial(checking(), 2, false).await;
@@ -188,7 +188,7 @@ fn a_slow_or_failed_look_up_counts_until_a_quick_one_and_is_logged_once_a_minute
 }
 
 #[tokio::test]
-async fn the_number_of_names_is_bounded_and_unresolved_ones_do_not_displace_answers() {
+async fn the_number_of_names_is_bounded_and_unresolved_ones_do_not_displace_responses() {
     let scene = Scene::after_meeting().await;
     for number in 0..=NAMES_MAX {
         scene.names.entry(&format!("{number}.test")).unwrap();
@@ -220,10 +220,10 @@ fn the_two_address_families_take_turns() {
 }
 
 #[tokio::test]
-async fn a_stale_answer_is_named_in_the_error_and_logged_if_the_peer_is_found_elsewhere() {
+async fn a_stale_response_is_named_in_the_error_and_logged_if_the_peer_is_found_elsewhere() {
     let scene = Scene::after_meeting().await;
     scene.change_to(&[3]).await;
-    let outcome = scene.dial(Race::new(PATIENCE), 1, false).await;
+    let outcome = scene.dial(Race::new(WAIT_TIMEOUT), 1, false).await;
     assert_blames_dns(&outcome);
     assert!(format!("{outcome:?}").contains("to 127.0.0.3"));
     let has_warned = || scene.names.known.lock()[NAME].borrow().warned.is_some();

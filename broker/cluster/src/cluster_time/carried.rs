@@ -108,20 +108,20 @@ pub struct ClusterClock {
     lower: Option<Lower>,
     /// The end of the pause after a step.
     paused_until: Moment,
-    first_answer: Option<Moment>,
+    first_response: Option<Moment>,
 }
 
 impl ClusterClock {
     /// Takes the answer to a heartbeat, before it renews the lease. Returns the step of the lower median in ms, if it has
     /// made one.
-    pub fn on_answer(&mut self, exchange: &Exchange) -> Option<i64> {
+    pub fn on_response(&mut self, exchange: &Exchange) -> Option<i64> {
         let (sent, received) = (exchange.sent, exchange.received);
         let valid_until = sent.plus_millis(lease_ms(exchange.session_ms));
         if valid_until <= received {
             // The broker may have stood still with the answer in its socket.
             return None;
         }
-        self.first_answer.get_or_insert(received);
+        self.first_response.get_or_insert(received);
         let medians = &exchange.medians;
         let lower = Reading::of(medians.lower, received);
         if medians.clocks > 1 {
@@ -169,13 +169,13 @@ impl ClusterClock {
     #[must_use]
     pub fn awaits_second_clock(&self, now: Moment) -> bool {
         let is_early = |first: Moment| now.millis_since(first) < SECOND_CLOCK_MS;
-        self.common.is_none() && self.lower.is_none() && self.first_answer.is_some_and(is_early)
+        self.common.is_none() && self.lower.is_none() && self.first_response.is_some_and(is_early)
     }
 
     /// Whether the broker's clock has been compared with another one, or there is none to wait for.
     #[must_use]
     pub fn is_checked(&self, now: Moment) -> bool {
-        self.first_answer.is_some() && !self.awaits_second_clock(now)
+        self.first_response.is_some() && !self.awaits_second_clock(now)
     }
 
     /// How to stamp until the next answer.
@@ -202,7 +202,9 @@ impl ClusterClock {
     /// A broker cannot tell the time for which it was down from a step of the clocks. So for a pause after its start, it believes
     /// only the time that it has seen pass, and as much more as is no step.
     fn age_ms_max(&self, now: Moment) -> i64 {
-        let seen_ms = self.first_answer.map_or(0, |first| now.millis_since(first));
+        let seen_ms = self
+            .first_response
+            .map_or(0, |first| now.millis_since(first));
         if seen_ms < PAUSE_MS {
             (seen_ms + STEP_MS).cast_signed()
         } else {
@@ -213,7 +215,7 @@ impl ClusterClock {
     /// The time of expiry of a single broker whose heartbeat is answered at this moment.
     #[cfg(feature = "testing")]
     pub fn alone_at(&mut self, now: Moment, own: Timestamp) -> ExpiryTime {
-        self.on_answer(&Exchange {
+        self.on_response(&Exchange {
             sent: now,
             received: now,
             own,

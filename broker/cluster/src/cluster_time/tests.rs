@@ -83,7 +83,7 @@ impl World {
             session_ms: SESSION_MS,
             medians,
         };
-        self.brokers[broker].clock.on_answer(&exchange)
+        self.brokers[broker].clock.on_response(&exchange)
     }
 
     fn beat(&mut self, broker: usize) -> Option<i64> {

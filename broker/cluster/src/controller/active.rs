@@ -52,7 +52,7 @@ use crate::placement::reassignment::MovesBegun;
 
 pub use empty_isr::{Awaited, Compared, Grounds, LogQuestion, log_questions};
 pub use fast_path::FastPath;
-pub use heartbeats::Judged;
+pub use heartbeats::HeartbeatDecision;
 pub use periodic_work::{Event, Tick, Ticked};
 pub use shares::{AddedBrokers, Shares};
 pub use silence::{Inquired, Suspicion};
@@ -274,7 +274,7 @@ impl ActiveController {
                 silent_ms: self.memory.registry.silent_ms(node, now.now_ms),
                 absent_since_ms: self.memory.absent_since.get(&node).copied(),
                 disk: self.disk_report(now, node).cloned(),
-                room_until_relief: None,
+                space_until_relief: None,
                 arrivals: self.memory.disks.arrivals_at(node),
             }
         };

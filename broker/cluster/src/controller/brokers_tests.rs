@@ -88,22 +88,22 @@ fn broker_registration_is_refused_for_an_unknown_or_removed_node_or_a_changed_di
     let mut cluster = TestCluster::of(2);
     let epoch = cluster.new_epoch();
     let good = cluster.register_request(2, Clean, &[]);
-    let refusal = |cluster: &TestCluster, request| {
+    let rejection = |cluster: &TestCluster, request| {
         let error = cluster.registration(request, epoch).unwrap_err();
         assert_eq!(error.code(), ErrorCode::NodeRefused);
         error.to_string()
     };
     let mut non_member = good.clone();
     non_member.node_id = node(9);
-    assert!(refusal(&cluster, &non_member).contains("empty data directory"));
+    assert!(rejection(&cluster, &non_member).contains("empty data directory"));
     let mut other_disk = good.clone();
     other_disk.directory = DirectoryId::from_bytes([9; 16]);
-    assert!(refusal(&cluster, &other_disk).contains("node remove 2 --force"));
-    assert!(refusal(&cluster, &other_disk).contains("node replace 2 --with NEW"));
+    assert!(rejection(&cluster, &other_disk).contains("node remove 2 --force"));
+    assert!(rejection(&cluster, &other_disk).contains("node replace 2 --with NEW"));
 
     cluster.fence(2);
     cluster.remove(2, false);
-    assert!(refusal(&cluster, &good).contains("removed"));
+    assert!(rejection(&cluster, &good).contains("removed"));
 }
 
 #[test]

@@ -61,9 +61,9 @@ pub fn elect_leaders(
         return Ok(Decision::new(records, results));
     };
     let mut seen = std::collections::BTreeSet::new();
-    for asked in partitions {
-        let index = asked.partition;
-        let outcome = topic(image, &asked.topic).and_then(|topic| {
+    for requested in partitions {
+        let index = requested.partition;
+        let outcome = topic(image, &requested.topic).and_then(|topic| {
             let partition = partition_of(topic, index)?;
             if !seen.insert((topic.id, index)) {
                 return Ok(None);
@@ -72,7 +72,7 @@ pub fn elect_leaders(
             Ok(after.map(|after| after.record(topic.id, index)))
         });
         let error = outcome.map(|record| records.extend(record)).err();
-        results.push(result(&asked.topic, index, error));
+        results.push(result(&requested.topic, index, error));
     }
     Ok(Decision::new(records, results))
 }
@@ -163,7 +163,7 @@ pub fn replicas_to_ask(
     partitions: &[TopicPartition],
 ) -> BTreeMap<NodeId, Vec<PartitionsOfTopic>> {
     let standings = Standings::of(image);
-    let mut asked: BTreeMap<NodeId, BTreeMap<TopicId, Vec<PartitionId>>> = BTreeMap::new();
+    let mut requested: BTreeMap<NodeId, BTreeMap<TopicId, Vec<PartitionId>>> = BTreeMap::new();
     for wanted in partitions {
         let Some(topic) = image.topic(&wanted.topic) else {
             continue;
@@ -176,14 +176,18 @@ pub fn replicas_to_ask(
         }
         for node in &partition.replicas {
             if standings.is_active(*node) {
-                let list = asked.entry(*node).or_default().entry(topic.id).or_default();
+                let list = requested
+                    .entry(*node)
+                    .or_default()
+                    .entry(topic.id)
+                    .or_default();
                 if !list.contains(&wanted.partition) {
                     list.push(wanted.partition);
                 }
             }
         }
     }
-    asked
+    requested
         .into_iter()
         .map(|(node, topics)| {
             let topics = topics
@@ -206,16 +210,16 @@ pub fn replicas_to_ask(
 pub fn choose_winners(
     image: &ClusterImage,
     partitions: &[TopicPartition],
-    answers: &BTreeMap<NodeId, ReplicaLogsResponse>,
+    responses: &BTreeMap<NodeId, ReplicaLogsResponse>,
 ) -> BTreeMap<(TopicId, PartitionId), LongestLog> {
     type Length = (Option<LeaderEpoch>, Offset, bool);
     // `None`: the replica has no usable log.
     let mut logs: BTreeMap<(TopicId, PartitionId, NodeId), Option<Length>> = BTreeMap::new();
-    for (node, answer) in answers {
-        if image.broker(*node).and_then(BrokerImage::epoch) != Some(answer.broker_epoch) {
+    for (node, response) in responses {
+        if image.broker(*node).and_then(BrokerImage::epoch) != Some(response.broker_epoch) {
             continue;
         }
-        for log in &answer.logs {
+        for log in &response.logs {
             // A suspect log knows no high watermark. As the leader it would pass its wrong start on to the intact logs.
             let length = (log.last_epoch, log.end, log.high_watermark > Offset::ZERO);
             let length = (log.error == ErrorCode::None).then_some(length);
@@ -224,17 +228,17 @@ pub fn choose_winners(
     }
     let standings = Standings::of(image);
     let mut winners = BTreeMap::new();
-    for asked in partitions {
-        let Some(topic) = image.topic(&asked.topic) else {
+    for requested in partitions {
+        let Some(topic) = image.topic(&requested.topic) else {
             continue;
         };
-        let Some(partition) = topic.partition(asked.partition) else {
+        let Some(partition) = topic.partition(requested.partition) else {
             continue;
         };
         let mut longest: Option<(Length, NodeId)> = None;
         let mut silent = None;
         for node in &partition.replicas {
-            match logs.get(&(topic.id, asked.partition, *node)) {
+            match logs.get(&(topic.id, requested.partition, *node)) {
                 // The first of equal logs stays.
                 Some(Some(length)) if longest.is_none_or(|(known, _)| *length > known) => {
                     longest = Some((*length, *node));
@@ -248,7 +252,7 @@ pub fn choose_winners(
             .map(LongestLog::Unknown)
             .or(longest.map(|(_, node)| LongestLog::Of(node)));
         if let Some(found) = found {
-            winners.insert((topic.id, asked.partition), found);
+            winners.insert((topic.id, requested.partition), found);
         }
     }
     winners

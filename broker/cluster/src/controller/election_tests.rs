@@ -24,8 +24,8 @@ fn preferred_leader_election_succeeds_only_if_the_preferred_replica_is_in_the_is
     cluster.unfence(1);
     cluster.alter("a", &[1, 2]);
 
-    let asked = [named("b"), named("c"), named("x"), named("a"), named("a")];
-    let decision = elect_leaders(&cluster.image, Elect::Preferred, Some(&asked));
+    let requested = [named("b"), named("c"), named("x"), named("a"), named("a")];
+    let decision = elect_leaders(&cluster.image, Elect::Preferred, Some(&requested));
     let results = cluster.apply(decision);
     assert_eq!(
         errors(&results),
@@ -75,8 +75,8 @@ fn an_unclean_election_is_refused_unless_the_partition_is_leaderless_and_has_a_l
     let winners = BTreeMap::from([(key, LongestLog::Of(node(3)))]);
     let nobody = BTreeMap::new();
     let elect = |cluster: &TestCluster, winners| {
-        let asked = [named("a")];
-        elect_leaders(&cluster.image, Elect::Unclean(winners), Some(&asked))
+        let requested = [named("a")];
+        elect_leaders(&cluster.image, Elect::Unclean(winners), Some(&requested))
     };
     let all = elect_leaders(&cluster.image, Elect::Unclean(&winners), None).unwrap_err();
     assert_eq!(all.code(), ErrorCode::InvalidRequest);
@@ -109,7 +109,7 @@ fn an_unclean_election_is_refused_unless_the_partition_is_leaderless_and_has_a_l
     assert_eq!(cluster.partition("a"), &partition);
 }
 
-fn answer(
+fn respond(
     cluster: &TestCluster,
     id: u32,
     topic: TopicId,
@@ -134,18 +134,18 @@ fn answer(
 fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[3, 1, 2], 1);
-    let winner = |answers: &[(u32, ReplicaLogsResponse)]| {
-        let answers = answers
+    let winner = |responses: &[(u32, ReplicaLogsResponse)]| {
+        let responses = responses
             .iter()
-            .map(|(id, answer)| (node(*id), answer.clone()))
+            .map(|(id, response)| (node(*id), response.clone()))
             .collect();
-        choose_winners(&cluster.image, &[named("a")], &answers)
+        choose_winners(&cluster.image, &[named("a")], &responses)
             .get(&(id, PartitionId::ZERO))
             .copied()
     };
     let of = |id| Some(LongestLog::Of(node(id)));
-    let log = |node, epoch, end| (node, answer(&cluster, node, id, Some(epoch), end));
-    let empty = (3, answer(&cluster, 3, id, None, 0));
+    let log = |node, epoch, end| (node, respond(&cluster, node, id, Some(epoch), end));
+    let empty = (3, respond(&cluster, 3, id, None, 0));
     let by_epoch = [log(1, 2, 10), log(2, 1, 99), empty];
     assert_eq!(winner(&by_epoch), of(1));
     let by_end = [log(1, 2, 10), log(2, 2, 11), log(3, 1, 99)];
@@ -166,14 +166,14 @@ fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log()
     let no_replica = [&by_end[..], &[log(4, 9, 99)]].concat();
     assert_eq!(winner(&no_replica), of(2));
 
-    let asked = [named("a"), named("a"), named("x")];
+    let requested = [named("a"), named("a"), named("x")];
     assert!(
-        replicas_to_ask(&cluster.image, &asked).is_empty(),
+        replicas_to_ask(&cluster.image, &requested).is_empty(),
         "it is led"
     );
     cluster.alter("a", &[3]);
     cluster.fence(3);
-    let whom = replicas_to_ask(&cluster.image, &asked);
+    let whom = replicas_to_ask(&cluster.image, &requested);
     assert_eq!(whom.keys().copied().collect::<Vec<_>>(), nodes(&[1, 2]));
     assert_eq!(whom[&node(1)], cluster.partitions(&[("a", 0)]));
 }
@@ -182,12 +182,12 @@ fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log()
 fn an_unclean_election_picks_a_suspect_log_only_if_it_is_longer_than_the_intact_ones() {
     let mut cluster = TestCluster::of(2);
     let id = cluster.topic("a", &[1, 2], 1);
-    let mut intact = answer(&cluster, 2, id, Some(2), 10);
+    let mut intact = respond(&cluster, 2, id, Some(2), 10);
     intact.logs[0].high_watermark = Offset::new(7);
     for (end, winner) in [(10, 2), (11, 1)] {
-        let suspect = answer(&cluster, 1, id, Some(2), end);
-        let answers = BTreeMap::from([(node(1), suspect), (node(2), intact.clone())]);
-        let winners = choose_winners(&cluster.image, &[named("a")], &answers);
+        let suspect = respond(&cluster, 1, id, Some(2), end);
+        let responses = BTreeMap::from([(node(1), suspect), (node(2), intact.clone())]);
+        let winners = choose_winners(&cluster.image, &[named("a")], &responses);
         let expected = LongestLog::Of(node(winner));
         assert_eq!(winners[&(id, PartitionId::ZERO)], expected, "{end}");
     }
@@ -198,11 +198,11 @@ fn electing_the_replica_with_the_longest_log_does_not_wait_for_fenced_brokers() 
     let mut cluster = TestCluster::of(2);
     let id = cluster.topic("a", &[1, 2], 1);
     cluster.fence(2);
-    let winner = |cluster: &TestCluster, answers| {
-        let winners = choose_winners(&cluster.image, &[named("a")], answers);
+    let winner = |cluster: &TestCluster, responses| {
+        let winners = choose_winners(&cluster.image, &[named("a")], responses);
         winners.get(&(id, PartitionId::ZERO)).copied()
     };
-    let empty = BTreeMap::from([(node(1), answer(&cluster, 1, id, None, 0))]);
+    let empty = BTreeMap::from([(node(1), respond(&cluster, 1, id, None, 0))]);
     let found = winner(&cluster, &empty);
     assert_eq!(found, Some(LongestLog::Of(node(1))), "an empty log is one");
     cluster.fence(1);

@@ -325,9 +325,9 @@ impl History {
             return;
         };
         let winners = BTreeMap::from([((image.id, PartitionId::ZERO), LongestLog::Of(winner))]);
-        let asked = [named(TOPICS[topic])];
+        let requested = [named(TOPICS[topic])];
         let elect = Elect::Unclean(&winners);
-        let decision = elect_leaders(&self.cluster.image, elect, Some(&asked));
+        let decision = elect_leaders(&self.cluster.image, elect, Some(&requested));
         effects.is_declared = true;
         effects.is_unclean = true;
         self.apply(decision);

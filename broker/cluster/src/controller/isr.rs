@@ -38,11 +38,11 @@ pub fn alter_partition(
     let standings = Standings::of(image);
     let mut changed: BTreeMap<(TopicId, PartitionId), PartitionImage> = BTreeMap::new();
     let mut topics = Vec::with_capacity(request.topics.len());
-    for asked in &request.topics {
-        let topic = image.topic_by_id(asked.topic_id);
-        let mut decisions = Vec::with_capacity(asked.partitions.len());
-        for proposal in &asked.partitions {
-            let key = (asked.topic_id, proposal.partition);
+    for requested in &request.topics {
+        let topic = image.topic_by_id(requested.topic_id);
+        let mut decisions = Vec::with_capacity(requested.partitions.len());
+        for proposal in &requested.partitions {
+            let key = (requested.topic_id, proposal.partition);
             let Some(topic) = topic else {
                 decisions.push(unknown(proposal, ErrorCode::UnknownTopicId));
                 continue;
@@ -56,15 +56,15 @@ pub fn alter_partition(
             };
             match decide(image, topic, now, request.node_id, proposal, &standings) {
                 Ok(Some(after)) => {
-                    decisions.push(answer(proposal, ErrorCode::None, &after));
+                    decisions.push(respond(proposal, ErrorCode::None, &after));
                     changed.insert(key, after);
                 }
-                Ok(None) => decisions.push(answer(proposal, ErrorCode::None, now)),
-                Err(error) => decisions.push(answer(proposal, error, now)),
+                Ok(None) => decisions.push(respond(proposal, ErrorCode::None, now)),
+                Err(error) => decisions.push(respond(proposal, error, now)),
             }
         }
         topics.push(AlterPartitionTopicResult {
-            topic_id: asked.topic_id,
+            topic_id: requested.topic_id,
             partitions: decisions,
         });
     }
@@ -138,10 +138,10 @@ fn decide(
 }
 
 fn unknown(proposal: &IsrProposal, error: ErrorCode) -> IsrDecision {
-    answer(proposal, error, &PartitionImage::default())
+    respond(proposal, error, &PartitionImage::default())
 }
 
-fn answer(proposal: &IsrProposal, error: ErrorCode, state: &PartitionImage) -> IsrDecision {
+fn respond(proposal: &IsrProposal, error: ErrorCode, state: &PartitionImage) -> IsrDecision {
     IsrDecision {
         partition: proposal.partition,
         error,

@@ -17,12 +17,12 @@ fn change(
 fn the_controller_accepts_an_isr_change_only_with_the_current_partition_epoch() {
     let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let proposal = cluster.proposal("a", &[3, 1]);
-    let answer = cluster.send(&proposal);
-    assert_eq!(answer.error, ErrorCode::None);
-    assert_eq!(answer.isr, nodes(&[1, 3]));
-    assert_eq!(answer.partition_epoch, 1);
-    assert_eq!(answer.leader_epoch, LeaderEpoch::ZERO);
-    assert_eq!(answer.leader, Some(node(1)));
+    let response = cluster.send(&proposal);
+    assert_eq!(response.error, ErrorCode::None);
+    assert_eq!(response.isr, nodes(&[1, 3]));
+    assert_eq!(response.partition_epoch, 1);
+    assert_eq!(response.leader_epoch, LeaderEpoch::ZERO);
+    assert_eq!(response.leader, Some(node(1)));
 
     // The leader repeats the proposal after a lost answer: it is stale, and the answer has the current state.
     let again = cluster.send(&proposal);
@@ -33,9 +33,12 @@ fn the_controller_accepts_an_isr_change_only_with_the_current_partition_epoch() 
     // as a change although nothing else changes.
     let older = cluster.proposal("a", &[1, 2, 3]);
     let same = cluster.proposal("a", &[1, 3]);
-    let answer = cluster.send(&same);
-    assert_eq!(answer.error, ErrorCode::None);
-    assert_eq!((answer.isr, answer.partition_epoch), (nodes(&[1, 3]), 2));
+    let response = cluster.send(&same);
+    assert_eq!(response.error, ErrorCode::None);
+    assert_eq!(
+        (response.isr, response.partition_epoch),
+        (nodes(&[1, 3]), 2)
+    );
     assert_eq!(cluster.send(&older).error, ErrorCode::StalePartitionEpoch);
 }
 
@@ -49,9 +52,9 @@ fn each_invalid_isr_proposal_is_refused_with_its_error_code() {
     let error = |cluster: &TestCluster, request: &AlterPartitionRequest| {
         let decision = alter_partition(&cluster.image, request).unwrap();
         assert!(decision.records.is_empty());
-        let answer = decision.reply.topics[0].partitions[0].clone();
-        assert_ne!(answer.error, ErrorCode::None);
-        answer.error
+        let response = decision.reply.topics[0].partitions[0].clone();
+        assert_ne!(response.error, ErrorCode::None);
+        response.error
     };
 
     let mut stale = good.clone();
@@ -134,7 +137,7 @@ fn alter_partition_refuses_a_second_entry_for_the_same_partition_as_stale() {
         .reply
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|answer| answer.error))
+        .flat_map(|topic| topic.partitions.iter().map(|response| response.error))
         .collect();
     assert_eq!(
         errors,
@@ -153,12 +156,15 @@ fn a_reassignment_completes_when_the_new_leader_confirms_the_expanded_isr() {
     cluster.move_to("a", &[3, 2]);
     assert_eq!(cluster.partition("a").replicas, nodes(&[3, 2, 1]));
     let proposal = cluster.proposal("a", &[1, 2, 3]);
-    let answer = cluster.send(&proposal);
-    assert_eq!(answer.error, ErrorCode::None);
+    let response = cluster.send(&proposal);
+    assert_eq!(response.error, ErrorCode::None);
     // It was the leader that the move removes, so its successor must confirm.
-    assert_eq!(answer.leader, Some(node(3)));
-    let answer = cluster.send(&cluster.proposal("a", &[1, 2, 3]));
-    assert_eq!((answer.leader, answer.isr), (Some(node(3)), nodes(&[3, 2])));
+    assert_eq!(response.leader, Some(node(3)));
+    let response = cluster.send(&cluster.proposal("a", &[1, 2, 3]));
+    assert_eq!(
+        (response.leader, response.isr),
+        (Some(node(3)), nodes(&[3, 2]))
+    );
     let partition = cluster.partition("a");
     assert_eq!(partition.replicas, nodes(&[3, 2]));
     assert!(!partition.is_moving());

@@ -37,16 +37,16 @@ impl TopicImage {
 pub fn release_logs(
     image: &ClusterImage,
     partitions: &[TopicPartition],
-    answers: &BTreeMap<NodeId, ReplicaLogsResponse>,
+    responses: &BTreeMap<NodeId, ReplicaLogsResponse>,
 ) -> Decision<Vec<TopicPartition>> {
     let (winners, standings) = (
-        choose_winners(image, partitions, answers),
+        choose_winners(image, partitions, responses),
         Standings::of(image),
     );
     let (mut records, mut released, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for asked in partitions {
-        let index = asked.partition;
-        if let Some(topic) = image.topic(&asked.topic)
+    for requested in partitions {
+        let index = requested.partition;
+        if let Some(topic) = image.topic(&requested.topic)
             && let Some(before) = topic.partition(index)
             && topic.has_only_store(index)
             && !topic.protects_records()
@@ -63,7 +63,7 @@ pub fn release_logs(
             // A log is replaced only after the epoch in which it last reported.
             after.leader_epoch = LeaderEpoch::new(before.leader_epoch.get().saturating_add(1));
             records.push(after.record(topic.id, index));
-            released.push(asked.clone());
+            released.push(requested.clone());
         }
     }
     Decision::new(records, released)

@@ -69,13 +69,13 @@ fn a_node_id_and_its_data_directory_stay_bound_to_each_other() {
     let again = join_cluster(&cluster.image, &join(5, Some(3))).unwrap();
     assert_eq!((again.reply.node_id, again.records.len()), (node(3), 0));
 
-    let refusal = |wanted: JoinClusterRequest| {
+    let rejection = |wanted: JoinClusterRequest| {
         let error = join_cluster(&cluster.image, &wanted).unwrap_err();
         assert_eq!(error.code(), ErrorCode::NodeRefused);
         error.to_string()
     };
-    assert!(refusal(join(5, Some(4))).contains("set node.id to 3"));
-    assert!(refusal(join(6, Some(2))).contains("another node.id"));
+    assert!(rejection(join(5, Some(4))).contains("set node.id to 3"));
+    assert!(rejection(join(6, Some(2))).contains("another node.id"));
     cluster.fence(2);
     cluster.remove(2, false);
     let error = join_cluster(&cluster.image, &join(6, Some(2))).unwrap_err();

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::ids::NodeId;
 
-use self::voter_choice::Seats;
+use self::voter_choice::VoterCandidates;
 use crate::metadata::image::ClusterImage;
 use crate::placement::drain::is_drained;
 
@@ -73,12 +73,12 @@ pub fn plan_members(
         .filter(|(node, broker)| broker.is_active() && known.contains(node) && keeps_up(*node))
         .map(|(node, _)| node)
         .collect();
-    let seats = Seats::new(image, outlook.controller, working, |node| {
+    let candidates = VoterCandidates::new(image, outlook.controller, working, |node| {
         !drained.contains(&node) && !outlook.passed_over.contains(&node)
     });
-    let wanted = without_drained(image, voters, &drained, outlook, &seats)
-        .or_else(|| replenished(image, voters, outlook, &seats))
-        .or_else(|| seats.spread(voters, |node| outlook.settled.contains(&node)));
+    let wanted = without_drained(image, voters, &drained, outlook, &candidates)
+        .or_else(|| replenished(image, voters, outlook, &candidates))
+        .or_else(|| candidates.spread(voters, |node| outlook.settled.contains(&node)));
     let voters_after = wanted.as_ref().unwrap_or(voters);
     let remove = known
         .iter()
@@ -101,7 +101,7 @@ fn without_drained(
     voters: &BTreeSet<NodeId>,
     drained: &BTreeSet<NodeId>,
     outlook: &Outlook,
-    seats: &Seats<'_>,
+    candidates: &VoterCandidates<'_>,
 ) -> Option<BTreeSet<NodeId>> {
     if voters.is_disjoint(drained) {
         return None;
@@ -114,7 +114,7 @@ fn without_drained(
         .collect();
     // An operator may have given out more votes than the setting asks for.
     let size = voters_of(staying.len(), outlook.voters_wanted.max(voters.len()));
-    seats.resized(voters.intersection(&staying).copied().collect(), size)
+    candidates.resized(voters.intersection(&staying).copied().collect(), size)
 }
 
 /// The voters after vacancies are filled, and lost and removed nodes are replaced; `None` if that changes nothing.
@@ -122,16 +122,19 @@ fn replenished(
     image: &ClusterImage,
     voters: &BTreeSet<NodeId>,
     outlook: &Outlook,
-    seats: &Seats<'_>,
+    candidates: &VoterCandidates<'_>,
 ) -> Option<BTreeSet<NodeId>> {
     let mut wanted = voters.clone();
     wanted.retain(|node| !image.was_removed(*node) && !outlook.lost.contains(node));
-    let target = voters_of(wanted.len() + seats.spare(&wanted), outlook.voters_wanted);
-    seats.fill(&mut wanted, target);
+    let target = voters_of(
+        wanted.len() + candidates.spare(&wanted),
+        outlook.voters_wanted,
+    );
+    candidates.fill(&mut wanted, target);
     // A drain may take long, and until it ends the node lets the quorum survive one more failure.
     if wanted.len().is_multiple_of(2) && wanted.len() < outlook.voters_wanted {
         let odd = wanted.len() + 1;
-        seats.fill(&mut wanted, odd);
+        candidates.fill(&mut wanted, odd);
     }
     // A lost voter that cannot be replaced stays a voter, because fewer voters would be no safer. A removed
     // node cannot stay.

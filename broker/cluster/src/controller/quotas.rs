@@ -107,7 +107,7 @@ pub fn alter_quotas(
 /// Stops and resumes writes, from the bytes that the leaders' logs have for each prefix. Unless all brokers have answered, the
 /// sums are too low, and nothing is resumed. The reply has the prefixes that change, and whether they are full.
 #[must_use]
-pub fn judge_storage(
+pub fn evaluate_storage(
     image: &ClusterImage,
     used: &BTreeMap<String, u64>,
     is_complete: bool,
@@ -202,7 +202,7 @@ mod tests {
         cluster.apply(alter_quotas(&cluster.image, &[storage]));
         let measured = |cluster: &mut TestCluster, bytes, is_complete| {
             let used = BTreeMap::from([("a.".to_owned(), bytes)]);
-            cluster.apply(Ok(judge_storage(&cluster.image, &used, is_complete)));
+            cluster.apply(Ok(evaluate_storage(&cluster.image, &used, is_complete)));
             let restored = replay(&[cluster.image.snapshot(), cluster.image.snapshot()].concat());
             assert_eq!(restored.security(), cluster.image.security());
             assert!(restored.security().quotas().full_prefix("b").is_none());

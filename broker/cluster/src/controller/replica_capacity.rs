@@ -19,7 +19,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage};
 pub(super) struct Arrivals(BTreeMap<NodeId, usize>);
 
 /// Whether a broker's memory holds one more replica.
-pub(crate) fn has_room(image: &ClusterImage, node: NodeId) -> bool {
+pub(crate) fn has_capacity(image: &ClusterImage, node: NodeId) -> bool {
     check_memory(image, node, 1).is_ok()
 }
 
@@ -43,7 +43,7 @@ fn check_memory(image: &ClusterImage, node_id: NodeId, new: usize) -> Result<(),
 }
 
 /// Checks that no broker would hold too many replicas if a topic got those in `placed`.
-pub(super) fn check_room(
+pub(super) fn check_capacity(
     image: &ClusterImage,
     topic: &str,
     placed: &[Vec<NodeId>],
@@ -141,12 +141,12 @@ mod tests {
         create(&mut cluster, 2, 9);
         assert!(add_partitions(&cluster.image, "topic2", 10, &[]).is_ok());
         assert!(add_partitions(&cluster.image, "topic2", 11, &[]).is_err());
-        assert!(has_room(&cluster.image, node(1)));
+        assert!(has_capacity(&cluster.image, node(1)));
         create(&mut cluster, 3, 1);
-        assert!(!has_room(&cluster.image, node(1)));
+        assert!(!has_capacity(&cluster.image, node(1)));
         let one = [vec![node(1)]];
-        assert!(check_room(&cluster.image, "orders", &one).is_err());
-        assert_eq!(check_room(&cluster.image, "__offsets", &one), Ok(()));
+        assert!(check_capacity(&cluster.image, "orders", &one).is_err());
+        assert_eq!(check_capacity(&cluster.image, "__offsets", &one), Ok(()));
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
             });
             let decision = store_report(&cluster.image, node(1), cluster.epoch(1), &entries);
             cluster.apply(decision);
-            assert!(!has_room(&cluster.image, node(1)));
+            assert!(!has_capacity(&cluster.image, node(1)));
             assert_eq!(can_take_over(&cluster.image, node(1)), expected);
         }
     }

@@ -29,7 +29,7 @@ use highwater_protocol::metadata_version::{GROWING_TOPICS, REPLICATION_FACTOR};
 
 use super::internal_topics::{ISR_MIN_KEY, REPLICAS, has_own_minimum, replicas_for};
 use super::moves::with_target;
-use super::replica_capacity::check_room;
+use super::replica_capacity::check_capacity;
 use super::{ControllerError, Decision, topic};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::placement::node_loads::NodeLoads;
@@ -246,7 +246,7 @@ fn check_growth(
         }
         added.push(nodes.split_off(held));
     }
-    check_room(image, topic.name.as_str(), &added)
+    check_capacity(image, topic.name.as_str(), &added)
 }
 
 /// The changes of one decision to a topic's replication factor, its minimum and its partitions.

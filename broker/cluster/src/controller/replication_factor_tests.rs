@@ -116,8 +116,8 @@ fn set_minimum(cluster: &TestCluster, isr_min: u16) -> Result<Decision<TopicId>,
 #[test]
 fn raising_the_replication_factor_raises_min_isr_only_after_all_new_replicas_catch_up() {
     let mut cluster = with_topic(4, 5, 1);
-    let answer = set(&mut cluster, 3);
-    assert_eq!((answer.before, answer.partitions), (1, 5));
+    let response = set(&mut cluster, 3);
+    assert_eq!((response.before, response.partitions), (1, 5));
     assert_eq!(under_replicated(&cluster), 5);
     for begun in [2, 2, 1] {
         assert_eq!((keep_up(&mut cluster), shape(&cluster)), (begun, (3, 1)));

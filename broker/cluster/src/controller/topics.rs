@@ -11,7 +11,7 @@ use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::internal_topics::{check_not_internal, check_settings};
-use super::replica_capacity::{check_room, short_of_memory};
+use super::replica_capacity::{check_capacity, short_of_memory};
 use super::{ControllerError, Decision, protection, tier, topic};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{Mutant, mutate};
@@ -316,7 +316,7 @@ impl NewPartitions {
             self.check_assigned(image, assigned)?;
             assigned.to_vec()
         };
-        check_room(image, topic, &placed)?;
+        check_capacity(image, topic, &placed)?;
         let records = placed.into_iter().enumerate().map(|(step, replicas)| {
             let partition = self.number(step);
             let isr = active_among(image, &replicas);

@@ -14,8 +14,8 @@
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::BrokerHeartbeatResponse;
 
+use crate::liveness::peer_lease::GRANTORS_MIN;
 use crate::liveness::timers::LEASE_OF_SESSION;
-use crate::liveness::witness::WITNESSES_MIN;
 use crate::metadata::image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
@@ -40,17 +40,17 @@ pub enum LeaseChange {
 #[must_use]
 pub fn after_heartbeat(
     sent: Moment,
-    answer: &BrokerHeartbeatResponse,
+    response: &BrokerHeartbeatResponse,
     session_ms: u64,
     gave_up_at: u64,
 ) -> LeaseChange {
-    if gave_up_at < answer.metadata_index {
+    if gave_up_at < response.metadata_index {
         return LeaseChange::None;
     }
-    if answer.fenced {
+    if response.fenced {
         return LeaseChange::End;
     }
-    let session_ms = session_ms.min(answer.session_timeout_ms.into());
+    let session_ms = session_ms.min(response.session_timeout_ms.into());
     LeaseChange::ValidUntil(sent.plus_millis(lease_ms(session_ms)))
 }
 
@@ -70,14 +70,14 @@ pub const fn lease_ms(timeout_ms: u64) -> u64 {
 pub fn is_watched(image: &ClusterImage, me: NodeId, timeout_ms: Option<u64>) -> bool {
     let registered = image.brokers().filter(|(_, one)| one.epoch().is_some());
     let is_fenced = image.broker(me).is_some_and(|broker| broker.fenced);
-    timeout_ms.is_some() && (is_fenced || registered.count() > WITNESSES_MIN)
+    timeout_ms.is_some() && (is_fenced || registered.count() > GRANTORS_MIN)
 }
 
 /// What a broker's lease is made of. By default there is no lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LeaseState {
     session_end: Moment,
-    vouched_until: Moment,
+    granted_until: Moment,
     is_watched: bool,
 }
 
@@ -93,9 +93,9 @@ impl LeaseState {
 
     /// Enough pings were answered with yes, or a heartbeat with [`LeaseChange::ValidUntil`]. `sent` is when the earliest of
     /// these requests was sent.
-    pub fn vouched(&mut self, sent: Moment, timeout_ms: u64) {
+    pub fn on_granted(&mut self, sent: Moment, timeout_ms: u64) {
         let until = sent.plus_millis(lease_ms(timeout_ms));
-        self.vouched_until = self.vouched_until.max(until);
+        self.granted_until = self.granted_until.max(until);
     }
 
     /// Sets the result of [`is_watched`]. Must precede the pings for the same image.
@@ -112,8 +112,8 @@ impl LeaseState {
     /// The lease is valid before this time.
     #[must_use]
     pub fn valid_until(&self) -> Moment {
-        if mutate!(self.is_watched, LeaseOutlastsVouch => false) {
-            self.session_end.min(self.vouched_until)
+        if mutate!(self.is_watched, LeaseOutlastsGrant => false) {
+            self.session_end.min(self.granted_until)
         } else {
             self.session_end
         }
@@ -129,7 +129,7 @@ impl LeaseState {
     /// without a controller. `is_stopping`: it has asked to shut down, or is about to; it is then no witness any more,
     /// although heartbeats renew its lease.
     #[must_use]
-    pub fn may_vouch(&self, is_stopping: bool, now: Moment) -> bool {
+    pub fn may_grant(&self, is_stopping: bool, now: Moment) -> bool {
         !is_stopping && now < self.session_end
     }
 
@@ -137,7 +137,7 @@ impl LeaseState {
     /// left. At their usual interval, heartbeats alone would barely hold the lease.
     #[must_use]
     pub const fn needs_heartbeat(&self, timeout_ms: u64, now: Moment) -> bool {
-        self.is_watched && self.vouched_until.millis_since(now) < lease_ms(timeout_ms) / 3 * 2
+        self.is_watched && self.granted_until.millis_since(now) < lease_ms(timeout_ms) / 3 * 2
     }
 }
 
@@ -152,7 +152,7 @@ mod tests {
     const TIMEOUT: u64 = 1200;
     const SENT: Moment = Moment::from_millis(1000);
 
-    fn answer(fenced: bool, session_timeout_ms: u32) -> BrokerHeartbeatResponse {
+    fn respond(fenced: bool, session_timeout_ms: u32) -> BrokerHeartbeatResponse {
         BrokerHeartbeatResponse {
             fenced,
             may_shut_down: false,
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn a_broker_without_heartbeat_responses_stops_serving_clients_before_its_session_times_out() {
         let until = |ms| LeaseChange::ValidUntil(Moment::from_millis(ms));
-        let active = |session_ms| answer(false, session_ms);
+        let active = |session_ms| respond(false, session_ms);
         assert_eq!(after_heartbeat(SENT, &active(600), 600, 7), until(1500));
         assert_eq!(after_heartbeat(SENT, &active(600), 6000, 8), until(1500));
         assert_eq!(after_heartbeat(SENT, &active(6000), 600, 8), until(1500));
@@ -175,10 +175,10 @@ mod tests {
     fn a_heartbeat_response_does_not_change_the_leader_lease_while_the_brokers_metadata_is_behind()
     {
         for fenced in [false, true] {
-            let change = after_heartbeat(SENT, &answer(fenced, 600), 600, 6);
+            let change = after_heartbeat(SENT, &respond(fenced, 600), 600, 6);
             assert_eq!(change, LeaseChange::None);
         }
-        let change = after_heartbeat(SENT, &answer(true, 600), 600, 7);
+        let change = after_heartbeat(SENT, &respond(true, 600), 600, 7);
         assert_eq!(change, LeaseChange::End);
     }
 
@@ -198,9 +198,9 @@ mod tests {
     fn with_fast_failover_a_broker_may_serve_clients_only_while_its_pings_get_responses() {
         let mut lease = watched();
         assert_eq!(lease.valid_until(), at(0));
-        lease.vouched(at(400), TIMEOUT);
+        lease.on_granted(at(400), TIMEOUT);
         assert_eq!(lease.valid_until(), at(1400));
-        lease.vouched(at(200), TIMEOUT);
+        lease.on_granted(at(200), TIMEOUT);
         assert_eq!(lease.valid_until(), at(1400), "a late vouch");
         lease.watch(false);
         assert_eq!(lease.valid_until(), at(5000));
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_ping_response_never_lets_a_broker_serve_clients_beyond_its_controller_session() {
         let mut lease = watched();
-        lease.vouched(at(4500), TIMEOUT);
+        lease.on_granted(at(4500), TIMEOUT);
         lease.change(LeaseChange::ValidUntil(at(4000)));
         lease.change(LeaseChange::None);
         assert_eq!(lease.valid_until(), at(5000));
@@ -220,23 +220,23 @@ mod tests {
     fn a_ping_response_from_another_broker_does_not_renew_a_revoked_leader_lease() {
         let mut lease = watched();
         lease.change(LeaseChange::End);
-        lease.vouched(at(400), TIMEOUT);
+        lease.on_granted(at(400), TIMEOUT);
         assert_eq!(lease.valid_until(), at(0));
     }
 
     #[test]
     fn a_broker_confirms_that_others_are_alive_only_while_it_has_a_session_and_is_not_stopping() {
         let lease = watched();
-        assert!(lease.may_vouch(false, at(4999)), "it needs no vouch itself");
-        assert!(!lease.may_vouch(false, at(5000)));
-        assert!(!lease.may_vouch(true, at(100)));
-        assert!(!LeaseState::default().may_vouch(false, at(0)));
+        assert!(lease.may_grant(false, at(4999)), "it needs no vouch itself");
+        assert!(!lease.may_grant(false, at(5000)));
+        assert!(!lease.may_grant(true, at(100)));
+        assert!(!LeaseState::default().may_grant(false, at(0)));
     }
 
     #[test]
     fn a_broker_needs_an_extra_controller_heartbeat_when_other_brokers_stop_confirming_its_pings() {
         let mut lease = watched();
-        lease.vouched(at(1000), TIMEOUT);
+        lease.on_granted(at(1000), TIMEOUT);
         assert!(!lease.needs_heartbeat(TIMEOUT, at(1200)), "after one round");
         assert!(lease.needs_heartbeat(TIMEOUT, at(1400)), "after two");
         lease.watch(false);

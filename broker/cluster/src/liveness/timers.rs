@@ -65,7 +65,7 @@ pub const MISSED_ROUNDS_MIN: u8 = 5;
 pub const LOOKS_PER_TIMEOUT: u64 = 12;
 
 /// A witness without a heartbeat for longer than this has probably failed with the suspect, and would not answer a question.
-pub(crate) const fn quiet_witness_ms(failover_timeout_ms: u64) -> u64 {
+pub(crate) const fn quiet_grantor_ms(failover_timeout_ms: u64) -> u64 {
     failover_timeout_ms / 2
 }
 
@@ -298,7 +298,7 @@ mod tests {
             assert!(2 * round_ms < lease_ms(timeout_ms));
             assert!(lease_ms(timeout_ms) < timeout_ms);
             assert!(u64::from(MISSED_ROUNDS_MIN) * round_ms < timeout_ms);
-            assert!(quiet_witness_ms(timeout_ms) < timeout_ms);
+            assert!(quiet_grantor_ms(timeout_ms) < timeout_ms);
         }
     }
 }

@@ -33,9 +33,9 @@ const fn deciding(permission: AclPermission) -> [Operations; AclOperation::ALL.l
     let mut table = [0; AclOperation::ALL.len()];
     let mut pair = 0;
     while pair < all.len() * all.len() {
-        let (asked, ruled) = (all[pair / all.len()], all[pair % all.len()]);
-        if asked.is_decided_by(ruled, permission) {
-            table[asked as usize] |= bit(ruled);
+        let (requested, ruled) = (all[pair / all.len()], all[pair % all.len()]);
+        if requested.is_decided_by(ruled, permission) {
+            table[requested as usize] |= bit(ruled);
         }
         pair += 1;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::MoveReason;
 
-use crate::controller::replica_capacity::has_room;
+use crate::controller::replica_capacity::has_capacity;
 use crate::metadata::image::ClusterImage;
 use crate::placement::balance_board::Board;
 use crate::placement::candidates;
@@ -127,7 +127,7 @@ pub fn next_wave(plan: &BalancePlan, image: &ClusterImage, moves_max: usize) -> 
 }
 
 /// Divides moves into those for which the disks and the memory have room now, and the others. A plan may be hours old.
-pub(crate) fn split_by_room(
+pub(crate) fn split_by_space(
     targets: Vec<ReplicaTarget>,
     image: &ClusterImage,
     loads: &NodeLoads,
@@ -143,7 +143,9 @@ pub(crate) fn split_by_room(
         let size = sizes.of_partition(topic, target.partition, now);
         for node in &target.replicas {
             if !now.replicas.contains(node) {
-                if !has_room(image, *node) || !coming.leaves_room(*node, size, disk_percent_max) {
+                if !has_capacity(image, *node)
+                    || !coming.leaves_space(*node, size, disk_percent_max)
+                {
                     return false;
                 }
                 coming.add(*node, size);

@@ -72,7 +72,7 @@ struct Node {
     /// Size of its disk in bytes; `None` if the sizes of its replicas are not known.
     capacity: Option<u64>,
     /// Bytes that its disk may still take.
-    room: u64,
+    space: u64,
 }
 
 struct Partition {
@@ -117,10 +117,10 @@ impl<'a> Board<'a> {
                         load.log_bytes.saturating_add(coming)
                     },
                     capacity,
-                    room: load
-                        .room(disk_percent_max)
+                    space: load
+                        .space(disk_percent_max)
                         .saturating_sub(coming)
-                        .min(load.room_until_relief.unwrap_or(u64::MAX)),
+                        .min(load.space_until_relief.unwrap_or(u64::MAX)),
                 }
             })
             .collect();
@@ -256,9 +256,9 @@ impl<'a> Board<'a> {
     }
 
     /// A disk that is already too full takes no partition, however small.
-    fn has_room(&self, node: usize, size: u64) -> bool {
-        let room = self.nodes[node].room;
-        room > 0 && room >= size
+    fn has_capacity(&self, node: usize, size: u64) -> bool {
+        let space = self.nodes[node].space;
+        space > 0 && space >= size
     }
 
     /// Whether the node can take a replica of the partition, regardless of racks.
@@ -267,7 +267,7 @@ impl<'a> Board<'a> {
         self.nodes[to].open
             && self.count(Role::Replica, None, to) < self.nodes[to].replicas_max
             && !held.replicas.contains(&to)
-            && (held.before.contains(&to) || self.has_room(to, held.size))
+            && (held.before.contains(&to) || self.has_capacity(to, held.size))
     }
 
     /// Whether a replica can move from one node to the other without crowding racks more than before.
@@ -287,10 +287,10 @@ impl<'a> Board<'a> {
         moved.replicas[position] = to;
         let (topic, size) = (moved.topic, moved.size);
         if !moved.before.contains(&to) {
-            self.nodes[to].room = self.nodes[to].room.saturating_sub(size);
+            self.nodes[to].space = self.nodes[to].space.saturating_sub(size);
         }
         if !moved.before.contains(&from) {
-            self.nodes[from].room = self.nodes[from].room.saturating_add(size);
+            self.nodes[from].space = self.nodes[from].space.saturating_add(size);
         }
         self.nodes[from].bytes = self.nodes[from].bytes.saturating_sub(size);
         self.nodes[to].bytes = self.nodes[to].bytes.saturating_add(size);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::MoveReason;
 
-use crate::controller::replica_capacity::has_room;
+use crate::controller::replica_capacity::has_capacity;
 use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::placement::failure_domains::FailureDomains;
 use crate::placement::healing::HealingSettings;
@@ -76,7 +76,7 @@ impl Disk {
         self.used.saturating_add(self.coming)
     }
 
-    fn room_until(&self, level: u64) -> u64 {
+    fn space_until(&self, level: u64) -> u64 {
         self.bytes_at(level).saturating_sub(self.peak())
     }
 }
@@ -210,10 +210,10 @@ impl<'a> Disks<'a> {
     /// Whether the new replicas of a move can catch up: their brokers are active, and not full.
     pub(crate) fn can_end(&self, partition: &PartitionImage) -> bool {
         partition.adding.iter().all(|node| {
-            let has_room = self
+            let has_capacity = self
                 .disk(*node)
                 .is_none_or(|disk| disk.used < disk.capacity);
-            partition.isr.contains(node) || (has_room && self.takes_replicas(*node))
+            partition.isr.contains(node) || (has_capacity && self.takes_replicas(*node))
         })
     }
 
@@ -227,8 +227,8 @@ impl<'a> Disks<'a> {
     }
 
     /// The bytes that a broker can take until its disk reaches the threshold, if that is known.
-    pub(crate) fn room(&self, node: NodeId) -> Option<u64> {
-        Some(self.disk(node)?.room_until(self.threshold))
+    pub(crate) fn space(&self, node: NodeId) -> Option<u64> {
+        Some(self.disk(node)?.space_until(self.threshold))
     }
 
     /// The brokers whose disks will be above the threshold even when the moves under way have ended.
@@ -296,11 +296,11 @@ impl<'a> Disks<'a> {
             let Some(disk) = self.disk(*node) else {
                 continue;
             };
-            let allowed = load.room(disk_percent_max).saturating_sub(disk.coming);
+            let allowed = load.space(disk_percent_max).saturating_sub(disk.coming);
             // The giver's own disk has no room below its own level.
-            let room = disk.room_until(level_max).min(allowed);
-            if room > 0 && self.takes_replicas(*node) && has_room(self.image, *node) {
-                takers.push((disk.level_of(disk.peak()), *node, room));
+            let space = disk.space_until(level_max).min(allowed);
+            if space > 0 && self.takes_replicas(*node) && has_capacity(self.image, *node) {
+                takers.push((disk.level_of(disk.peak()), *node, space));
             }
         }
         if takers.is_empty() {
@@ -320,9 +320,9 @@ impl<'a> Disks<'a> {
         replicas.retain(|one| !planned.contains(&(one.topic.id, one.index)));
         replicas.sort_by_key(|one| (Reverse(one.freed_bytes.min(excess)), one.copied_bytes));
         replicas.into_iter().find_map(|replica| {
-            let (_, to, _) = takers
-                .iter()
-                .find(|(_, to, room)| *room >= replica.copied_bytes && self.can_go(replica, *to))?;
+            let (_, to, _) = takers.iter().find(|(_, to, space)| {
+                *space >= replica.copied_bytes && self.can_go(replica, *to)
+            })?;
             Some((replica, *to))
         })
     }

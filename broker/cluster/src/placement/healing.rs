@@ -463,7 +463,7 @@ impl Search<'_> {
             let is_held = need.now.replicas.contains(&node);
             let more = if is_held { 0 } else { size };
             let percent_max = self.settings.disk_percent_max;
-            fits(node) && self.coming.leaves_room(node, more, percent_max)
+            fits(node) && self.coming.leaves_space(node, more, percent_max)
         });
         if found.is_none() && self.spread.choose(others, |_| true).is_some() {
             let is_unknown = |node: NodeId| {

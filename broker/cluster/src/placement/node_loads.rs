@@ -26,7 +26,7 @@ pub struct NodeLoad {
     /// What is on its disk; `None` without a recent report.
     pub disk: Option<Arc<DiskReport>>,
     /// Bytes that balancing may bring to it before replicas would move away again; `None`: they would not.
-    pub room_until_relief: Option<u64>,
+    pub space_until_relief: Option<u64>,
     /// The partitions that are moving to it, or have arrived so recently that its free bytes may not show them.
     pub arrivals: BTreeSet<(TopicId, PartitionId)>,
 }
@@ -37,23 +37,23 @@ pub type NodeLoads = BTreeMap<NodeId, NodeLoad>;
 impl NodeLoad {
     /// Bytes that replicas can bring until `percent_max` of the disk is used, or the broker refuses writes.
     #[must_use]
-    pub fn room(&self, percent_max: u32) -> u64 {
+    pub fn space(&self, percent_max: u32) -> u64 {
         let used = self.disk_total_bytes.saturating_sub(self.disk_free_bytes);
         let allowed = u128::from(self.disk_total_bytes) * u128::from(percent_max.min(100)) / 100;
         // Cannot truncate: at most `disk_total_bytes`.
-        let room = (allowed as u64).saturating_sub(used);
+        let space = (allowed as u64).saturating_sub(used);
         let Some(report) = &self.disk else {
-            return room;
+            return space;
         };
         let writable = self.disk_free_bytes.saturating_sub(report.free_bytes_min);
-        room.min(writable).saturating_sub(writable / AHEAD_PART)
+        space.min(writable).saturating_sub(writable / AHEAD_PART)
     }
 
     /// Whether at most `percent_max` of the disk is used with `more` bytes on it.
     #[must_use]
-    pub fn has_room(&self, more: u64, percent_max: u32) -> bool {
-        let room = self.room(percent_max);
-        room > 0 && room >= more
+    pub fn has_capacity(&self, more: u64, percent_max: u32) -> bool {
+        let space = self.space(percent_max);
+        space > 0 && space >= more
     }
 
     /// For how long the node has been absent, in ms; `None` if it is not.
@@ -75,9 +75,9 @@ mod tests {
             disk_total_bytes: 100,
             ..NodeLoad::default()
         };
-        assert!(load.has_room(35, 85));
-        assert!(!load.has_room(36, 85));
-        assert!(!load.has_room(u64::MAX, 85));
-        assert!(!NodeLoad::default().has_room(0, 100));
+        assert!(load.has_capacity(35, 85));
+        assert!(!load.has_capacity(36, 85));
+        assert!(!load.has_capacity(u64::MAX, 85));
+        assert!(!NodeLoad::default().has_capacity(0, 100));
     }
 }

@@ -134,9 +134,9 @@ impl<'a> Coming<'a> {
     }
 
     /// Whether the node's disk has room for `more` bytes beside those that are coming.
-    pub(crate) fn leaves_room(&self, node: NodeId, more: u64, percent_max: u32) -> bool {
+    pub(crate) fn leaves_space(&self, node: NodeId, more: u64, percent_max: u32) -> bool {
         let more = self.at(node).saturating_add(more);
         let load = self.loads.get(&node);
-        load.is_some_and(|load| load.has_room(more, percent_max))
+        load.is_some_and(|load| load.has_capacity(more, percent_max))
     }
 }

@@ -28,7 +28,7 @@ const PERIOD_MS: u64 = 5000;
 
 /// A leader's answer that a replica has applied.
 #[derive(Debug, Clone, Copy)]
-pub struct Answered {
+pub struct Responded {
     /// The leader epoch of the request.
     pub epoch: LeaderEpoch,
     /// The leader's high watermark.
@@ -45,7 +45,7 @@ pub struct Answered {
 #[derive(Debug, Clone, Default)]
 pub struct Backlog {
     /// The last answer, and its time.
-    last: Option<(Answered, Moment)>,
+    last: Option<(Responded, Moment)>,
     credit: Credit,
     /// Of the last answer with records.
     bytes_per_offset: u64,
@@ -60,28 +60,28 @@ impl Backlog {
     ///
     /// `is_on_credit` says that the rate was used up at the time of the request. A batch comes whole and may exceed the credit.
     /// Later growth then pays for the excess, or else the smallest credit would buy batch after batch.
-    pub fn on_answer(&mut self, answer: Answered, is_on_credit: bool, now: Moment) -> u64 {
-        match self.last.replace((answer, now)) {
+    pub fn on_response(&mut self, response: Responded, is_on_credit: bool, now: Moment) -> u64 {
+        match self.last.replace((response, now)) {
             Some((last, at))
-                if last.epoch == answer.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
+                if last.epoch == response.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
             {
-                let growth = answer.high_watermark.records_since(last.high_watermark);
+                let growth = response.high_watermark.records_since(last.high_watermark);
                 self.credit.earn(growth, now);
             }
             _ => (self.credit, self.watermarks) = Default::default(),
         }
-        let offsets = answer.to.records_since(answer.from);
+        let offsets = response.to.records_since(response.from);
         let excess = self.credit.spend(offsets);
-        let gap = answer.high_watermark.records_since(answer.to);
+        let gap = response.high_watermark.records_since(response.to);
         self.credit.limit(gap);
         self.trend.note(gap, now);
         let was_awaited = self.is_awaited;
-        self.watermarks.note(answer.high_watermark, now);
-        self.is_awaited = gap > 0 && self.watermarks.waits_for(answer.to, now);
+        self.watermarks.note(response.high_watermark, now);
+        self.is_awaited = gap > 0 && self.watermarks.waits_for(response.to, now);
         if offsets == 0 {
-            return answer.bytes;
+            return response.bytes;
         }
-        self.bytes_per_offset = answer.bytes.div_ceil(offsets);
+        self.bytes_per_offset = response.bytes.div_ceil(offsets);
         if was_awaited {
             return 0;
         }
@@ -89,8 +89,8 @@ impl Backlog {
             self.credit.owed = self.credit.owed.saturating_add(excess);
             return 0;
         }
-        let counted = u128::from(answer.bytes) * u128::from(excess) / u128::from(offsets);
-        u64::try_from(counted).unwrap_or(answer.bytes)
+        let counted = u128::from(response.bytes) * u128::from(excess) / u128::from(offsets);
+        u64::try_from(counted).unwrap_or(response.bytes)
     }
 
     /// About how many bytes the replica may fetch beyond what the rate allows; 0 only if it has no credit.
@@ -115,7 +115,7 @@ impl Backlog {
     /// Whether the gap to the leader's high watermark has grown over the last 15 seconds or so.
     #[must_use]
     pub fn is_growing(&self) -> bool {
-        let has_gap = |(last, _): (Answered, Moment)| last.to < last.high_watermark;
+        let has_gap = |(last, _): (Responded, Moment)| last.to < last.high_watermark;
         self.trend.is_growing && self.last.is_some_and(has_gap)
     }
 
@@ -255,7 +255,7 @@ mod tests {
     impl Follower {
         /// Returns the bytes that count against the rate.
         fn gets(&mut self, millis: u64, high_watermark: u64, records: u64) -> u64 {
-            let answer = Answered {
+            let response = Responded {
                 epoch: LeaderEpoch::new(self.epoch),
                 high_watermark: Offset::new(high_watermark),
                 from: Offset::new(self.end),
@@ -264,7 +264,7 @@ mod tests {
             };
             self.end += records;
             let now = Moment::from_millis(millis);
-            self.backlog.on_answer(answer, self.is_on_credit, now)
+            self.backlog.on_response(response, self.is_on_credit, now)
         }
 
         fn credit_bytes(&self, millis: u64) -> u64 {
@@ -277,9 +277,9 @@ mod tests {
         // Producers write 100 records a second, and the replica keeps its distance. Then the high watermark stops.
         let is_free = |seconds_behind: u64| {
             let mut backlog = Backlog::default();
-            let mut answer = |millis: u64, high_watermark: u64, fetched: u64| {
+            let mut response = |millis: u64, high_watermark: u64, fetched: u64| {
                 let end = high_watermark - 100 * seconds_behind;
-                let answer = Answered {
+                let response = Responded {
                     epoch: LeaderEpoch::new(1),
                     high_watermark: Offset::new(high_watermark),
                     from: Offset::new(end - fetched),
@@ -287,13 +287,13 @@ mod tests {
                     bytes: 10 * fetched,
                 };
                 let now = Moment::from_millis(millis);
-                backlog.on_answer(answer, false, now);
+                backlog.on_response(response, false, now);
                 backlog.credit_bytes(now) > 0
             };
             for second in 0..=30 {
-                assert!(!answer(1000 * second, 5000 + 100 * second, 100));
+                assert!(!response(1000 * second, 5000 + 100 * second, 100));
             }
-            answer(30_500, 8000, 0)
+            response(30_500, 8000, 0)
         };
         assert!(is_free(1) && is_free(9));
         assert!(!is_free(15));

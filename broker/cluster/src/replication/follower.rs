@@ -56,7 +56,7 @@ pub struct Ask {
 
 /// The leader's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FollowedAnswer {
+pub enum LeaderResponse {
     /// The logs agree up to the requested offset; records may follow.
     Agrees,
     /// The logs diverge. The leader's log has this end for the follower's last epoch, or for the latest one
@@ -207,9 +207,9 @@ impl PartitionFollower {
 
     /// Whether the leader and the end of the log are still those of a request.
     #[must_use]
-    pub fn is_current(&self, asked: &Ask, now: LogPosition) -> bool {
-        let log_start = asked.position.log_start;
-        *asked == self.ask(LogPosition { log_start, ..now })
+    pub fn is_current(&self, requested: &Ask, now: LogPosition) -> bool {
+        let log_start = requested.position.log_start;
+        *requested == self.ask(LogPosition { log_start, ..now })
     }
 
     /// Decides how to act on an answer. `epoch_end` looks up where an epoch ends in the local log.
@@ -217,23 +217,23 @@ impl PartitionFollower {
     /// `leader_high_watermark` is the one in the answer. It counts only if the logs agree, and only once the
     /// records of the answer are appended.
     #[must_use]
-    pub fn on_answer(
+    pub fn on_response(
         &mut self,
-        asked: &Ask,
-        answer: FollowedAnswer,
+        requested: &Ask,
+        response: LeaderResponse,
         leader_high_watermark: Offset,
         now: LogPosition,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
     ) -> FollowerStep {
-        if !self.is_current(asked, now) {
+        if !self.is_current(requested, now) {
             return FollowerStep::Drop;
         }
-        match answer {
-            FollowedAnswer::Agrees => {
+        match response {
+            LeaderResponse::Agrees => {
                 self.leader_high_watermark = Some(leader_high_watermark);
                 FollowerStep::Append
             }
-            FollowedAnswer::Diverges(leaders) => {
+            LeaderResponse::Diverges(leaders) => {
                 mutate!(CutAtWatermark => if let Some(cut) = wrong::cut_at_watermark(self, now) {
                     return cut;
                 });
@@ -247,7 +247,7 @@ impl PartitionFollower {
                 }
                 self.cut(to, leaders.epoch, now)
             }
-            FollowedAnswer::OutOfRange { log_start } => {
+            LeaderResponse::OutOfRange { log_start } => {
                 let lost = log_start.min(now.log_end);
                 if now.log_end >= log_start && lost < self.high_watermark {
                     // The leader's log ends before committed records of this one.
@@ -266,7 +266,7 @@ impl PartitionFollower {
                 }
                 FollowerStep::Restart { at: log_start }
             }
-            FollowedAnswer::EpochAhead => FollowerStep::Quarantine(Quarantine::EpochAhead {
+            LeaderResponse::EpochAhead => FollowerStep::Quarantine(Quarantine::EpochAhead {
                 last_epoch: now.last_epoch.unwrap_or_default(),
             }),
         }

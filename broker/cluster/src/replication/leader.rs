@@ -225,7 +225,7 @@ pub struct FollowerFetch {
 
 /// The leader's answer to a follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FetchAnswer {
+pub enum FetchOutcome {
     /// Records from the requested offset up to the log end.
     Records,
     /// The logs diverge: the follower gets neither records nor the high watermark.
@@ -316,10 +316,10 @@ impl PartitionLeader {
     /// The high watermark to send with an answer to a follower. It is zero when the logs diverge, because the
     /// follower may have other records below the leader's high watermark.
     #[must_use]
-    pub fn high_watermark_for(&self, answer: &FetchAnswer) -> Offset {
-        match answer {
-            FetchAnswer::Diverging(_) => Offset::ZERO,
-            FetchAnswer::Records => self.high_watermark,
+    pub fn high_watermark_for(&self, response: &FetchOutcome) -> Offset {
+        match response {
+            FetchOutcome::Diverging(_) => Offset::ZERO,
+            FetchOutcome::Records => self.high_watermark,
         }
     }
 
@@ -425,9 +425,9 @@ impl PartitionLeader {
         log_start: Offset,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
         now: Moment,
-    ) -> Result<FetchAnswer, FollowerFetchError> {
-        let answer = self.check_fetch(fetch, log_start, epoch_end)?;
-        if answer == FetchAnswer::Records
+    ) -> Result<FetchOutcome, FollowerFetchError> {
+        let response = self.check_fetch(fetch, log_start, epoch_end)?;
+        if response == FetchOutcome::Records
             && let Some(follower) = self.followers.get_mut(&fetch.follower)
         {
             let progress = FollowerProgress {
@@ -437,7 +437,7 @@ impl PartitionLeader {
                 clean_end: fetch.clean_end,
             };
             if fetch.is_report && follower.knows_better(&progress) {
-                return Ok(answer);
+                return Ok(response);
             }
             follower.on_fetch(progress, self.written_means, self.log_end, now);
             self.now = self.now.max(now);
@@ -447,7 +447,7 @@ impl PartitionLeader {
             self.advance();
             self.check();
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Answers a follower's fetch without recording its progress. For a fetch that was recorded on arrival
@@ -460,7 +460,7 @@ impl PartitionLeader {
         fetch: &FollowerFetch,
         log_start: Offset,
         epoch_end: impl FnOnce(LeaderEpoch) -> Option<EpochEnd>,
-    ) -> Result<FetchAnswer, FollowerFetchError> {
+    ) -> Result<FetchOutcome, FollowerFetchError> {
         if fetch.leader_epoch < self.epoch {
             return Err(FollowerFetchError::FencedLeaderEpoch);
         }
@@ -483,12 +483,12 @@ impl PartitionLeader {
         if let Some(last) = fetch.last_epoch {
             let found = epoch_end(last).ok_or(FollowerFetchError::EpochAhead)?;
             if found.epoch < last || found.end < fetch.offset {
-                return Ok(FetchAnswer::Diverging(found));
+                return Ok(FetchOutcome::Diverging(found));
             }
         } else if fetch.offset > self.log_end {
             return Err(FollowerFetchError::OutOfRange);
         }
-        Ok(FetchAnswer::Records)
+        Ok(FetchOutcome::Records)
     }
 
     /// Whether readers must wait for the disk: only durable records may be read, and the log has others.

@@ -332,11 +332,11 @@ proptest! {
         let step = after.leader_epoch.get() - before.leader_epoch.get();
         prop_assert!(step <= 1 || (step == UNCLEAN_EPOCH_STEP && after.recovering));
         prop_assert!(!same_epoch || after.leader == before.leader);
-        let asked = wanted.unwrap_or_default();
+        let requested = wanted.unwrap_or_default();
         for id in after.isr.iter().chain(&after.elr) {
             let is_explained = before.isr.contains(id)
                 || before.elr.contains(id)
-                || asked.contains(&id.get())
+                || requested.contains(&id.get())
                 || after.recovering;
             prop_assert!(is_explained, "{} came from nowhere", id);
             prop_assert!(!lost.contains(&id.get()));

@@ -8,7 +8,7 @@ use highwater_cluster::controller::active::{ActiveController, PolicySettings, Si
 use highwater_cluster::metadata::image::{ClusterImage, PartitionImage};
 use highwater_cluster::moment::Moment;
 use highwater_cluster::placement::healing::HealingSettings;
-use highwater_cluster::replication::follower::{FollowedAnswer, LogPosition, PartitionFollower};
+use highwater_cluster::replication::follower::{LeaderResponse, LogPosition, PartitionFollower};
 use highwater_cluster::replication::leader::{
     AckState, Departure, FollowerFetch, PartitionLeader, PartitionView, ReplicaView, TakeOver,
     WrittenMeans,
@@ -278,8 +278,8 @@ fn a_late_heartbeat_does_not_unfence_the_dead() {
         disk: None,
         settings: None,
     };
-    let judged = policy.decide_heartbeat(&now, &heartbeat).unwrap();
-    assert!(judged.reply.fenced());
+    let evaluated = policy.decide_heartbeat(&now, &heartbeat).unwrap();
+    assert!(evaluated.reply.fenced());
 }
 
 /// A follower has offsets 2 and 3 of an earlier epoch. Its leader's log diverges at offset 3, and has a high watermark
@@ -298,8 +298,8 @@ fn a_log_that_parted_is_not_believed_committed() {
         end: Offset::new(end),
     };
     let ask = follower.ask(log);
-    let parted = FollowedAnswer::Diverges(end_of(3));
-    let _ = follower.on_answer(&ask, parted, Offset::new(9), log, |_| Some(end_of(4)));
+    let parted = LeaderResponse::Diverges(end_of(3));
+    let _ = follower.on_response(&ask, parted, Offset::new(9), log, |_| Some(end_of(4)));
     assert_eq!(follower.high_watermark(), known);
 }
 

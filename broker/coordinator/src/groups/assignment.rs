@@ -10,7 +10,7 @@ use highwater_protocol::messages::GroupEngine;
 
 use super::assignor::{Reader, Selected, Situation, range, uniform};
 use super::draft::Draft;
-use super::effects::{Effects, MemberId, no_room};
+use super::effects::{Effects, MemberId, no_capacity};
 use super::limits::ASSIGNED_BYTES;
 use super::live::LiveGroup;
 use super::sight::Sight;
@@ -56,7 +56,7 @@ pub(super) fn subscriptions<'a>(
     if subscriptions.hash() != draft.value.topics_hash {
         let last = live.assigned.get_or_insert_with(|| draft.last_assigned());
         let present = draft.members().map(|(id, _)| draft.target(id).len());
-        let max = present.sum::<usize>() + effects.room() / ASSIGNED_BYTES;
+        let max = present.sum::<usize>() + effects.capacity() / ASSIGNED_BYTES;
         subscriptions.limit_growth(last, max);
     }
     subscriptions
@@ -81,14 +81,16 @@ pub(super) fn is_outdated(draft: &Draft<'_>, live: &mut LiveGroup, effects: &Eff
 ///
 /// # Errors
 /// `Busy` if the shard has no room for them.
-pub(super) fn check_room(
+pub(super) fn check_capacity(
     draft: &Draft<'_>,
     live: &mut LiveGroup,
     effects: &Effects<'_>,
 ) -> Result<(), ShardError> {
     let subscriptions = subscriptions(draft, live, effects);
-    match subscriptions.without_room {
-        Some(_) if subscriptions.partition_count() == 0 => Err(no_room(effects.settings.bytes_max)),
+    match subscriptions.without_capacity {
+        Some(_) if subscriptions.partition_count() == 0 => {
+            Err(no_capacity(effects.settings.bytes_max))
+        }
         _ => Ok(()),
     }
 }

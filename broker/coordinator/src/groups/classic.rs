@@ -26,7 +26,7 @@ use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::draft::{Draft, new_group};
-use super::effects::{Effects, GroupId, MemberId, refusal};
+use super::effects::{Effects, GroupId, MemberId, rejection};
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
 use super::offsets::group_not_found;
@@ -313,7 +313,7 @@ impl<'a, 't> Classic<'a, 't> {
     /// `GroupNotEmpty` if the members are not consumers.
     pub(super) fn subscribed(&self) -> Result<Option<BTreeSet<TopicId>>, ShardError> {
         if self.protocol_type() != consumer_protocol::PROTOCOL_TYPE {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::GroupNotEmpty,
                 "the group has members that are not consumers: stop them first",
             ));
@@ -375,7 +375,7 @@ impl<'a, 't> Classic<'a, 't> {
                 "the group is in generation {generation}, not in {}",
                 sender.generation
             );
-            return Err(refusal(ErrorCode::IllegalGeneration, message));
+            return Err(rejection(ErrorCode::IllegalGeneration, message));
         }
         // A new member waits for its first generation.
         let member = member.ok_or_else(rebalance_in_progress)?;
@@ -400,14 +400,14 @@ fn generation(stored: &StoredGroup) -> GroupEpoch {
 }
 
 pub(super) fn rebalance_in_progress() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::RebalanceInProgress,
         "the members are joining a new generation: join it",
     )
 }
 
 pub(super) fn fenced() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::FencedInstance,
         "another member has taken over the instance id",
     )

@@ -24,7 +24,7 @@ use highwater_protocol::group_record::{GroupRecord, OffsetValue, TopicPartition}
 use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::DeletedGroup;
 
-use super::effects::{Effects, GroupId, refusal};
+use super::effects::{Effects, GroupId, rejection};
 use super::limits::GROUPS_MAX;
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
@@ -209,7 +209,7 @@ impl Rounds {
 
     /// Deletes unused groups, the oldest first, while the groups take more than three quarters of what commits without a
     /// member may fill. `weight` and `bytes` are those of all groups.
-    pub(super) fn make_room(
+    pub(super) fn make_space(
         &mut self,
         groups: &BTreeMap<GroupId, Group>,
         (mut weight, mut bytes): (usize, usize),
@@ -222,9 +222,9 @@ impl Rounds {
         let horizon = self.uptime.horizon(effects.settings.offsets_retention_ms);
         let mut outdated = Vec::new();
         for entry @ (_, group_id) in self.unused.iter().take(LOOKED_AT_MAX) {
-            let has_room =
+            let has_capacity =
                 weight <= GROUPS_MAX / 8 * 3 && bytes <= effects.settings.bytes_max / 8 * 3;
-            if has_room || effects.is_full(0) {
+            if has_capacity || effects.is_full(0) {
                 break;
             }
             // The log may refuse the records, so an entry stays until its group is gone.
@@ -377,7 +377,7 @@ impl Deletions {
                     }
                     (ErrorCode::None, None)
                 }
-                Err(refusal) => (refusal.code, Some(refusal.message)),
+                Err(rejection) => (rejection.code, Some(rejection.message)),
             };
             let group_id = group_id.to_string();
             let deleted = DeletedGroup {
@@ -385,7 +385,7 @@ impl Deletions {
                 error,
                 message,
             };
-            effects.answer(*ticket, GroupReply::Delete(deleted));
+            effects.respond(*ticket, GroupReply::Delete(deleted));
             false
         });
     }
@@ -393,13 +393,13 @@ impl Deletions {
 
 fn may_delete(Group { stored, live }: &Group) -> Result<(), ShardError> {
     if live.has_members(stored) {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::GroupNotEmpty,
             "the group has members: stop them first",
         ));
     }
     if !stored.pending.is_empty() {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::UnstableOffset,
             "offsets of the group are part of a transaction that has not ended",
         ));

@@ -185,7 +185,7 @@ pub(super) fn describe(
         format!("the group has too many partitions: those of {topic} and of later topics are not assigned")
     });
     let message = message.or_else(|| {
-        let topic = subscriptions.without_room?;
+        let topic = subscriptions.without_capacity?;
         Some(format!("the coordinator has no memory for more partitions: new ones of {topic} are not assigned"))
     });
     let members = stored.members.iter().map(|(member_id, member)| {

@@ -93,25 +93,25 @@ impl<'a> Effects<'a> {
     ///
     /// # Errors
     /// `Busy`
-    pub(super) fn check_room(&self, growth: usize) -> Result<(), ShardError> {
+    pub(super) fn check_capacity(&self, growth: usize) -> Result<(), ShardError> {
         self.check_limit(growth, self.settings.bytes_max)
     }
 
-    /// Like [`Self::check_room`], for offsets in a transaction. They are gone when it ends, and usually replace others
+    /// Like [`Self::check_capacity`], for offsets in a transaction. They are gone when it ends, and usually replace others
     /// then. So they have some room of their own, and transactions go on when the groups use the rest.
-    pub(super) fn check_room_for_pending(&self, growth: usize) -> Result<(), ShardError> {
+    pub(super) fn check_capacity_for_pending(&self, growth: usize) -> Result<(), ShardError> {
         let bytes_max = self.settings.bytes_max;
         self.check_limit(growth, bytes_max + bytes_max / PENDING_SHARE)
     }
 
-    /// Like [`Self::check_room`], for offsets that no member commits: anybody can invent groups. Half of the memory is left
+    /// Like [`Self::check_capacity`], for offsets that no member commits: anybody can invent groups. Half of the memory is left
     /// to groups with members.
-    pub(super) fn check_room_for_strangers(&self, growth: usize) -> Result<(), ShardError> {
+    pub(super) fn check_capacity_for_strangers(&self, growth: usize) -> Result<(), ShardError> {
         self.check_limit(growth, self.settings.bytes_max / 2)
     }
 
     /// So many bytes may be added to the groups.
-    pub(super) const fn room(&self) -> usize {
+    pub(super) const fn capacity(&self) -> usize {
         let bytes_max = self.settings.bytes_max;
         bytes_max.saturating_sub(self.stored_bytes + self.bytes)
     }
@@ -120,7 +120,7 @@ impl<'a> Effects<'a> {
         if growth == 0 || self.stored_bytes + self.bytes + growth <= bytes_max {
             return Ok(());
         }
-        Err(no_room(bytes_max))
+        Err(no_capacity(bytes_max))
     }
 
     pub(super) fn write(&mut self, record: GroupRecord) {
@@ -128,7 +128,7 @@ impl<'a> Effects<'a> {
         self.records.push(record);
     }
 
-    pub(super) fn answer(&mut self, ticket: Ticket, reply: GroupReply) {
+    pub(super) fn respond(&mut self, ticket: Ticket, reply: GroupReply) {
         self.replies.push((ticket, reply));
     }
 
@@ -144,15 +144,15 @@ impl<'a> Effects<'a> {
 }
 
 /// The refusal of whatever needs more memory than the groups may use.
-pub(super) fn no_room(bytes_max: usize) -> ShardError {
+pub(super) fn no_capacity(bytes_max: usize) -> ShardError {
     let message = format!(
         "the groups of the coordinator would exceed their share of its memory, which is {bytes_max} bytes for this request: \
          delete those that are not needed, or give the brokers more memory"
     );
-    refusal(ErrorCode::Busy, message)
+    rejection(ErrorCode::Busy, message)
 }
 
-pub(super) fn refusal(code: ErrorCode, message: impl Into<String>) -> ShardError {
+pub(super) fn rejection(code: ErrorCode, message: impl Into<String>) -> ShardError {
     ShardError {
         code,
         message: message.into(),

@@ -109,7 +109,7 @@ pub(super) fn advance_waiting(
         if advance(draft, id, None)
             && let Some(held) = session.held.take()
         {
-            effects.answer(held.ticket, respond(draft, id, true));
+            effects.respond(held.ticket, respond(draft, id, true));
             session.watch_revocation(draft.member(id), effects);
         }
     }

@@ -17,7 +17,7 @@ use highwater_protocol::messages::{
 
 use super::classic::{self, ClassicState, is_classic, migration};
 use super::draft::{Draft, new_member};
-use super::effects::{Effects, GroupId, MemberId, refusal};
+use super::effects::{Effects, GroupId, MemberId, rejection};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
 use super::limits::{check_name, check_profiles, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
@@ -44,7 +44,7 @@ pub(super) const fn left() -> GroupReply {
 }
 
 pub(super) fn unknown_member() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::UnknownMember,
         "the group has no such member: join again",
     )
@@ -52,12 +52,12 @@ pub(super) fn unknown_member() -> ShardError {
 
 pub(super) fn instance_in_use(instance: &str) -> ShardError {
     let message = format!("the instance id {instance:?} belongs to a member that is alive");
-    refusal(ErrorCode::InstanceInUse, message)
+    rejection(ErrorCode::InstanceInUse, message)
 }
 
 /// The response to a heartbeat that was overtaken by a later one of the same member.
 pub(super) fn overtaken() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::RequestTimedOut,
         "a later heartbeat of this member has arrived",
     )
@@ -88,7 +88,7 @@ pub(super) fn heartbeat(
     let is_upgrade = stored.engine() == Some(GroupEngine::Classic)
         || classic::state(stored, live) == ClassicState::Preparing;
     if draft.member(&request.member_id).is_some_and(is_classic) {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::InconsistentGroupProtocol,
             "the member with this id uses the classic protocol (JoinGroup)",
         ));
@@ -155,7 +155,7 @@ fn join(
     }
     let Some(subscription) = request.subscription else {
         let message = "a member joins with a subscription";
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     };
     let id: MemberId = Arc::from(request.member_id);
 
@@ -186,7 +186,7 @@ fn join(
     };
     let others = draft.members().filter(|(other, _)| **other != id);
     subscribe(&mut member, subscription, others.map(|(_, member)| member))?;
-    check_room(&draft, &id, before, &member, effects)?;
+    check_capacity(&draft, &id, before, &member, effects)?;
     if let Some(stored) = upgraded {
         migration::interrupt(stored, live, effects);
     }
@@ -213,7 +213,7 @@ fn join(
     member.epoch = draft.value.target_epoch;
     draft.put_member(&id, Some(member));
     if is_first && !is_same {
-        assignment::check_room(&draft, live, effects)?;
+        assignment::check_capacity(&draft, live, effects)?;
         assignment::assign(&mut draft, live, effects);
     }
     let is_known = is_same || is_first;
@@ -226,7 +226,7 @@ fn join(
     session.heartbeat = session.heartbeat.max(request.number);
     session.overdue_at = None;
     if let Some(older) = session.held.take() {
-        effects.answer(older.ticket, GroupReply::Refused(overtaken()));
+        effects.respond(older.ticket, GroupReply::Refused(overtaken()));
     }
     session.renew(draft.member(&id), effects);
     if is_known
@@ -238,14 +238,14 @@ fn join(
             effects,
         )
     {
-        effects.answer(ticket, respond(&draft, &id, true));
+        effects.respond(ticket, respond(&draft, &id, true));
     }
     finish(draft, live, effects);
     Ok(())
 }
 
 /// Checks that the group has room for a member, and the shard too.
-pub(super) fn check_room(
+pub(super) fn check_capacity(
     draft: &Draft<'_>,
     id: &str,
     before: Option<&MemberValue>,
@@ -260,7 +260,7 @@ pub(super) fn check_room(
     if added > 0 {
         check_profiles(draft.profiles_bytes() + added)?;
     }
-    effects.check_room(added)
+    effects.check_capacity(added)
 }
 
 fn stay(
@@ -274,25 +274,25 @@ fn stay(
     let member = draft.member(&id).ok_or_else(unknown_member)?;
     let owned = request.owned.as_deref().map(flat);
     let is_present = request.member_epoch == member.epoch;
-    let has_missed_answer = request.member_epoch == member.previous_epoch
+    let has_missed_response = request.member_epoch == member.previous_epoch
         && owned.as_ref().is_none_or(|owned| owns_all(member, owned));
     if member.is_away {
         let message = "the member has left for now: it joins again";
-        return Err(refusal(ErrorCode::FencedMemberEpoch, message));
+        return Err(rejection(ErrorCode::FencedMemberEpoch, message));
     }
-    if request.member_epoch == GroupEpoch::ZERO || !(is_present || has_missed_answer) {
+    if request.member_epoch == GroupEpoch::ZERO || !(is_present || has_missed_response) {
         let message = format!(
             "the member is in epoch {}, not in {}: it gives up its partitions and joins again",
             member.epoch, request.member_epoch
         );
-        return Err(refusal(ErrorCode::FencedMemberEpoch, message));
+        return Err(rejection(ErrorCode::FencedMemberEpoch, message));
     }
 
     if let Some(subscription) = request.subscription {
         let mut next = member.clone();
         let others = draft.members().filter(|(other, _)| **other != id);
         subscribe(&mut next, subscription, others.map(|(_, member)| member))?;
-        check_room(&draft, &id, Some(member), &next, effects)?;
+        check_capacity(&draft, &id, Some(member), &next, effects)?;
         if !want_the_same(member, &next) {
             draft.put_member(&id, Some(next));
             draft.raise_epoch(RebalanceReason::Subscription);
@@ -303,7 +303,7 @@ fn stay(
     let session = session.or_insert_with(|| Session::until(effects.at.now));
     session.renew(draft.member(&id), effects);
     if let Some(older) = session.held.take() {
-        effects.answer(older.ticket, GroupReply::Refused(overtaken()));
+        effects.respond(older.ticket, GroupReply::Refused(overtaken()));
     }
     if let Some(owned) = &owned {
         release(&mut draft, &id, owned);
@@ -323,7 +323,7 @@ fn stay(
             effects,
         )
     {
-        effects.answer(ticket, respond(&draft, &id, tell));
+        effects.respond(ticket, respond(&draft, &id, tell));
     }
     finish(draft, live, effects);
     Ok(())
@@ -342,7 +342,7 @@ fn leave(
         live.end_session(&id, effects, left());
         draft.remove_members(&[id], RebalanceReason::Leave, effects.at.wall);
     }
-    effects.answer(ticket, left());
+    effects.respond(ticket, left());
     finish(draft, live, effects);
 }
 
@@ -354,11 +354,11 @@ fn leave_for_now(
     effects: &mut Effects<'_>,
 ) -> Result<(), ShardError> {
     let Some(member) = draft.member(member_id) else {
-        effects.answer(ticket, left());
+        effects.respond(ticket, left());
         return Ok(());
     };
     if member.instance_id.is_none() {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::InvalidRequest,
             "only members with an instance id can leave for now",
         ));
@@ -374,7 +374,7 @@ fn leave_for_now(
         session.renew(draft.member(&id), effects);
         session.overdue_at = None;
     }
-    effects.answer(ticket, left());
+    effects.respond(ticket, left());
     finish(draft, live, effects);
     Ok(())
 }

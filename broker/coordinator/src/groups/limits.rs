@@ -25,7 +25,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, MemberValue, OffsetValue, PendingOffsetValue};
 use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REQUEST_ELEMENTS_MAX};
 
-use super::effects::refusal;
+use super::effects::rejection;
 use crate::long_ids;
 use crate::shard::{DECISION_BYTES_MAX, ShardError};
 
@@ -179,7 +179,7 @@ pub(super) fn profile_bytes(member_id: &str, member: &MemberValue) -> usize {
 /// Checks the id of a group.
 pub(super) fn check_group_id(group_id: &str) -> Result<(), ShardError> {
     long_ids::check("group id", group_id)
-        .map_err(|message| refusal(ErrorCode::InvalidGroupId, message))
+        .map_err(|message| rejection(ErrorCode::InvalidGroupId, message))
 }
 
 /// What a long group id adds to each record beyond [`profile_bytes`] and [`target_bytes`].
@@ -195,7 +195,7 @@ pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardE
         MEMBERS_MAX => format!("the group has {max} members, which is the limit"),
         _ => format!("the group has {max} members, which is the limit with an id of this length"),
     };
-    Err(refusal(ErrorCode::GroupFull, message))
+    Err(rejection(ErrorCode::GroupFull, message))
 }
 
 /// Checks the size of all members' descriptions of themselves.
@@ -208,7 +208,7 @@ pub(super) fn check_profiles(bytes: usize) -> Result<(), ShardError> {
          to each of {MEMBERS_MAX} members: name fewer topics, or divide the group",
         PROFILES_BYTES_MAX / MEMBERS_MAX
     );
-    Err(refusal(ErrorCode::GroupFull, message))
+    Err(rejection(ErrorCode::GroupFull, message))
 }
 
 /// Checks that the keys of so many offsets fit into a batch, before memory is allocated for them.
@@ -220,14 +220,14 @@ pub(super) fn check_keys(group_id: &str, offsets: usize) -> Result<(), ShardErro
         "{offsets} offsets of a group whose id has {} bytes do not fit into a batch: send several requests",
         group_id.len()
     );
-    Err(refusal(ErrorCode::InvalidRequest, message))
+    Err(rejection(ErrorCode::InvalidRequest, message))
 }
 
 /// Checks the length of another id or name.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), ShardError> {
     match name.len() {
         1..=ID_BYTES_MAX => Ok(()),
-        length => Err(refusal(
+        length => Err(rejection(
             ErrorCode::InvalidRequest,
             format!("the {what} has {length} bytes; it must have 1 to {ID_BYTES_MAX}"),
         )),
@@ -241,13 +241,13 @@ pub(super) fn check_timeouts(session_ms: u32, rebalance_ms: u32) -> Result<(), S
         let message = format!(
             "the session timeout is {session_ms} ms; it must be between {TIMEOUT_MS_MIN} and {TIMEOUT_MS_MAX}"
         );
-        return Err(refusal(ErrorCode::InvalidSessionTimeout, message));
+        return Err(rejection(ErrorCode::InvalidSessionTimeout, message));
     }
     if !range.contains(&rebalance_ms) {
         let message = format!(
             "the rebalance timeout is {rebalance_ms} ms; it must be between {TIMEOUT_MS_MIN} and {TIMEOUT_MS_MAX}"
         );
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }

@@ -158,7 +158,7 @@ impl LiveGroup {
         if let Some(session) = self.sessions.get_mut(id)
             && let Some(held) = session.held.take()
         {
-            effects.answer(held.ticket, reply);
+            effects.respond(held.ticket, reply);
         }
     }
 }

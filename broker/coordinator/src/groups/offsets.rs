@@ -38,7 +38,7 @@ use highwater_protocol::messages::{
 
 use super::classic::{self, Classic, ClassicState};
 use super::draft::Draft;
-use super::effects::{Effects, GroupId, refusal};
+use super::effects::{Effects, GroupId, rejection};
 use super::hand_over::{by_topic, partitions_of};
 use super::limits::{
     COMMIT_PARTITIONS_MAX, LARGEST_STEP_BYTES, METADATA_BYTES_MAX, check_keys, offset_bytes,
@@ -106,7 +106,7 @@ pub(super) fn commit(
 ) -> Result<OffsetCommitResponse, ShardError> {
     let removed = to_delete(&request, removed);
     if request.transaction.is_some() && !removed.is_empty() {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::InvalidRequest,
             "a transaction commits offsets, and cannot remove them",
         ));
@@ -119,7 +119,7 @@ pub(super) fn commit(
     if dialect == Dialect::Own && count > COMMIT_PARTITIONS_MAX {
         let message =
             format!("the request has {count} partitions; the limit is {COMMIT_PARTITIONS_MAX}");
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     }
     check_keys(&request.group_id, count)?;
     let stored = group.as_ref().map(|(stored, _)| *stored);
@@ -137,7 +137,7 @@ pub(super) fn commit(
     let partitions: BTreeSet<TopicPartition> = partitions.collect();
     let origin = Origin::of(&request, &partitions, stored);
     if mutate!(origin.is_overtaken(), LateCommitCounts => false) {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::RequestTimedOut,
             "a later commit of this member has arrived",
         ));
@@ -223,7 +223,7 @@ pub(super) fn commit(
         let message = format!(
             "the offsets and their metadata have about {bytes} bytes; the limit is {LARGEST_STEP_BYTES}"
         );
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     }
     let replaced = |record: &GroupRecord| {
         let replaced = match (record, stored?) {
@@ -242,9 +242,9 @@ pub(super) fn commit(
         .iter()
         .map(|record| record_bytes(record).saturating_sub(replaced(record).unwrap_or(0)));
     match (&request.transaction, &request.member) {
-        (Some(_), _) => effects.check_room_for_pending(growth.sum())?,
-        (None, Some(_)) => effects.check_room(growth.sum())?,
-        (None, None) => effects.check_room_for_strangers(growth.sum())?,
+        (Some(_), _) => effects.check_capacity_for_pending(growth.sum())?,
+        (None, Some(_)) => effects.check_capacity(growth.sum())?,
+        (None, None) => effects.check_capacity_for_strangers(growth.sum())?,
     }
     for record in records.into_iter().chain(replaced_pending) {
         effects.write(record);
@@ -315,7 +315,7 @@ fn committer<'a>(
     let Some(sender) = &request.member else {
         let has_members = group.is_some_and(|(stored, live)| live.has_members(stored));
         return match has_members {
-            true => Err(refusal(
+            true => Err(rejection(
                 ErrorCode::GroupNotEmpty,
                 "the group has members: only they may commit its offsets",
             )),
@@ -336,7 +336,7 @@ fn committer<'a>(
             "the member is in epoch {}, not in {}",
             member.epoch, sender.member_epoch
         );
-        return Err(refusal(ErrorCode::FencedMemberEpoch, message));
+        return Err(rejection(ErrorCode::FencedMemberEpoch, message));
     }
     // librdkafka repeats a stale commit before it gives up partitions: in the present epoch, for ever. After
     // `UnknownMember`, Kafka's clients report a failed commit and stay in the group.
@@ -361,7 +361,7 @@ fn classic_committer(
             "the member is in generation {}, not in {generation}",
             member.epoch
         );
-        return Err(refusal(ErrorCode::IllegalGeneration, message));
+        return Err(rejection(ErrorCode::IllegalGeneration, message));
     }
     // `IllegalGeneration` makes a consumer drop all its partitions, but a transactional producer knows no milder error.
     let not_owner = match in_transaction {
@@ -410,7 +410,7 @@ pub(super) fn fetch(
         Some(stored) => stored.pending.keys().map(|(_, at)| *at).collect(),
         None => BTreeSet::new(),
     };
-    let asked = request.topics.map(|topics| {
+    let requested = request.topics.map(|topics| {
         // A partition that is named many times is answered once: each answer has the text of its commit.
         let once: BTreeSet<TopicPartition> = topics.iter().flat_map(partitions_of).collect();
         let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -420,7 +420,7 @@ pub(super) fn fetch(
             by_topic(once.into_iter())
         }
     });
-    let topics = asked.unwrap_or_else(|| {
+    let topics = requested.unwrap_or_else(|| {
         let committed = stored.into_iter().flat_map(|stored| &stored.offsets);
         let committed = committed.filter_map(|(at, value)| is_shown(value).then_some(at));
         // A partition whose first offset is in an open transaction has to be noticed, too.
@@ -481,7 +481,7 @@ pub(super) fn delete(
             let subscribed = Classic::new((group_id, stored, live), effects).subscribed()?;
             let is_in_use = |id| subscribed.as_ref().is_none_or(|ids| ids.contains(&id));
             if request.topics.iter().any(|topic| is_in_use(topic.topic_id)) {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::GroupNotEmpty,
                     "members of the classic protocol may read the topic: stop them first",
                 ));
@@ -535,5 +535,5 @@ pub(super) fn delete(
 }
 
 pub(super) fn group_not_found() -> ShardError {
-    refusal(ErrorCode::GroupNotFound, "there is no such group")
+    rejection(ErrorCode::GroupNotFound, "there is no such group")
 }

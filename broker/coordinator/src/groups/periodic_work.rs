@@ -8,7 +8,7 @@ use highwater_protocol::messages::GroupEngine;
 
 use super::classic::{Classic, is_classic, migration};
 use super::draft::Draft;
-use super::effects::{Effects, GroupId, MemberId, refusal};
+use super::effects::{Effects, GroupId, MemberId, rejection};
 use super::hand_over::{advance_waiting, release, respond};
 use super::live::{LiveGroup, Session};
 use super::rebalances::RebalanceReason;
@@ -67,7 +67,7 @@ pub(super) fn visit(
         if session.until <= now {
             gone.push(Arc::clone(id));
         } else if let Some(held) = session.held.take_if(|held| held.until <= now) {
-            effects.answer(held.ticket, respond(&draft, id, held.is_join));
+            effects.respond(held.ticket, respond(&draft, id, held.is_join));
         }
     }
     remove(&mut draft, live, effects, &gone);
@@ -106,7 +106,7 @@ fn remove(
 ) {
     for id in gone {
         let message = "the session of the member is over: join again";
-        let error = refusal(ErrorCode::UnknownMember, message);
+        let error = rejection(ErrorCode::UnknownMember, message);
         live.end_session(id, effects, GroupReply::Refused(error));
     }
     draft.remove_members(gone, RebalanceReason::SessionExpired, effects.at.wall);

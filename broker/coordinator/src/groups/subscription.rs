@@ -11,7 +11,7 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::GroupSubscription;
 
 use super::assignor::Selected;
-use super::effects::refusal;
+use super::effects::rejection;
 use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, PATTERNS_MAX, TOPIC_COUNTS_AS, shorten};
 use super::pattern::Pattern;
 use super::sight::Sight;
@@ -127,7 +127,7 @@ pub(super) struct Subscriptions<'a> {
     /// The first topic, in the order of names, that was left out because the group has too many partitions.
     pub(super) left_out: Option<&'a TopicName>,
     /// A topic with partitions for which the shard has no room.
-    pub(super) without_room: Option<&'a TopicName>,
+    pub(super) without_capacity: Option<&'a TopicName>,
 }
 
 /// The topics that are found for the members of a group.
@@ -232,7 +232,7 @@ impl<'a> Subscriptions<'a> {
             selections,
             selected,
             left_out,
-            without_room: None,
+            without_capacity: None,
         }
     }
 
@@ -271,7 +271,7 @@ impl<'a> Subscriptions<'a> {
                 partitions += added;
             } else {
                 topic.size = assigned;
-                self.without_room.get_or_insert(topic.name);
+                self.without_capacity.get_or_insert(topic.name);
             }
         }
     }
@@ -341,13 +341,13 @@ pub(super) fn subscribe<'m>(
     {
         let name = shorten(name, ID_BYTES_MAX);
         let message = format!("there is no assignor {name:?}; use {UNIFORM:?} or {RANGE:?}");
-        return Err(refusal(ErrorCode::UnsupportedAssignor, message));
+        return Err(rejection(ErrorCode::UnsupportedAssignor, message));
     }
     if let Some(text) = pattern.as_ref().filter(|_| pattern != member.pattern) {
         if let Err(why) = Pattern::check(text) {
             let text = shorten(text, ID_BYTES_MAX);
             let message = format!("the pattern {text:?} cannot be used: {why}");
-            return Err(refusal(ErrorCode::InvalidPattern, message));
+            return Err(rejection(ErrorCode::InvalidPattern, message));
         }
         let mut patterns: BTreeSet<&str> = others
             .filter_map(|other| other.pattern.as_deref())
@@ -357,7 +357,7 @@ pub(super) fn subscribe<'m>(
             let message = format!(
                 "the members of the group have {PATTERNS_MAX} different patterns already; use one of them"
             );
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(rejection(ErrorCode::InvalidRequest, message));
         }
     }
     topics.sort();

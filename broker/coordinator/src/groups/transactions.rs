@@ -20,7 +20,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
-use super::effects::{Effects, GroupId, refusal};
+use super::effects::{Effects, GroupId, rejection};
 use super::limits::{pending_bytes, record_bytes};
 use super::origin::is_replaced;
 use super::stored::StoredGroup;
@@ -115,7 +115,7 @@ impl Producers {
             let message = format!(
                 "producer {producer_id} has epoch {newer}; the request has epoch {producer_epoch}"
             );
-            refusal(ErrorCode::ProducerFenced, message)
+            rejection(ErrorCode::ProducerFenced, message)
         };
         let ended = self.ended.get(producer_id);
         if let Some(ended) = ended.filter(|ended| ended.below > *producer_epoch) {
@@ -125,7 +125,7 @@ impl Producers {
         // marker was that of the commit's transaction: then no other one would end the pending offset.
         let may_be_over = |ended: &Ended| verified_from.is_some_and(|from| from <= ended.seen);
         if ended.is_some_and(may_be_over) {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::Busy,
                 "a transaction of the producer has just ended: send the offsets again if they belong to the next one",
             ));
@@ -141,7 +141,7 @@ impl Producers {
                     return Err(fenced(pending.producer_epoch));
                 }
                 if pending.producer_epoch < *producer_epoch {
-                    return Err(refusal(
+                    return Err(rejection(
                         ErrorCode::ConcurrentTransactions,
                         "the marker of the producer's last transaction has not arrived yet",
                     ));
@@ -150,7 +150,7 @@ impl Producers {
             }
         }
         if bytes > DECISION_BYTES_MAX {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidRequest,
                 "the transaction has too many offsets: commit it, and begin another one",
             ));
@@ -175,7 +175,7 @@ impl Producers {
         };
         if let Some(last) = self.ended.get(&end.producer_id) {
             if last.coordinator_epoch > end.coordinator_epoch {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::CoordinatorFenced,
                     "a later coordinator has ended a transaction of the producer",
                 ));

@@ -35,7 +35,7 @@ use highwater_protocol::queue_record::{
 };
 use highwater_protocol::queue_settings::QueueSettingError;
 
-use super::refusal;
+use super::rejection;
 use crate::groups::limits::{ID_BYTES_MAX, MEMBERS_MAX};
 use crate::shard::{At, DECISION_BYTES_MAX, ShardError};
 
@@ -369,7 +369,7 @@ impl Queues {
         (self.member_bytes, self.loaded) = (0, 0);
         let mut records = Vec::<QueueRecord>::new();
         let mut unused: BTreeSet<u64> = self.pages.keys().copied().collect();
-        let needs_room = self.bytes > self.bytes_max / 2;
+        let needs_capacity = self.bytes > self.bytes_max / 2;
         for (name, queue) in &mut self.queues {
             queue.expire_members(at.now);
             let room = TOMBSTONES_MAX - records.len();
@@ -377,7 +377,7 @@ impl Queues {
             let is_gone = |partition: TopicPartition| at.cluster.was_deleted(partition.topic_id);
             let is_dropped = queue.value.as_ref().is_some_and(|value| {
                 let is_void = value.redriven.iter().all(|one| is_gone(one.at));
-                is_remnant(value) && (needs_room || is_void && queue.handled.is_empty())
+                is_remnant(value) && (needs_capacity || is_void && queue.handled.is_empty())
             });
             let deleted = queue.handled_tombstones(name, |id| is_dropped || is_gone(id.0));
             let remnant = is_dropped.then(|| QueueRecord::Queue(name.clone(), None));
@@ -429,12 +429,12 @@ impl Queues {
     }
 
     /// Checks that queues, their topics and their partitions may grow by so many bytes.
-    fn check_room(&self, growth: usize) -> Result<(), ShardError> {
+    fn check_capacity(&self, growth: usize) -> Result<(), ShardError> {
         if growth == 0 || self.bytes + growth <= self.bytes_max {
             return Ok(());
         }
         let message = "the queues of the coordinator use their share of its memory: delete those that are not needed";
-        Err(refusal(ErrorCode::QueueFull, message))
+        Err(rejection(ErrorCode::QueueFull, message))
     }
 }
 
@@ -483,17 +483,17 @@ fn check_name(name: &str) -> Result<(), ShardError> {
             "the name of a queue must have 1 to {ID_BYTES_MAX} bytes, not {}",
             name.len()
         );
-        return Err(refusal(ErrorCode::InvalidGroupId, message));
+        return Err(rejection(ErrorCode::InvalidGroupId, message));
     }
     Ok(())
 }
 
 fn not_found() -> ShardError {
-    refusal(ErrorCode::GroupNotFound, "there is no such queue")
+    rejection(ErrorCode::GroupNotFound, "there is no such queue")
 }
 
 fn too_many_partitions() -> ShardError {
-    refusal(
+    rejection(
         ErrorCode::InvalidRequest,
         format!("a queue can read at most {PARTITIONS_MAX} partitions"),
     )
@@ -501,6 +501,6 @@ fn too_many_partitions() -> ShardError {
 
 impl From<QueueSettingError> for ShardError {
     fn from(error: QueueSettingError) -> Self {
-        refusal(ErrorCode::InvalidConfig, error.to_string())
+        rejection(ErrorCode::InvalidConfig, error.to_string())
     }
 }

@@ -253,15 +253,15 @@ impl LedQueue {
     pub fn peek(
         &self,
         leaders: Leaders<'_>,
-        asked: &QueuePeek,
+        requested: &QueuePeek,
         loading: &mut Option<Arc<Served>>,
         now: Moment,
     ) -> Result<Option<PeekedPartition>, ApiError> {
         if let Some(error) = loading.as_ref().and_then(|served| served.failure()) {
             return Err(error);
         }
-        let served = loading.insert(self.serve(leaders, asked.at, now)?);
-        Ok(served.peek(asked, now))
+        let served = loading.insert(self.serve(leaders, requested.at, now)?);
+        Ok(served.peek(requested, now))
     }
 
     /// Applies a worker's verdicts in one partition.
@@ -272,13 +272,13 @@ impl LedQueue {
         &self,
         leaders: Leaders<'_>,
         worker: &Worker,
-        asked: SettlePartition,
+        requested: SettlePartition,
         now: Moment,
     ) -> Result<Settling, ApiError> {
-        check_settlements(&asked.settlements)?;
+        check_settlements(&requested.settlements)?;
         Ok(self
-            .serve(leaders, asked.at, now)?
-            .settle(worker, asked, now))
+            .serve(leaders, requested.at, now)?
+            .settle(worker, requested, now))
     }
 
     /// Ends a worker's polls, and its leases with this verdict.

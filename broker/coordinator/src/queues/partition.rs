@@ -160,7 +160,7 @@ impl QueuePartition {
 
     /// How many records can be added.
     #[must_use]
-    pub fn room_left(&self) -> usize {
+    pub fn capacity_left(&self) -> usize {
         match self.dirty.len() + self.writes.pages() {
             DIRTY_PAGES_MAX.. => 0,
             _ => (self.room as usize).saturating_sub(self.entries.len()),
@@ -171,14 +171,14 @@ impl QueuePartition {
     #[must_use]
     pub fn lacks(&self, records: u32) -> bool {
         self.entries.count(State::Ready) < records
-            && self.room_left() > 0
+            && self.capacity_left() > 0
             && !self.settings.is_paused
     }
 
     /// Looks at the offsets from `next` to before `end`, as far as there is room. `records` are those among them that are to
     /// be delivered, in ascending order; earlier ones are ignored.
     pub fn admit(&mut self, records: impl Iterator<Item = Seen>, end: Offset, now: Moment) {
-        let (next, mut room) = (self.next, self.room_left());
+        let (next, mut room) = (self.next, self.capacity_left());
         for seen in records.filter(|seen| seen.offset >= next) {
             if room == 0 {
                 self.next = seen.offset;

@@ -290,7 +290,7 @@ impl Schemas {
                     format!("subject {subject} takes no more versions: delete some permanently"),
                 );
             }
-            None => self.check_room(size(schema))?,
+            None => self.check_capacity(size(schema))?,
         }
         if new.is_dry_run {
             return Ok((Done::Nothing, records));
@@ -429,7 +429,7 @@ impl Schemas {
         };
         let mut own = self.settings.get(&subject).unwrap_or(&none).clone();
         if own == none && !self.normalize.contains_key(&subject) {
-            self.check_room(0)?;
+            self.check_capacity(0)?;
         }
         change(&mut own);
         let record = SchemaRecord::Settings(subject, (own != none).then_some(own));
@@ -449,7 +449,7 @@ impl Schemas {
         }
     }
 
-    fn check_room(&self, bytes: usize) -> Result<(), Refused> {
+    fn check_capacity(&self, bytes: usize) -> Result<(), Refused> {
         match self.bytes + bytes <= self.bytes_max {
             true => Ok(()),
             false => refuse(

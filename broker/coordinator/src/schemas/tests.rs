@@ -161,9 +161,9 @@ impl History {
         match reply {
             Ok(Done::Registered(version, id, _)) => {
                 self.acknowledge(&new, version, id);
-                let is_answer_lost = self.random.one_in(3);
+                let is_response_lost = self.random.one_in(3);
                 self.in_flight
-                    .extend(is_answer_lost.then_some((new, compared)));
+                    .extend(is_response_lost.then_some((new, compared)));
             }
             Err(Refused::NeedsIds) => {
                 self.next_id += 4;

@@ -442,7 +442,7 @@ impl<M: Machine> Shard<M> {
             let acknowledged = if self.partition.leads_in() == Some(self.epoch) {
                 mutate!(
                     acknowledged,
-                    AnsweredBeforeWatermark => wrong::done_if(first.is_change, acknowledged),
+                    RespondedBeforeWatermark => wrong::done_if(first.is_change, acknowledged),
                     ReadNotParked => wrong::done_if(!first.is_change, acknowledged)
                 )
             } else {

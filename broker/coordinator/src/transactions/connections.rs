@@ -16,7 +16,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{Transaction, TransactionState, TransactionVersion};
 
 use super::request::{Identity, ProducerRequest};
-use super::rules::{identity, refusal};
+use super::rules::{identity, rejection};
 use crate::shard::ShardError;
 
 /// The code of the refusal after which a connection must be closed. A producer that still uses it opens a new one.
@@ -38,29 +38,29 @@ impl LastConnection {
         connection: u64,
         request: &ProducerRequest,
     ) -> Result<(), ShardError> {
-        let (asked, is_end) = match request {
+        let (requested, is_end) = match request {
             ProducerRequest::Add { identity, .. } => (*identity, false),
             ProducerRequest::End { identity, .. } => (*identity, true),
             _ => return Ok(()),
         };
         // The rules refuse it.
-        if asked != identity(transaction) {
+        if requested != identity(transaction) {
             return Ok(());
         }
-        let last = self.0.filter(|(of, _)| *of == asked);
+        let last = self.0.filter(|(of, _)| *of == requested);
         let is_outdated = last.is_some_and(|(_, last)| connection < last);
         if is_outdated {
-            return refusal(
+            return rejection(
                 OUTDATED_CONNECTION,
                 "the producer has used a later connection",
             );
         }
-        self.0 = Some((asked, connection));
+        self.0 = Some((requested, connection));
         let would_end = is_end
             && transaction.state == TransactionState::Ongoing
             && transaction.version == TransactionVersion::One;
         if would_end && last.is_none() {
-            return refusal(
+            return rejection(
                 ErrorCode::CoordinatorLoading,
                 "the transaction began at another coordinator: send the request again",
             );

@@ -21,14 +21,14 @@ impl Held {
     /// Adds a request. `false`: too many are held.
     pub(super) fn push(&mut self, id: &Arc<str>, ticket: Ticket, request: ProducerRequest) -> bool {
         let queue = self.queues.entry(Arc::clone(id)).or_default();
-        let has_room = queue.len() < FOR_ONE_MAX && self.ids.len() < FOR_ALL_MAX;
-        if has_room {
+        let has_capacity = queue.len() < FOR_ONE_MAX && self.ids.len() < FOR_ALL_MAX;
+        if has_capacity {
             queue.push((ticket, request));
             self.ids.insert(ticket, Arc::clone(id));
         } else if queue.is_empty() {
             self.queues.remove(id);
         }
-        has_room
+        has_capacity
     }
 
     /// Removes and returns the requests for a transactional id.

@@ -89,7 +89,7 @@ impl Delivery {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivered {
     /// The response.
-    Answered(WriteMarkersResponse),
+    Responded(WriteMarkersResponse),
     /// The broker has not carried it out, and will not.
     Refused,
     /// There is no response. The request may still be carried out, as far as its fence allows.
@@ -213,15 +213,15 @@ impl MarkerSender {
     }
 
     /// Takes note of the outcome of a request. The coordinator hears of the partitions that have the marker.
-    pub fn on_answer(&mut self, delivery: &Delivery, outcome: &Delivered, now: Moment) {
+    pub fn on_response(&mut self, delivery: &Delivery, outcome: &Delivered, now: Moment) {
         for (index, number) in delivery.numbers.iter().enumerate() {
             let done = match outcome {
-                Delivered::Answered(response) => written(response, index),
+                Delivered::Responded(response) => written(response, index),
                 Delivered::Refused | Delivered::Unknown => BTreeSet::new(),
             };
             let marker = &delivery.request.markers[index];
-            let asked = partitions_of(marker);
-            let (done, left): (Vec<_>, Vec<_>) = asked.partition(|at| done.contains(at));
+            let requested = partitions_of(marker);
+            let (done, left): (Vec<_>, Vec<_>) = requested.partition(|at| done.contains(at));
             for at in left {
                 self.ask_later(*number, at, now);
             }
@@ -401,7 +401,7 @@ mod tests {
     }
 
     /// A response in which these partitions have an error.
-    fn answer(delivery: &Delivery, failed: &[TopicPartition]) -> Delivered {
+    fn respond(delivery: &Delivery, failed: &[TopicPartition]) -> Delivered {
         let markers = delivery.request.markers.iter().map(|marker| {
             let topics = marker.topics.iter().map(|topic| GroupTopicResult {
                 topic_id: topic.topic_id,
@@ -422,7 +422,7 @@ mod tests {
                 topics: topics.collect(),
             }
         });
-        Delivered::Answered(WriteMarkersResponse {
+        Delivered::Responded(WriteMarkersResponse {
             markers: markers.collect(),
         })
     }
@@ -450,8 +450,8 @@ mod tests {
         sender.take_in(vec![first], moment(0));
         assert!(sender.due(&cluster, moment(0)).is_empty());
 
-        sender.on_answer(&sent[0], &answer(&sent[0], &[at(1, 1)]), moment(5));
-        sender.on_answer(&sent[1], &Delivered::Unknown, moment(5));
+        sender.on_response(&sent[0], &respond(&sent[0], &[at(1, 1)]), moment(5));
+        sender.on_response(&sent[1], &Delivered::Unknown, moment(5));
         let told = vec![written(1, &[at(2, 1)]), written(2, &[at(2, 1)])];
         let told = Request::MarkersWritten(told);
         assert_eq!(sender.next_request(moment(5)), Some(told));
@@ -462,7 +462,7 @@ mod tests {
         let again = sender.due(&cluster, moment(5 + RETRY_MS));
         assert_eq!(again.len(), 2);
         for delivery in &again {
-            sender.on_answer(delivery, &answer(delivery, &[]), moment(200));
+            sender.on_response(delivery, &respond(delivery, &[]), moment(200));
         }
         let left: Vec<_> = sender.transactions.keys().copied().collect();
         assert_eq!(left, [2], "only the partition without a leader is left");
@@ -477,7 +477,7 @@ mod tests {
         cluster.apply(&deleted).unwrap();
         let sent = sender.due(&cluster, moment(0));
         assert_eq!(sent[0].request.markers[0].topics.len(), 1);
-        sender.on_answer(&sent[0], &answer(&sent[0], &[]), moment(0));
+        sender.on_response(&sent[0], &respond(&sent[0], &[]), moment(0));
         assert_eq!((sender.due.len(), sender.transactions.len()), (0, 0));
     }
 
@@ -489,7 +489,7 @@ mod tests {
         assert_eq!(sender.next_request(moment(0)), None, "one at a time");
         sender.on_markers(Some(vec![markers(1, TWO, &[at(1, 1)])]), moment(0));
         let sent = sender.due(&cluster(), moment(0)).remove(0);
-        sender.on_answer(&sent, &answer(&sent, &[]), moment(0));
+        sender.on_response(&sent, &respond(&sent, &[]), moment(0));
         let told = sender.next_request(moment(0)).unwrap();
         assert_eq!(sender.next_request(moment(0)), ask(false));
         sender.on_refused(told.clone(), moment(0));
@@ -515,7 +515,7 @@ mod tests {
         let now = moment(REFUSED_MS);
         let again = Some(Request::Markers { again: true });
         assert_eq!(sender.next_request(now), again);
-        sender.on_answer(&sent, &answer(&sent, &[]), now);
+        sender.on_response(&sent, &respond(&sent, &[]), now);
         let told = sender.next_request(now).unwrap();
         assert_eq!(told, Request::MarkersWritten(vec![written(1, &[at(1, 1)])]));
         sender.on_refused(told.clone(), now);
@@ -563,7 +563,7 @@ mod tests {
         let mut now = 0;
         for outcome in [Delivered::Unknown, Delivered::Refused] {
             let sent = sender.due(&cluster, moment(now)).remove(0);
-            sender.on_answer(&sent, &outcome, moment(now));
+            sender.on_response(&sent, &outcome, moment(now));
             // After a pause, the coordinator names all of its transactions again.
             sender.take_in(vec![markers(1, one, &[at(1, 1)])], moment(now));
             now += RETRY_MS;

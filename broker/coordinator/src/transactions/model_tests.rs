@@ -25,9 +25,9 @@ use partition::{Batch, Fate, Partition};
 use producer::{Producer, Received, Sent};
 
 mod host;
+mod outcome;
 mod partition;
 mod producer;
-mod verdict;
 
 const PARTITIONS: usize = 4;
 const ID: &str = "billing-7";
@@ -411,7 +411,7 @@ impl World {
             "the coordinator is still in {state:?}"
         );
         let finished = finished.iter().flat_map(|one| &one.finished);
-        verdict::judge(&self.partitions, finished, self.version);
+        outcome::evaluate(&self.partitions, finished, self.version);
     }
 
     fn step_without_producers(&mut self) {

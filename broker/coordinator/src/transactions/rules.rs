@@ -34,7 +34,7 @@ pub(super) struct Circumstances<'a> {
 pub(super) type Outcome = Result<Option<Reply>, ShardError>;
 
 /// A refusal with its reason.
-pub(super) fn refusal<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ShardError> {
+pub(super) fn rejection<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ShardError> {
     let message = message.into();
     Err(ShardError { code, message })
 }
@@ -83,7 +83,7 @@ impl Circumstances<'_> {
     fn take_fresh_id(&mut self) -> Result<ProducerId, ShardError> {
         match self.fresh_id.take() {
             Some(id) => Ok(id),
-            None => refusal(
+            None => rejection(
                 ErrorCode::CoordinatorUnavailable,
                 "the coordinator has no producer id left; it has requested more",
             ),
@@ -117,7 +117,7 @@ pub(super) fn decide(
             let transaction = state.insert(new(at.take_fresh_id()?, *timeout_ms, at.wall));
             return Ok(Some(Reply::Identity(identity(transaction))));
         }
-        return refusal(
+        return rejection(
             ErrorCode::TransactionNotFound,
             "no producer has this transactional id, or it has expired: initialize the producer again",
         );
@@ -176,8 +176,8 @@ fn replace_identity(transaction: &mut Transaction, next: Identity, last: Option<
 }
 
 /// Why an identity that is not in force is refused.
-fn not_in_force(transaction: &Transaction, asked: Identity) -> ShardError {
-    let ended = (last_identity(transaction) == Some(asked))
+fn not_in_force(transaction: &Transaction, requested: Identity) -> ShardError {
+    let ended = (last_identity(transaction) == Some(requested))
         .then(|| transaction.state.result())
         .flatten();
     let (code, message) = match ended {
@@ -252,30 +252,30 @@ fn initialize(
 
 /// Whether a request of a producer belongs to the transaction that is open or about to begin. `Ok(false)`: the previous
 /// one has not ended yet, and the request must wait.
-fn is_in_force(transaction: &Transaction, asked: Identity) -> Result<bool, ShardError> {
+fn is_in_force(transaction: &Transaction, requested: Identity) -> Result<bool, ShardError> {
     if mutate!(transaction.state.is_prepared(), NothingHeld => false) {
-        if asked == next_identity(transaction) {
+        if requested == next_identity(transaction) {
             return Ok(false);
         }
-    } else if asked == identity(transaction) {
+    } else if requested == identity(transaction) {
         return Ok(true);
     }
-    Err(not_in_force(transaction, asked))
+    Err(not_in_force(transaction, requested))
 }
 
 fn add(
     transaction: &mut Transaction,
-    asked: Identity,
+    requested: Identity,
     version: TransactionVersion,
     partitions: &[TopicPartition],
     at: &Circumstances<'_>,
 ) -> Outcome {
-    if !is_in_force(transaction, asked)? {
+    if !is_in_force(transaction, requested)? {
         return Ok(None);
     }
     let is_open = transaction.state == TransactionState::Ongoing;
     if partitions.is_empty() {
-        return refusal(ErrorCode::InvalidRequest, "the request has no partitions");
+        return rejection(ErrorCode::InvalidRequest, "the request has no partitions");
     }
     if transaction
         .partition_count()
@@ -283,7 +283,7 @@ fn add(
         > PARTITIONS_MAX
     {
         let message = format!("a transaction has at most {PARTITIONS_MAX} partitions");
-        return refusal(ErrorCode::TransactionAbortable, message);
+        return rejection(ErrorCode::TransactionAbortable, message);
     }
     let topics = partitions
         .iter()
@@ -292,18 +292,18 @@ fn add(
         let name = &topic.name;
         if !takes_markers(name) {
             let message = format!("topic {name} is internal: only coordinators write to it");
-            return refusal(ErrorCode::InvalidTopic, message);
+            return rejection(ErrorCode::InvalidTopic, message);
         }
         if topic.configs.contains_key(MIRROR_ID) {
             let message = format!(
                 "topic {name} is a mirror, and is read-only until `highwater mirror promote`"
             );
-            return refusal(ErrorCode::InvalidTopic, message);
+            return rejection(ErrorCode::InvalidTopic, message);
         }
         // It takes no marker, so the transaction could not end before the restore. Clients wait as for a new topic.
         if topic.configs.contains_key(RESTORE_ID) {
             let message = format!("topic {name} is being restored from a backup");
-            return refusal(ErrorCode::UnknownTopicId, message);
+            return rejection(ErrorCode::UnknownTopicId, message);
         }
     }
     // A topic that the cluster does not have counts as deleted when the markers are written. So this broker must know
@@ -315,11 +315,11 @@ fn add(
     if let Some((topic_id, partition)) = mutate!(unknown, UnknownTopicAdded => None) {
         let message =
             format!("the coordinator does not know partition {partition} of topic {topic_id} yet");
-        return refusal(ErrorCode::UnknownTopicId, message);
+        return rejection(ErrorCode::UnknownTopicId, message);
     }
     // An open transaction keeps the version that it began with, whichever one adds a partition.
     if !is_open {
-        replace_identity(transaction, asked, None);
+        replace_identity(transaction, requested, None);
         transaction.version = version;
         transaction.state = TransactionState::Ongoing;
         transaction.begun = Some(at.wall);
@@ -333,19 +333,23 @@ fn add(
     Ok(Some(Reply::Done))
 }
 
-fn verify(transaction: &Transaction, asked: Identity, partitions: &[TopicPartition]) -> Outcome {
-    if !is_in_force(transaction, asked)? {
+fn verify(
+    transaction: &Transaction,
+    requested: Identity,
+    partitions: &[TopicPartition],
+) -> Outcome {
+    if !is_in_force(transaction, requested)? {
         return Ok(None);
     }
     let missing = partitions
         .iter()
         .find(|(topic_id, partition)| !transaction.contains(*topic_id, *partition));
     match missing {
-        _ if transaction.state != TransactionState::Ongoing => refusal(
+        _ if transaction.state != TransactionState::Ongoing => rejection(
             ErrorCode::InvalidTransactionState,
             "the producer has no open transaction",
         ),
-        Some((topic_id, partition)) => refusal(
+        Some((topic_id, partition)) => rejection(
             ErrorCode::InvalidTransactionState,
             format!("partition {partition} of topic {topic_id} is not part of the transaction"),
         ),
@@ -357,20 +361,20 @@ fn verify(transaction: &Transaction, asked: Identity, partitions: &[TopicPartiti
 /// transaction cannot concern the next one, however late they arrive.
 pub(super) fn end(
     transaction: &mut Transaction,
-    asked: Identity,
+    requested: Identity,
     result: TransactionResult,
     at: &mut Circumstances<'_>,
 ) -> Outcome {
     // The response to an earlier attempt was lost.
-    if last_identity(transaction) == Some(asked)
+    if last_identity(transaction) == Some(requested)
         && let Some(decided) = transaction.state.result()
     {
         if mutate!(decided == result, OtherResultAccepted => true) {
             return Ok(Some(Reply::Identity(next_identity(transaction))));
         }
-        return Err(not_in_force(transaction, asked));
+        return Err(not_in_force(transaction, requested));
     }
-    if !is_in_force(transaction, asked)? {
+    if !is_in_force(transaction, requested)? {
         return Ok(None);
     }
     if transaction.state == TransactionState::Ongoing {
@@ -381,29 +385,33 @@ pub(super) fn end(
         return Ok(Some(Reply::Identity(next_identity(transaction))));
     }
     if result == TransactionResult::Commit {
-        return refusal(
+        return rejection(
             ErrorCode::InvalidTransactionState,
             "the producer has no open transaction",
         );
     }
     // A partition of the transaction may still be about to be added. With a new epoch it is refused.
-    mutate!(EmptyAbortKeepsEpoch => return Ok(Some(Reply::Identity(asked))));
-    let next = at.successor(asked)?;
-    replace_identity(transaction, next, Some(asked));
+    mutate!(EmptyAbortKeepsEpoch => return Ok(Some(Reply::Identity(requested))));
+    let next = at.successor(requested)?;
+    replace_identity(transaction, next, Some(requested));
     transaction.state = TransactionState::CompleteAbort;
     transaction.version = TransactionVersion::Two;
     transaction.changed = at.wall;
     Ok(Some(Reply::Identity(next)))
 }
 
-fn abort(transaction: &mut Transaction, asked: Identity, at: &mut Circumstances<'_>) -> Outcome {
+fn abort(
+    transaction: &mut Transaction,
+    requested: Identity,
+    at: &mut Circumstances<'_>,
+) -> Outcome {
     let is_decided = transaction.state.result() == Some(TransactionResult::Abort)
-        && (last_identity(transaction) == Some(asked) || identity(transaction) == asked);
+        && (last_identity(transaction) == Some(requested) || identity(transaction) == requested);
     if is_decided {
         return Ok(Some(Reply::Done));
     }
-    if transaction.state != TransactionState::Ongoing || identity(transaction) != asked {
-        return refusal(
+    if transaction.state != TransactionState::Ongoing || identity(transaction) != requested {
+        return rejection(
             ErrorCode::InvalidTransactionState,
             "this producer has no open transaction",
         );

@@ -548,26 +548,26 @@ fn long_transactional_ids_need_no_more_memory_than_short_ones() {
     let long = |number: usize| format!("{number:05}{}", "x".repeat(LONG_ID_BYTES_MAX - 5));
     let refused = initialize(&mut coordinator, &"x".repeat(LONG_ID_BYTES_MAX + 1));
     assert_eq!(code(refused), ErrorCode::InvalidRequest);
-    let room = IDS_MAX / LONG_ID_BYTES_MAX.div_ceil(255);
-    for number in 0..room {
+    let capacity = IDS_MAX / LONG_ID_BYTES_MAX.div_ceil(255);
+    for number in 0..capacity {
         let started = initialize(&mut coordinator, &long(number));
         assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
     }
-    let refused = initialize(&mut coordinator, &long(room));
+    let refused = initialize(&mut coordinator, &long(capacity));
     assert_eq!(code(refused), ErrorCode::Busy);
 
     // A long id displaces another long one, but not a short one.
     coordinator.now_ms += IDLE_MS_MIN as u64;
-    initialize(&mut coordinator, &long(room));
-    assert!(coordinator.machine.state(&long(room)).is_some());
-    assert_eq!(coordinator.machine.map.len(), room);
+    initialize(&mut coordinator, &long(capacity));
+    assert!(coordinator.machine.state(&long(capacity)).is_some());
+    assert_eq!(coordinator.machine.map.len(), capacity);
     initialize(&mut coordinator, "short");
     coordinator.now_ms += 1;
-    for number in 1..=room {
+    for number in 1..=capacity {
         initialize(&mut coordinator, &long(number));
     }
     coordinator.now_ms += IDLE_MS_MIN as u64;
-    let refused = initialize(&mut coordinator, &long(room + 1));
+    let refused = initialize(&mut coordinator, &long(capacity + 1));
     assert_eq!(code(refused), ErrorCode::Busy);
 }
 

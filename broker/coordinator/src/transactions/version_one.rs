@@ -37,16 +37,20 @@ use highwater_protocol::transaction_record::{
 use super::request::{Identity, ProducerRequest, Reply};
 use super::rules::{
     self, Circumstances, Outcome, decided, identity, is_foreign, last_identity, next_identity,
-    refusal,
+    rejection,
 };
 use crate::shard::ShardError;
 
 const FENCED: &str = "the transaction was aborted after its timeout, or another producer was started with this transactional id";
 
 /// Whether a transaction of version 2 had this identity, and has this result.
-fn is_repeated_end(transaction: &Transaction, asked: Identity, result: TransactionResult) -> bool {
+fn is_repeated_end(
+    transaction: &Transaction,
+    requested: Identity,
+    result: TransactionResult,
+) -> bool {
     transaction.version == TransactionVersion::Two
-        && last_identity(transaction) == Some(asked)
+        && last_identity(transaction) == Some(requested)
         && transaction.state.result() == Some(result)
 }
 
@@ -59,7 +63,7 @@ pub(super) fn check_sender(
     transaction: &Transaction,
     request: &ProducerRequest,
 ) -> Result<(), ShardError> {
-    let asked = match request {
+    let requested = match request {
         ProducerRequest::End {
             identity, result, ..
         } if is_repeated_end(transaction, *identity, *result) => return Ok(()),
@@ -76,15 +80,15 @@ pub(super) fn check_sender(
         | ProducerRequest::Verify { identity, .. } => *identity,
         _ => return Ok(()),
     };
-    if is_foreign(transaction, asked.producer_id) {
-        return refusal(
+    if is_foreign(transaction, requested.producer_id) {
+        return rejection(
             ErrorCode::TransactionNotFound,
             "the transactional id has another producer id",
         );
     }
-    let is_in_force = asked == identity(transaction) || asked == next_identity(transaction);
+    let is_in_force = requested == identity(transaction) || requested == next_identity(transaction);
     if !is_in_force {
-        return refusal(ErrorCode::ProducerFenced, FENCED);
+        return rejection(ErrorCode::ProducerFenced, FENCED);
     }
     Ok(())
 }
@@ -92,28 +96,28 @@ pub(super) fn check_sender(
 /// Answers an `End` of version 1, whichever version the transaction began with.
 pub(super) fn end(
     transaction: &mut Transaction,
-    asked: Identity,
+    requested: Identity,
     result: TransactionResult,
     at: &mut Circumstances<'_>,
 ) -> Outcome {
-    if is_repeated_end(transaction, asked, result) {
+    if is_repeated_end(transaction, requested, result) {
         return Ok(Some(Reply::Identity(next_identity(transaction))));
     }
-    if asked != identity(transaction) {
-        return refusal(ErrorCode::ProducerFenced, FENCED);
+    if requested != identity(transaction) {
+        return rejection(ErrorCode::ProducerFenced, FENCED);
     }
     let is_open = transaction.state == TransactionState::Ongoing;
     let is_resumed = is_open && transaction.version == TransactionVersion::Two;
     if is_resumed {
-        return rules::end(transaction, asked, result, at);
+        return rules::end(transaction, requested, result, at);
     }
     if is_open {
         decided(transaction, result, at);
     } else if transaction.state.result() != Some(result) {
-        return refusal(
+        return rejection(
             ErrorCode::InvalidTransactionState,
             "the producer has no open transaction, or it has ended otherwise",
         );
     }
-    Ok(Some(Reply::Identity(asked)))
+    Ok(Some(Reply::Identity(requested)))
 }

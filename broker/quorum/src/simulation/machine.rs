@@ -88,15 +88,15 @@ impl Machine {
         request: &R,
         after: Duration,
     ) -> Result<R::Response, RequestError> {
-        let (api, (caller, answer)) = (R::API, oneshot::channel());
+        let (api, (caller, response)) = (R::API, oneshot::channel());
         self.send(
             node.get(),
             api,
             Content::Request(encode(api, request), caller),
         );
-        let answer = async {
-            match answer.await {
-                Ok(answer) => answer,
+        let response = async {
+            match response.await {
+                Ok(response) => response,
                 // TCP loses no single message, so its connection has fallen silent.
                 Err(_) => {
                     sleep(SILENCE_MAX).await;
@@ -110,7 +110,7 @@ impl Machine {
         };
         let timed_out =
             |_| RequestError::of_call(node.to_string().into(), api, CallFault::TimedOut(after));
-        let body = timeout(after, answer).await.map_err(timed_out)??;
+        let body = timeout(after, response).await.map_err(timed_out)??;
         Ok(decode(api, body))
     }
 }

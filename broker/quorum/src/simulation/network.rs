@@ -11,7 +11,7 @@ use highwater_protocol::api::Api;
 use highwater_transport::{ConnectError, RequestError};
 use tokio::sync::oneshot;
 
-pub(super) type Answer = Result<Bytes, RequestError>;
+pub(super) type RpcResult = Result<Bytes, RequestError>;
 
 pub(super) struct Packet {
     pub(super) from: u32,
@@ -22,13 +22,13 @@ pub(super) struct Packet {
 
 /// Each carries the channel on which the caller waits.
 pub(super) enum Content {
-    Request(Bytes, oneshot::Sender<Answer>),
-    Response(Answer, oneshot::Sender<Answer>),
+    Request(Bytes, oneshot::Sender<RpcResult>),
+    Response(RpcResult, oneshot::Sender<RpcResult>),
 }
 
 impl Packet {
     /// What the machine of a node without a process sends back.
-    pub(super) fn refusal(self) -> Option<Self> {
+    pub(super) fn rejection(self) -> Option<Self> {
         let Content::Request(_, caller) = self.content else {
             return None;
         };

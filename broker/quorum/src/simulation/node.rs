@@ -168,20 +168,20 @@ impl Node {
     /// Hands a packet to the process. A paused one handles it when it resumes.
     pub(super) fn receive(&self, packet: Packet, connection: u64) {
         let Some(process) = &self.process else {
-            return self.machine.sent.lock().extend(packet.refusal());
+            return self.machine.sent.lock().extend(packet.rejection());
         };
         match packet.content {
             // The caller may have given up.
-            Content::Response(answer, caller) => drop(caller.send(answer)),
+            Content::Response(response, caller) => drop(caller.send(response)),
             Content::Request(body, caller) => {
                 let (quorum, machine) = (Arc::clone(&process.quorum), Arc::clone(&self.machine));
                 let (from, api) = (packet.from, packet.api);
                 process.runtime.spawn(async move {
-                    let answer = serve(&quorum, Some(connection), api, body).await;
-                    let answer = answer.map_err(|ApiError { code, message }| {
+                    let response = serve(&quorum, Some(connection), api, body).await;
+                    let response = response.map_err(|ApiError { code, message }| {
                         RequestError::Refused { code, message }
                     });
-                    machine.send(from, api, Content::Response(answer, caller));
+                    machine.send(from, api, Content::Response(response, caller));
                 });
             }
         }

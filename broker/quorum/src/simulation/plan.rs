@@ -252,13 +252,14 @@ impl Plan {
         let (voters, _) = process.quorum.members();
         let following = self.world.processes().filter(|(other, process)| {
             let (target, from) = (NodeId::new(*other), NodeId::new(id));
-            let answer = process.runtime.look(|| {
+            let response = process.runtime.look(|| {
                 process
                     .quorum
                     .on_probe(&RaftProbeRequest { target, from })
                     .unwrap()
             });
-            let follows = (answer.term, answer.leader) == (last.term, Some(NodeId::new(leader)));
+            let follows =
+                (response.term, response.leader) == (last.term, Some(NodeId::new(leader)));
             follows && *other != id && !process.is_paused && voters.contains(&target)
         });
         (following.count() * 2 > voters.len()).then_some(last)
@@ -329,9 +330,9 @@ impl Plan {
         self.world.note(format_args!("the core is {core:?}"));
         self.mend_all(&core)?;
         // A running broker comes to this verdict about a slow link or disk, and the quorum relies on it.
-        let is_judged = self.is_anything_slow() || self.world.random.bool();
+        let is_evaluated = self.is_anything_slow() || self.world.random.bool();
         for (id, process) in self.world.processes() {
-            if is_judged && !core.contains(&id) {
+            if is_evaluated && !core.contains(&id) {
                 process.quorum.set_fitness(Fitness::Unfit);
             }
         }
@@ -345,7 +346,7 @@ impl Plan {
                 at == world.now
                     && at > settled
                     && world.check_quorum() >= STEADY
-                    && (!is_judged || core.contains(&by))
+                    && (!is_evaluated || core.contains(&by))
             },
         )
     }

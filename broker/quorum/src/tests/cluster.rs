@@ -461,7 +461,7 @@ async fn serve(
     input: Decoder,
     withholds: bool,
 ) -> Vec<Bytes> {
-    async fn answer<R: Request, F: Future<Output = Result<R::Response, ApiError>>>(
+    async fn respond<R: Request, F: Future<Output = Result<R::Response, ApiError>>>(
         header: RequestHeader,
         input: Decoder,
         handle: impl FnOnce(R) -> F,
@@ -484,11 +484,11 @@ async fn serve(
     };
     let probe = |request: RaftProbeRequest| async move { quorum.on_probe(&request) };
     match Api::from_code(header.api).expect("an API") {
-        Api::RaftAppend => answer(header, input, append).await,
-        Api::RaftVote => answer(header, input, |r| quorum.on_vote(r)).await,
-        Api::RaftSnapshot => answer(header, input, |r| quorum.on_snapshot(r)).await,
-        Api::RaftProbe => answer(header, input, probe).await,
-        Api::RaftResign => answer(header, input, |r| async move { quorum.on_resign(&r) }).await,
+        Api::RaftAppend => respond(header, input, append).await,
+        Api::RaftVote => respond(header, input, |r| quorum.on_vote(r)).await,
+        Api::RaftSnapshot => respond(header, input, |r| quorum.on_snapshot(r)).await,
+        Api::RaftProbe => respond(header, input, probe).await,
+        Api::RaftResign => respond(header, input, |r| async move { quorum.on_resign(&r) }).await,
         // The transport asks a silent node for a sign of life, and takes any response for one.
         Api::DescribeCluster => {
             encode_error_response(ErrorCode::InvalidRequest, "alive", header.correlation)

@@ -146,11 +146,11 @@ async fn candidates_are_given_time() -> bool {
         let request = candidacy(voter, candidate, term, (candidate, term));
         let since = last_vote;
         last_vote = Instant::now();
-        let answer = cluster.quorum(voter).on_vote(request).await.unwrap();
+        let response = cluster.quorum(voter).on_vote(request).await.unwrap();
         cluster.step_down(&[candidate]);
         tokio::time::sleep(ELECTION_TIMEOUT / 25).await;
         let vote = cluster.quorum(voter).metrics(|metrics| metrics.vote);
-        if !answer.granted || vote.leader_id.node_id != u64::from(candidate) {
+        if !response.granted || vote.leader_id.node_id != u64::from(candidate) {
             let pause = since.elapsed();
             assert!(pause > ELECTION_TIMEOUT / 4, "it stood after {pause:?}");
             return false;
@@ -234,8 +234,8 @@ async fn messages_for_another_node_are_refused() {
     };
     let error = cluster.quorum(1).on_probe(&probe(2)).unwrap_err();
     assert_eq!(error.code, ErrorCode::NodeRefused);
-    let answer = cluster.quorum(1).on_probe(&probe(1)).unwrap();
-    assert_eq!(answer.leader, Some(node(1)));
+    let response = cluster.quorum(1).on_probe(&probe(1)).unwrap();
+    assert_eq!(response.leader, Some(node(1)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,7 +263,7 @@ async fn the_leader_refuses_proposals_while_the_outcome_of_a_cancelled_proposal_
     // The abandoned change is in the leader's log, and is made before any other.
     cluster.all_have([1, 2], 1).await;
     cluster.replicate([1, 2], 2).await;
-    assert!(quorum.doubts.watch().borrow().is_empty());
+    assert!(quorum.in_doubt.watch().borrow().is_empty());
 }
 
 fn encoded(record: &MetadataRecord) -> bytes::Bytes {
@@ -293,8 +293,8 @@ async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
         let refused = cluster.quorum(target).on_append(claim).await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
         let candidate = candidacy(target, name, term + 5, (leader, term));
-        let answer = cluster.quorum(target).on_vote(candidate).await.unwrap();
-        assert!(!answer.granted);
+        let response = cluster.quorum(target).on_vote(candidate).await.unwrap();
+        assert!(!response.granted);
     }
     assert_eq!(cluster.leader().await, (leader, term));
     cluster.propose(2).await;
@@ -405,8 +405,8 @@ async fn a_node_whose_disk_was_wiped_does_not_vote_for_a_candidate_that_lacks_co
     cluster.start(1).await;
     let mut short = candidacy(1, 5 - leader, floor.term + 1, (leader, floor.term));
     short.last.as_mut().unwrap().index = floor.index - 1;
-    let answer = cluster.quorum(1).on_vote(short).await.unwrap();
-    assert!(!answer.granted);
+    let response = cluster.quorum(1).on_vote(short).await.unwrap();
+    assert!(!response.granted);
     until("it has the vote of its floor", || {
         cluster.quorum(1).term() == floor.term
     })

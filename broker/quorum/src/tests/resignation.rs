@@ -8,7 +8,7 @@ use super::cluster::{
 
 /// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
 /// leader and its term.
-async fn patient_cluster() -> (Cluster, u32, u64) {
+async fn cluster_with_long_timeouts() -> (Cluster, u32, u64) {
     let mut cluster = Cluster::with_timeout(3, STEADY_TIMEOUT).await;
     let (leader, _) = cluster.propose(1).await;
     cluster.all_have(1..=3, 1).await;
@@ -25,13 +25,13 @@ async fn patient_cluster() -> (Cluster, u32, u64) {
 fn tell_resigned(cluster: &Cluster, voter: u32, leader: u32, term: u64) -> bool {
     let (target, from) = (node(voter), node(leader));
     let request = RaftResignRequest { target, from, term };
-    let answer = cluster.quorum(voter).on_resign(&request);
-    answer.unwrap().was_following
+    let response = cluster.quorum(voter).on_resign(&request);
+    response.unwrap().was_following
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout() {
-    let (mut cluster, leader, term) = patient_cluster().await;
+    let (mut cluster, leader, term) = cluster_with_long_timeouts().await;
     cluster.restart(leader).await;
     cluster.quorum(leader).resign().await;
     let (next, next_term) = cluster.leader().await;
@@ -42,7 +42,7 @@ async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_message_that_the_leader_has_resigned_changes_neither_leader_nor_term() {
-    let (cluster, leader, term) = patient_cluster().await;
+    let (cluster, leader, term) = cluster_with_long_timeouts().await;
     for follower in followers(leader) {
         for claimed in [term - 1, u64::MAX, term] {
             let was_following = tell_resigned(&cluster, follower, leader, claimed);
@@ -60,7 +60,7 @@ async fn a_forged_message_that_the_leader_has_resigned_changes_neither_leader_no
 /// A second candidate would depose the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_starts_no_election_if_the_resigned_leader_has_already_voted_for_a_successor() {
-    let (mut cluster, leader, term) = patient_cluster().await;
+    let (mut cluster, leader, term) = cluster_with_long_timeouts().await;
     cluster.restart(leader).await;
     let [voter, candidate] = followers(leader);
     let request = candidacy(leader, candidate, term + 1, (leader, term));

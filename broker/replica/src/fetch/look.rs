@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_cluster::metadata::locality::Locality;
 use highwater_cluster::moment::Moment;
-use highwater_cluster::replication::leader::{FetchAnswer, FollowerFetch, FollowerFetchError};
+use highwater_cluster::replication::leader::{FetchOutcome, FollowerFetch, FollowerFetchError};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
@@ -31,7 +31,7 @@ use crate::key::Key;
 use crate::mutant::{Mutant, mutate};
 use crate::partition::{FollowerReadError, Partition};
 use crate::partitions::not_leader;
-use crate::storage_error::read_refusal;
+use crate::storage_error::read_error;
 
 /// Most reads of one partition that only skip batches without records.
 const SKIPS_MAX: u32 = 16;
@@ -56,7 +56,7 @@ pub(super) struct Found {
     pub(super) is_loading: bool,
     /// See [`super::Fetch::is_unlocated`].
     pub(super) is_unlocated: bool,
-    /// See [`super::Answer::files`].
+    /// See [`super::FetchOutput::files`].
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
@@ -64,7 +64,7 @@ pub(super) struct Found {
     forfeited: usize,
     /// Partitions whose next batch did not fit.
     misses: u32,
-    /// See [`super::Answer::follower_bytes`].
+    /// See [`super::FetchOutput::follower_bytes`].
     pub(super) follower_bytes: usize,
     pub(super) redirects: Vec<FetchRedirect>,
     /// The partitions whose high watermarks a follower needs at once, for its consumers.
@@ -95,9 +95,9 @@ enum Strictness {
     /// For followers, which take one more batch while any room is left.
     None,
     /// For Highwater's consumers, which need not let partitions take turns unless the answer is full.
-    Answer,
+    FetchOutput,
     /// For Kafka's clients.
-    AnswerAndPartition,
+    ResponseAndPartition,
 }
 
 /// The limits of a read.
@@ -128,7 +128,7 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn capacity(&self) -> usize {
         self.left.min(self.bytes_max as usize)
     }
 
@@ -164,7 +164,7 @@ impl Fetches<'_> {
             ..Found::default()
         };
         for topic in &request.topics {
-            let partitions = topic.partitions.iter().map(|asked| (asked, seen));
+            let partitions = topic.partitions.iter().map(|requested| (requested, seen));
             found.read_topic(self, request, locality, topic.topic_id, partitions);
         }
         found.is_final |= found.partitions.is_empty();
@@ -185,16 +185,16 @@ impl Found {
     ) {
         let mut results = std::mem::take(&mut self.spare);
         results.reserve_exact(partitions.size_hint().1.unwrap_or_default());
-        for (asked, seen) in partitions {
-            let key = (topic_id, asked.partition);
+        for (requested, seen) in partitions {
+            let key = (topic_id, requested.partition);
             let place = (self.topics.len(), results.len());
             let left = (request.bytes_max as usize).saturating_sub(self.bytes + self.forfeited);
             let read = match &request.replica {
-                None => fetches.route(key, asked, locality).and_then(|routed| {
-                    self.read(fetches, routed, (asked, request.isolation), left, place)
+                None => fetches.route(key, requested, locality).and_then(|routed| {
+                    self.read(fetches, routed, (requested, request.isolation), left, place)
                 }),
                 Some(replica) => {
-                    let fetch = ByFollower::new(request, replica, asked, seen, left);
+                    let fetch = ByFollower::new(request, replica, requested, seen, left);
                     self.read_for_follower(fetches, key, &fetch, place)
                 }
             };
@@ -213,18 +213,18 @@ impl Found {
         &mut self,
         fetches: &Fetches<'_>,
         (partition, route): (Arc<Partition>, Route),
-        (asked, isolation): (&FetchPartition, Isolation),
+        (wanted, isolation): (&FetchPartition, Isolation),
         left: usize,
         place: (usize, usize),
     ) -> Result<FetchPartitionResult, ApiError> {
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
         let log_start = partition.log_start();
-        let mut result = without_records(asked.partition, high_watermark, last_stable, log_start);
+        let mut result = without_records(wanted.partition, high_watermark, last_stable, log_start);
         if let Route::Redirect(node_id) = route {
             self.redirects.push(FetchRedirect {
                 topic_id: partition.topic_id(),
-                partition: asked.partition,
+                partition: wanted.partition,
                 node_id,
             });
             self.is_final = true;
@@ -232,7 +232,7 @@ impl Found {
         }
         let is_at_follower = route == Route::Follower;
         if fetches.needs.divergence {
-            result.diverging = match divergence(&partition, asked) {
+            result.diverging = match divergence(&partition, wanted) {
                 Ok(None) => None,
                 _ if is_at_follower => {
                     return Err(back_to_leader("its log differs from the consumer's"));
@@ -249,7 +249,7 @@ impl Found {
             OpenTransactionReadable => false
         );
         let bounds = Bounds {
-            offset: asked.offset,
+            offset: wanted.offset,
             end: if is_committed {
                 last_stable
             } else {
@@ -278,11 +278,11 @@ impl Found {
                 0
             },
             left,
-            bytes_max: asked.bytes_max,
+            bytes_max: wanted.bytes_max,
             strictness: if fetches.needs.strict_partition_limits {
-                Strictness::AnswerAndPartition
+                Strictness::ResponseAndPartition
             } else {
-                Strictness::Answer
+                Strictness::FetchOutput
             },
         };
         let out_of_range = |requested| {
@@ -294,10 +294,10 @@ impl Found {
             };
             unreadable(&partition, &error, is_at_follower)
         };
-        let mut next = Some(bounds).filter(|bounds| self.has_room(bounds));
+        let mut next = Some(bounds).filter(|bounds| self.has_capacity(bounds));
         // The local log follows the pointer's start only after a while. A read checks the end itself.
-        if asked.offset < log_start || (next.is_none() && asked.offset > partition.log().end()) {
-            return Err(out_of_range(asked.offset));
+        if wanted.offset < log_start || (next.is_none() && wanted.offset > partition.log().end()) {
+            return Err(out_of_range(wanted.offset));
         }
         while let Some(bounds) = next {
             next = match self.read_records(&partition, bounds, place, &mut result) {
@@ -320,7 +320,7 @@ impl Found {
 
     /// The first batch of an answer is sent whole, whatever its size, so that a reader always makes
     /// progress. Partitions for which no bytes are left get nothing this time. A look that will be repeated reads no more.
-    fn has_room(&self, bounds: &Bounds) -> bool {
+    fn has_capacity(&self, bounds: &Bounds) -> bool {
         !self.is_unlocated && ((bounds.left > 0 && self.misses < MISSES_MAX) || self.bytes == 0)
     }
 
@@ -329,8 +329,8 @@ impl Found {
     pub(super) fn admits(&mut self, bounds: &Bounds, bytes: usize) -> bool {
         let fits = match bounds.strictness {
             Strictness::None => true,
-            Strictness::Answer => bytes <= bounds.left,
-            Strictness::AnswerAndPartition => bytes <= bounds.room(),
+            Strictness::FetchOutput => bytes <= bounds.left,
+            Strictness::ResponseAndPartition => bytes <= bounds.capacity(),
         };
         if fits || self.bytes == 0 {
             return true;
@@ -348,7 +348,7 @@ impl Found {
         place: (usize, usize),
         result: &mut FetchPartitionResult,
     ) -> Result<Option<Bounds>, ReadError> {
-        let bytes_max = bounds.room();
+        let bytes_max = bounds.capacity();
         let log = partition.log();
         let read = || {
             if bounds.is_committed {
@@ -390,7 +390,7 @@ impl Found {
         // The end of a segment or a limit cut the slice off: waiting would not add to it.
         if slice.next < bounds.end {
             self.is_final = true;
-            if bounds.strictness == Strictness::AnswerAndPartition {
+            if bounds.strictness == Strictness::ResponseAndPartition {
                 self.forfeited += bytes_max.saturating_sub(bytes);
             }
         }
@@ -438,9 +438,9 @@ impl Found {
                     result.records = cold.slice.records;
                 }
                 Err(error) => {
-                    let refusal = unreadable(&cold.partition, &error, cold.is_at_follower);
-                    result.error = refusal.code;
-                    result.message = Some(refusal.message);
+                    let rejection = unreadable(&cold.partition, &error, cold.is_at_follower);
+                    result.error = rejection.code;
+                    result.message = Some(rejection.message);
                 }
             }
         }
@@ -449,10 +449,10 @@ impl Found {
 
 /// The refusal for a read that has failed. What a follower cannot read, the leader may still have.
 fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) -> ApiError {
-    let refusal = read_refusal(partition, error);
+    let rejection = read_error(partition, error);
     match is_at_follower {
-        true => back_to_leader(&refusal.message),
-        false => refusal,
+        true => back_to_leader(&rejection.message),
+        false => rejection,
     }
 }
 
@@ -460,7 +460,7 @@ fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) ->
 #[derive(Debug)]
 struct ByFollower<'a> {
     replica: &'a FetchReplica,
-    asked: &'a FetchPartition,
+    requested: &'a FetchPartition,
     seen: Option<Moment>,
     /// How many more bytes fit into the answer; `None`: the request wants no records.
     left: Option<usize>,
@@ -470,13 +470,13 @@ impl<'a> ByFollower<'a> {
     fn new(
         request: &FetchRequest,
         replica: &'a FetchReplica,
-        asked: &'a FetchPartition,
+        requested: &'a FetchPartition,
         seen: Option<Moment>,
         left: usize,
     ) -> Self {
         Self {
             replica,
-            asked,
+            requested,
             seen,
             // A fetch with a limit of 0 bytes only reports progress.
             left: (request.bytes_max > 0).then_some(left),
@@ -488,11 +488,11 @@ impl<'a> ByFollower<'a> {
             follower: self.replica.node_id,
             broker_epoch: self.replica.broker_epoch,
             leader_epoch,
-            offset: self.asked.offset,
-            last_epoch: self.asked.last_epoch,
+            offset: self.requested.offset,
+            last_epoch: self.requested.last_epoch,
             // A durable end that the request does not have is unknown.
-            durable_end: self.asked.durable_end.unwrap_or(Offset::ZERO),
-            clean_end: self.asked.clean_end,
+            durable_end: self.requested.durable_end.unwrap_or(Offset::ZERO),
+            clean_end: self.requested.clean_end,
             is_report: self.left.is_none(),
         }
     }
@@ -506,22 +506,22 @@ pub(super) type Ends = (Offset, Offset, Option<Offset>);
 pub(super) fn ends_if_idle(
     partition: &Partition,
     request: &FetchRequest,
-    asked: &FetchPartition,
+    requested: &FetchPartition,
     now: Moment,
 ) -> Option<Ends> {
     if partition.is_retired() || partition.offline_reason().is_some() {
         return None;
     }
-    let fetch = ByFollower::new(request, request.replica.as_ref()?, asked, Some(now), 0);
-    let reported = fetch.progress(asked.leader_epoch?);
+    let fetch = ByFollower::new(request, request.replica.as_ref()?, requested, Some(now), 0);
+    let reported = fetch.progress(requested.leader_epoch?);
     let found = partition
-        .answer_follower(&reported, asked.log_start, true, now)
+        .respond_to_follower(&reported, requested.log_start, true, now)
         .ok()?;
     let log_start = partition.log_start();
-    if found.answer != FetchAnswer::Records || found.log_end != asked.offset {
+    if found.response != FetchOutcome::Records || found.log_end != requested.offset {
         return None;
     }
-    if let Some(start) = asked.log_start {
+    if let Some(start) = requested.log_start {
         if start < log_start {
             return None;
         }
@@ -540,35 +540,36 @@ impl Found {
         fetch: &ByFollower<'_>,
         place: (usize, usize),
     ) -> Result<FetchPartitionResult, ApiError> {
-        let asked = fetch.asked;
+        let requested = fetch.requested;
         let partition = fetches.leaders.find(key, None)?;
-        let Some(leader_epoch) = asked.leader_epoch else {
+        let Some(leader_epoch) = requested.leader_epoch else {
             let message = "a follower says in which leader epoch it follows";
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         };
         let reported = fetch.progress(leader_epoch);
         let (is_new, now) = (fetch.seen.is_some(), fetch.seen.unwrap_or_default());
-        let found = match partition.answer_follower(&reported, asked.log_start, is_new, now) {
+        let found = match partition.respond_to_follower(&reported, requested.log_start, is_new, now)
+        {
             Ok(found) => found,
             Err(FollowerReadError::Tiered) => {
                 return Ok(self.tell_to_resume(partition, fetch.left.map(|_| place)));
             }
             Err(FollowerReadError::NotLeader) => return Err(not_leader(&partition)),
-            Err(FollowerReadError::Fetch(refused)) => return Err(refusal(refused)),
+            Err(FollowerReadError::Fetch(refused)) => return Err(rejection(refused)),
         };
-        self.is_awaited |= found.is_awaited && found.log_end > asked.offset;
+        self.is_awaited |= found.is_awaited && found.log_end > requested.offset;
         let log_start = partition.log_start();
         let mut result = FetchPartitionResult {
             settled_end: found.settled_end,
             ..without_records(key.1, found.high_watermark, found.last_stable, log_start)
         };
-        match found.answer {
-            FetchAnswer::Diverging(end) => {
+        match found.response {
+            FetchOutcome::Diverging(end) => {
                 result.diverging = Some(end);
                 self.is_final = true;
             }
-            FetchAnswer::Records => {
-                if let Some(start) = asked.log_start {
+            FetchOutcome::Records => {
+                if let Some(start) = requested.log_start {
                     if fetch.seen.is_some() {
                         partition.on_follower_start(reported.follower, start);
                     }
@@ -583,7 +584,7 @@ impl Found {
                         self.is_final = true;
                     }
                     let bounds = Bounds {
-                        offset: asked.offset,
+                        offset: requested.offset,
                         end: found.log_end,
                         is_committed: false,
                         checks_batches: false,
@@ -593,18 +594,18 @@ impl Found {
                         may_wait: fetches.may_wait(),
                         skips: 0,
                         left,
-                        bytes_max: asked.bytes_max,
+                        bytes_max: requested.bytes_max,
                         strictness: Strictness::None,
                     };
-                    if self.has_room(&bounds)
+                    if self.has_capacity(&bounds)
                         && let Err(error) =
                             self.read_records(&partition, bounds, place, &mut result)
                     {
                         // An eviction has overtaken the read. `OffsetOutOfRange` would say that committed records are lost.
-                        if partition.is_evicted(asked.offset) {
+                        if partition.is_evicted(requested.offset) {
                             return Ok(self.tell_to_resume(partition, None));
                         }
-                        return Err(read_refusal(&partition, &error));
+                        return Err(read_error(&partition, &error));
                     }
                     // A pass of the compaction may have ended since, and have removed tombstones below a later settled end.
                     if result.settled_end.is_some() {
@@ -618,7 +619,7 @@ impl Found {
     }
 }
 
-fn refusal(refused: FollowerFetchError) -> ApiError {
+fn rejection(refused: FollowerFetchError) -> ApiError {
     let (code, message) = match refused {
         FollowerFetchError::FencedLeaderEpoch => (
             ErrorCode::FencedLeaderEpoch,

@@ -52,7 +52,7 @@ impl Fetches<'_> {
     pub fn route(
         &self,
         key: Key,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         locality: &Locality,
     ) -> Result<(Arc<Partition>, Route), ApiError> {
         if *locality == Locality::SameRack {
@@ -61,17 +61,21 @@ impl Fetches<'_> {
             if let Some(known) = topic.and_then(|topic| topic.partition(key.1))
                 && known.leader != Some(self.leaders.node)
             {
-                let followed = self.followed(key, asked, known).map_err(back_to_leader)?;
+                let followed = self
+                    .followed(key, requested, known)
+                    .map_err(back_to_leader)?;
                 return Ok((followed, Route::Follower));
             }
         }
-        let partition = self.leaders.find(key, asked.leader_epoch)?;
+        let partition = self.leaders.find(key, requested.leader_epoch)?;
         // A committed offset may be beyond the part that is restored so far, and the consumer would reset it.
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let follower = match locality {
-            Locality::OtherRack(nearby) => {
-                partition.redirect(nearby, asked.offset, self.leaders.partitions.skipped_tick())
-            }
+            Locality::OtherRack(nearby) => partition.redirect(
+                nearby,
+                requested.offset,
+                self.leaders.partitions.skipped_tick(),
+            ),
             Locality::Unknown | Locality::SameRack => None,
         };
         Ok((partition, follower.map_or(Route::Leader, Route::Redirect)))
@@ -81,13 +85,13 @@ impl Fetches<'_> {
     fn followed(
         &self,
         key: Key,
-        asked: &FetchPartition,
+        requested: &FetchPartition,
         known: &PartitionImage,
     ) -> Result<Arc<Partition>, &'static str> {
         if !known.isr.contains(&self.leaders.node) {
             return Err("it has no replica that is in sync");
         }
-        if asked
+        if requested
             .leader_epoch
             .is_some_and(|epoch| epoch != known.leader_epoch)
         {
@@ -98,7 +102,7 @@ impl Fetches<'_> {
         if partition.check_live(ErrorCode::NotLeader).is_err() {
             return Err("the topic is being restored");
         }
-        partition.admit_reader(known.leader_epoch, asked.offset)?;
+        partition.admit_reader(known.leader_epoch, requested.offset)?;
         Ok(partition)
     }
 }
@@ -112,18 +116,18 @@ impl Fetches<'_> {
 /// The epoch is newer than the log.
 pub fn divergence(
     partition: &Partition,
-    asked: &FetchPartition,
+    requested: &FetchPartition,
 ) -> Result<Option<EpochEnd>, ApiError> {
-    let Some(epoch) = asked.last_epoch else {
+    let Some(epoch) = requested.last_epoch else {
         return Ok(None);
     };
     let Some(found) = partition.log().end_offset_for(epoch) else {
         let message = format!("the log has not reached leader epoch {epoch}");
         return Err(ApiError::new(ErrorCode::OffsetOutOfRange, message));
     };
-    let differs = found.epoch < epoch || found.end_offset < asked.offset;
+    let differs = found.epoch < epoch || found.end_offset < requested.offset;
     // An offset before the log start is out of range, whatever its epoch.
-    let diverges = differs && asked.offset >= partition.log_start();
+    let diverges = differs && requested.offset >= partition.log_start();
     Ok(diverges.then_some(EpochEnd {
         epoch: found.epoch,
         end: found.end_offset,

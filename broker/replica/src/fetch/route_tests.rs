@@ -18,7 +18,7 @@ use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::Durability;
 
-use super::{Answer, Fetch};
+use super::{Fetch, FetchOutput};
 use crate::dirty_keys::DirtyKeys;
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{FetcherKind, Following, Standing};
@@ -103,7 +103,7 @@ impl Scene {
         let fetch = self
             .leader
             .fetches()
-            .answer_from(*request, Locality::Unknown, NOW);
+            .begin_from(*request, Locality::Unknown, NOW);
         (fetch.unwrap(), sent)
     }
 
@@ -124,15 +124,15 @@ impl Scene {
             session_id: None,
         };
         change(&mut response);
-        let received = self.fetcher.on_answer(sent, response).unwrap();
+        let received = self.fetcher.on_response(sent, response).unwrap();
         let stamp = Timestamp::from_millis(2);
         let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
         self.fetcher.on_applied(&applied, NOW, 0);
         is_prompt
     }
 
-    fn ask(&self, replica: &Replica, locality: Locality, offset: u64) -> Answer {
-        let asked = FetchPartition {
+    fn ask(&self, replica: &Replica, locality: Locality, offset: u64) -> FetchOutput {
+        let requested = FetchPartition {
             partition: key().1,
             leader_epoch: None,
             offset: Offset::new(offset),
@@ -150,21 +150,21 @@ impl Scene {
             isolation: self.isolation,
             topics: vec![FetchTopic {
                 topic_id: key().0,
-                partitions: vec![asked],
+                partitions: vec![requested],
             }],
             ..FetchRequest::default()
         };
         let mut fetches = replica.fetches();
         fetches.leaders.image = &self.image;
-        let mut fetch = fetches.answer_from(request, locality, NOW).unwrap();
+        let mut fetch = fetches.begin_from(request, locality, NOW).unwrap();
         fetch.bring_in();
         fetch.finish(fetches.sessions)
     }
 
     /// The position of the consumer after a read from the follower.
     fn read(&self, offset: u64) -> Result<u64, ErrorCode> {
-        let answer = self.ask(&self.follower, Locality::SameRack, offset);
-        let result = &answer.topics[0].partitions[0];
+        let response = self.ask(&self.follower, Locality::SameRack, offset);
+        let result = &response.topics[0].partitions[0];
         let ends = Batches::new(&result.records).map(|batch| batch.unwrap().0.next_offset().get());
         match result.error {
             ErrorCode::None => Ok(ends.max().unwrap_or(offset)),
@@ -218,9 +218,9 @@ fn a_follower_holds_back_open_transactions_and_lists_aborted_ones() {
     assert_eq!(scene.read(0), Ok(3), "the marker is not committed");
     scene.follower.pull(&scene.leader);
     assert_eq!(scene.read(0), Ok(5));
-    let answer = scene.ask(&scene.follower, Locality::SameRack, 0);
+    let response = scene.ask(&scene.follower, Locality::SameRack, 0);
     assert_eq!(
-        answer.topics[0].partitions[0].aborted[0].first_offset,
+        response.topics[0].partitions[0].aborted[0].first_offset,
         Offset::new(3)
     );
 }
@@ -294,8 +294,8 @@ fn a_silent_follower_of_an_idle_partition_is_not_chosen() {
 fn compacted_topics_and_consumers_of_other_racks_stay_with_the_leader() {
     let scene = Scene::new();
     for locality in [Locality::Unknown, Locality::OtherRack(Vec::new())] {
-        let answer = scene.ask(&scene.follower, locality, 0);
-        assert_eq!(answer.topics[0].partitions[0].error, ErrorCode::NotLeader);
+        let response = scene.ask(&scene.follower, locality, 0);
+        assert_eq!(response.topics[0].partitions[0].error, ErrorCode::NotLeader);
     }
     scene.leader.set_policy(CleanupPolicy::Compact);
     scene.follower.set_policy(CleanupPolicy::Compact);

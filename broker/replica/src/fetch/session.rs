@@ -83,7 +83,7 @@ pub(super) struct Session {
 
 #[derive(Debug)]
 struct Entry {
-    asked: FetchPartition,
+    requested: FetchPartition,
     /// What the follower was last sent besides records.
     sent: Option<Ends>,
     /// `None`: this broker had no replica of the partition when it was requested.
@@ -96,7 +96,7 @@ impl Entry {
     /// Records the follower's progress. Returns whether the follower is known to have everything.
     fn is_up_to_date(&self, request: &FetchRequest, now: Moment) -> bool {
         let partition = self.partition.upgrade();
-        let ends = partition.and_then(|found| ends_if_idle(&found, request, &self.asked, now));
+        let ends = partition.and_then(|found| ends_if_idle(&found, request, &self.requested, now));
         ends.is_some() && ends == self.sent
     }
 }
@@ -117,12 +117,12 @@ impl FetchSessions {
     pub(super) fn take(
         &self,
         replica: &FetchReplica,
-        asked: &FetchSession,
+        requested: &FetchSession,
         now: Moment,
     ) -> Result<Box<Session>, ApiError> {
-        let found = match asked.round {
-            0 => self.begin(replica, asked.id, now),
-            _ => self.resume(replica, asked),
+        let found = match requested.round {
+            0 => self.begin(replica, requested.id, now),
+            _ => self.resume(replica, requested),
         };
         let message = "this is not the next fetch of the follower's session; it begins another";
         found.ok_or_else(|| ApiError::new(ErrorCode::PreconditionFailed, message))
@@ -160,16 +160,16 @@ impl FetchSessions {
     }
 
     /// Takes the session that this request continues, if it is the next request of that session.
-    fn resume(&self, replica: &FetchReplica, asked: &FetchSession) -> Option<Box<Session>> {
+    fn resume(&self, replica: &FetchReplica, requested: &FetchSession) -> Option<Box<Session>> {
         let mut of = self.of.lock();
         let slot = of.get_mut(&replica.node_id)?;
         let is_next = slot.session.as_ref().is_some_and(|session| {
-            session.id == asked.id
-                && session.round.checked_add(1) == Some(asked.round)
+            session.id == requested.id
+                && session.round.checked_add(1) == Some(requested.round)
                 && session.broker_epoch == replica.broker_epoch
         });
         let mut session = slot.session.take_if(|_| is_next)?;
-        session.round = asked.round;
+        session.round = requested.round;
         Some(session)
     }
 
@@ -220,7 +220,7 @@ impl Session {
     }
 
     /// Answers the next fetch of the session.
-    pub(super) fn answer(
+    pub(super) fn respond(
         mut self: Box<Self>,
         fetches: &Fetches<'_>,
         mut request: FetchRequest,
@@ -328,11 +328,11 @@ impl Session {
     fn take_over(&mut self, fetches: &Fetches<'_>, topics: Vec<FetchTopic>) -> BTreeSet<Key> {
         let mut requested = BTreeSet::new();
         for topic in topics {
-            for asked in topic.partitions {
-                let key = (topic.topic_id, asked.partition);
+            for wanted in topic.partitions {
+                let key = (topic.topic_id, wanted.partition);
                 requested.insert(key);
                 match self.entries.get_mut(&key) {
-                    Some(entry) if entry.watch.is_some() => entry.asked = asked,
+                    Some(entry) if entry.watch.is_some() => entry.requested = wanted,
                     _ => {
                         let partition = fetches.leaders.partitions.online_one(key);
                         let watch = partition
@@ -344,7 +344,7 @@ impl Session {
                             self.unwatched.insert(key);
                         }
                         let entry = Entry {
-                            asked,
+                            requested: wanted,
                             sent: None,
                             watch,
                             partition: partition.as_ref().map(Arc::downgrade).unwrap_or_default(),
@@ -368,11 +368,11 @@ impl Session {
         let mut found = Found::default();
         let topics = self.examined.order.chunk_by(|one, next| one.0 == next.0);
         for keys in topics {
-            let asked = keys.iter().filter_map(|key| {
+            let requested = keys.iter().filter_map(|key| {
                 let entry = self.entries.get(key)?;
-                Some((&entry.asked, seen(key)))
+                Some((&entry.requested, seen(key)))
             });
-            found.read_topic(fetches, request, &Locality::Unknown, keys[0].0, asked);
+            found.read_topic(fetches, request, &Locality::Unknown, keys[0].0, requested);
         }
         found
     }

@@ -17,7 +17,7 @@ use crate::test_replica::{Replica, key};
 
 /// A consumer's long poll from this offset.
 pub(super) fn request(leader_epoch: Option<LeaderEpoch>, offset: Offset) -> FetchRequest {
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         partition: key().1,
         leader_epoch,
         offset,
@@ -35,7 +35,7 @@ pub(super) fn request(leader_epoch: Option<LeaderEpoch>, offset: Offset) -> Fetc
         isolation: Isolation::ReadUncommitted,
         topics: vec![FetchTopic {
             topic_id: key().0,
-            partitions: vec![asked],
+            partitions: vec![requested],
         }],
         ..FetchRequest::default()
     }
@@ -46,7 +46,7 @@ fn long_poll(leader: &Replica) -> Fetch {
     let request = request(partition.leads_in(), partition.high_watermark());
     leader
         .fetches()
-        .answer(request, Moment::from_millis(1))
+        .respond(request, Moment::from_millis(1))
         .unwrap()
 }
 

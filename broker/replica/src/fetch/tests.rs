@@ -120,13 +120,13 @@ impl Pair {
         }
     }
 
-    fn answer(&self, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
-        self.answer_at(NOW, request)
+    fn respond(&self, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
+        self.respond_at(NOW, request)
     }
 
-    fn answer_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
+    fn respond_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
         let fetches = self.leader.fetches();
-        let fetch = fetches.answer_from(request, Locality::Unknown, now);
+        let fetch = fetches.begin_from(request, Locality::Unknown, now);
         let mut fetch = fetch.map_err(|error| error.code)?;
         fetch.bring_in();
         Ok(FetchResponse {
@@ -155,10 +155,10 @@ impl Pair {
         sent: Sent,
     ) -> (usize, usize) {
         let requested = request.topics.len();
-        let received = self.answer(request).unwrap();
+        let received = self.respond(request).unwrap();
         let received = self
             .fetcher_of(fetcher_kind)
-            .on_answer(sent, received)
+            .on_response(sent, received)
             .unwrap();
         let now = Timestamp::from_millis(2);
         let applied: Vec<_> = received.iter().map(|one| one.apply(now)).collect();
@@ -239,8 +239,8 @@ fn time_to_catch_up(growth: usize) -> (u64, u64) {
             let Next::Fetch(request, sent) = pair.fetcher().next(&situation) else {
                 break;
             };
-            let response = pair.answer(*request).unwrap();
-            let received = pair.fetcher().on_answer(sent, response).unwrap();
+            let response = pair.respond(*request).unwrap();
+            let received = pair.fetcher().on_response(sent, response).unwrap();
             let stamp = Timestamp::from_millis(2);
             let applied: Vec<_> = received.iter().map(|one| one.apply(stamp)).collect();
             pair.fetcher().on_applied(&applied, now, 0);
@@ -290,8 +290,8 @@ fn a_new_replica_still_detects_its_growing_lag_while_the_reassignment_throttle_b
         let Next::Fetch(look, sent) = pair.fetcher().next(&used_up) else {
             panic!("the replica does not ask for the high watermark");
         };
-        let response = pair.answer(*look).unwrap();
-        let received = pair.fetcher().on_answer(sent, response).unwrap();
+        let response = pair.respond(*look).unwrap();
+        let received = pair.fetcher().on_response(sent, response).unwrap();
         let applied = [received[0].apply(Timestamp::from_millis(2))];
         pair.fetcher().on_applied(&applied, used_up.now, 0);
         assert!(matches!(pair.fetcher().next(&used_up), Next::Pause(70)));
@@ -324,7 +324,7 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
         let (request, sent) = pair.plan();
         let fetches = pair.leader.fetches();
         let now = Moment::from_millis(millis);
-        let fetch = fetches.answer(request, now).unwrap();
+        let fetch = fetches.respond(request, now).unwrap();
         assert!(fetch.found.topics.is_empty(), "nothing is read");
         let response = FetchResponse {
             throttle_ms: 0,
@@ -332,7 +332,7 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
             redirects: Vec::new(),
             session_id: None,
         };
-        pair.fetcher().on_answer(sent, response).unwrap();
+        pair.fetcher().on_response(sent, response).unwrap();
         pair.leader.partitions.on_isr_tick(now, LAG_MS);
     }
     // The last examination was at 6001, and the follower has the lag time from then on.
@@ -356,7 +356,7 @@ fn an_idle_fetch_session_returns_an_error_for_a_partition_that_went_offline() {
     pair.fetch();
     pair.leader.partition.quarantine("for the test".into());
     let (request, _) = pair.plan();
-    let response = pair.answer_at(Moment::from_millis(2000), request).unwrap();
+    let response = pair.respond_at(Moment::from_millis(2000), request).unwrap();
     let result = &response.topics[0].partitions[0];
     assert_eq!(result.error, ErrorCode::PartitionOffline);
 }
@@ -450,13 +450,13 @@ fn an_incremental_fetch_does_not_make_the_leader_forget_how_far_a_follower_has_c
     assert!(pair.follower.compact(Timestamp::from_millis(5)));
     let keys = pair.source.reports().take();
     let report = pair.source.report(&keys, &pair.situation()).unwrap();
-    pair.answer(report).unwrap();
+    pair.respond(report).unwrap();
     assert_eq!(clean_end(&pair), Some(Offset::new(3)));
 
     let (request, _sent) = pair.plan();
     assert!(request.topics.is_empty(), "the partition has not changed");
     let later = Moment::from_millis(5000);
-    pair.answer_at(later, request).unwrap();
+    pair.respond_at(later, request).unwrap();
     assert_eq!(clean_end(&pair), Some(Offset::new(3)));
 }
 
@@ -464,14 +464,14 @@ fn an_incremental_fetch_does_not_make_the_leader_forget_how_far_a_follower_has_c
 fn replica_fetch_sessions_cope_with_a_duplicated_request_and_a_lost_response() {
     let mut pair = Pair::new(Durability::Replicated);
     let (request, sent) = pair.plan();
-    let first = pair.answer(request.clone()).unwrap();
+    let first = pair.respond(request.clone()).unwrap();
     let refused = Err(ErrorCode::PreconditionFailed);
-    let copy = pair.answer(request).map(|_| ());
+    let copy = pair.respond(request).map(|_| ());
     assert_eq!(copy, refused, "a copy of the first request");
-    pair.fetcher().on_answer(sent, first).unwrap();
+    pair.fetcher().on_response(sent, first).unwrap();
     let (request, lost) = pair.plan();
     assert!(request.topics.is_empty());
-    pair.answer(request).unwrap();
+    pair.respond(request).unwrap();
     drop(lost);
     assert_eq!(pair.fetch(), (1, 1), "another session has everything again");
 }
@@ -482,9 +482,9 @@ fn a_late_fetch_from_an_old_session_does_not_make_the_leader_accept_a_duplicate_
     let (late, lost) = pair.plan();
     drop(lost);
     let (request, _sent) = pair.plan();
-    pair.answer(request.clone()).unwrap();
-    pair.answer(late).unwrap();
-    let copy = pair.answer(request).map(|_| ());
+    pair.respond(request.clone()).unwrap();
+    pair.respond(late).unwrap();
+    let copy = pair.respond(request).map(|_| ());
     assert_eq!(copy, Err(ErrorCode::PreconditionFailed));
 }
 
@@ -493,15 +493,15 @@ fn a_late_fetch_from_an_old_session_does_not_make_the_leader_accept_a_duplicate_
 #[test]
 fn an_incremental_fetch_is_refused_if_the_follower_has_no_fetch_session() {
     let mut pair = Pair::new(Durability::Replicated);
-    let mut answer_to_stranger = || {
+    let mut response_to_stranger = || {
         let (mut request, sent) = pair.plan();
         request.replica.as_mut().unwrap().broker_epoch = BrokerEpoch::new(999);
-        let answer = pair.answer(request)?;
-        pair.fetcher().on_answer(sent, answer).unwrap();
+        let response = pair.respond(request)?;
+        pair.fetcher().on_response(sent, response).unwrap();
         Ok(())
     };
-    assert_eq!(answer_to_stranger(), Ok(()), "it names all partitions");
-    assert_eq!(answer_to_stranger(), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(response_to_stranger(), Ok(()), "it names all partitions");
+    assert_eq!(response_to_stranger(), Err(ErrorCode::PreconditionFailed));
 }
 
 /// While its disk is full a follower only sends reports, and the leader ignores a report of a shorter log than it
@@ -526,7 +526,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
     let Next::Fetch(report, _) = pair.fetcher().next(&full_disk) else {
         panic!("a follower reports while its disk is full");
     };
-    pair.answer(*report).unwrap();
+    pair.respond(*report).unwrap();
     assert_eq!(pair.known_end(), Some(Offset::ZERO));
     assert!(pair.leader.partition.take_proposal().is_none());
 }
@@ -535,7 +535,7 @@ fn a_recreated_empty_replica_on_a_full_disk_stays_out_of_the_isr() {
 fn a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_transactions() {
     let leader = Replica::alone();
     let fetch = |offset: u64, isolation| {
-        let asked = FetchPartition {
+        let requested = FetchPartition {
             partition: key().1,
             leader_epoch: None,
             offset: Offset::new(offset),
@@ -545,7 +545,7 @@ fn a_read_committed_fetch_stops_at_the_last_stable_offset_and_lists_aborted_tran
             bytes_max: 1 << 20,
             clean_end: None,
         };
-        let result = leader.answer(None, isolation, asked);
+        let result = leader.respond(None, isolation, requested);
         let batches = Batches::new(&result.records);
         let offsets: Vec<_> = batches
             .map(|batch| batch.unwrap().0.base_offset.get())
@@ -584,7 +584,7 @@ fn the_outlook_of_a_large_session_is_busy_when_all_partitions_are_to_be_examined
         let partition = PartitionId::new(number);
         partitions.push(FetchPartition { partition, ..model });
     }
-    pair.answer(request.clone()).unwrap();
+    pair.respond(request.clone()).unwrap();
     request.topics.clear();
     let replica = request.replica.as_mut().unwrap();
     replica.session.as_mut().unwrap().round = 1;

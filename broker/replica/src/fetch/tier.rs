@@ -12,7 +12,7 @@ use highwater_protocol::record_batch::Batches;
 use super::look::{Bounds, Found, without_records};
 use super::{Fetches, NEVER_WAITS};
 use crate::partition::Partition;
-use crate::storage_error::read_refusal;
+use crate::storage_error::read_error;
 
 /// Most offers in an answer, and most bytes of logs that are scanned for them. The follower syncs several files for each,
 /// while its other partitions wait.
@@ -74,7 +74,7 @@ impl Found {
         }
         let reader = fetches.reader & !NEVER_WAITS;
         let read = match fetches.tier {
-            Some(tier) => tier.read(partition, bounds.offset, bounds.room(), reader),
+            Some(tier) => tier.read(partition, bounds.offset, bounds.capacity(), reader),
             None => TierRead::Unavailable(
                 "the records are in the tier, and this broker has no store; set tier.store"
                     .to_owned(),
@@ -148,8 +148,8 @@ impl Found {
                     result.records = offer;
                 }
                 Err(error) => {
-                    let refusal = read_refusal(&partition, &error);
-                    (result.error, result.message) = (refusal.code, Some(refusal.message));
+                    let rejection = read_error(&partition, &error);
+                    (result.error, result.message) = (rejection.code, Some(rejection.message));
                 }
             }
             if self.bytes >= bytes_max || scanned >= SCANNED_BYTES_MAX {

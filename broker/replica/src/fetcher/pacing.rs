@@ -100,11 +100,11 @@ impl Pacing {
         if now.now.millis_since(self.looked) < LOOK_MS {
             return None;
         }
-        throttled.retain(|(asked, _)| {
-            match self.backlogs.get(&asked.partition.key()) {
+        throttled.retain(|(requested, _)| {
+            match self.backlogs.get(&requested.partition.key()) {
                 Some(backlog) => backlog.age_ms(now.now) >= LOOK_MS / 2,
                 // A paused move must not begin: even a look would end that of an empty partition.
-                None => asked.standing != Standing::Added || now.move_bytes > 0,
+                None => requested.standing != Standing::Added || now.move_bytes > 0,
             }
         });
         if throttled.is_empty() {
@@ -115,8 +115,8 @@ impl Pacing {
             bytes_max: None,
             ..*now
         });
-        for (asked, durable_end) in throttled.into_iter().take(PARTITIONS_MAX) {
-            draft.push(asked, durable_end, 0);
+        for (requested, durable_end) in throttled.into_iter().take(PARTITIONS_MAX) {
+            draft.push(requested, durable_end, 0);
         }
         Some(draft)
     }
@@ -132,14 +132,16 @@ impl Pacing {
         let counted = match applied.outcome {
             Followed::Took => {
                 let backlog = self.backlogs.entry(applied.key).or_default();
-                backlog.on_answer(applied.answer, self.is_on_credit, now)
+                backlog.on_response(applied.response, self.is_on_credit, now)
             }
             // The end of the log has jumped, which says nothing about the pace of the replica.
             Followed::Cut | Followed::Quarantined => {
                 self.backlogs.remove(&applied.key);
-                applied.answer.bytes
+                applied.response.bytes
             }
-            Followed::Dropped | Followed::Refused(_) | Followed::Failed(_) => applied.answer.bytes,
+            Followed::Dropped | Followed::Refused(_) | Followed::Failed(_) => {
+                applied.response.bytes
+            }
         };
         self.counted = self.counted.saturating_add(counted);
     }

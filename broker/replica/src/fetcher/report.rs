@@ -27,12 +27,12 @@ impl Source {
                 && let Some((ask, durable_end)) = partition.ask()
                 && ask.leader == self.leader()
             {
-                let asked = PartitionRequest {
+                let requested = PartitionRequest {
                     partition,
                     ask,
                     standing: Standing::InSync,
                 };
-                draft.push(asked, durable_end, 0);
+                draft.push(requested, durable_end, 0);
             }
         }
         (!draft.is_empty()).then(|| draft.into_parts().0)
@@ -41,13 +41,13 @@ impl Source {
     /// The leader answered a report about these partitions, or did not (`None`). The next fetch makes up for
     /// what did not arrive. A fetch of a session would omit those partitions otherwise, because their logs
     /// have not grown.
-    pub fn on_reported(&self, keys: &BTreeSet<Key>, answer: Option<&FetchResponse>) {
+    pub fn on_reported(&self, keys: &BTreeSet<Key>, response: Option<&FetchResponse>) {
         mutate!(LostReportForgotten => return);
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             keys.iter().for_each(|key| self.unreported().mark(*key));
             return;
         };
-        for topic in &answer.topics {
+        for topic in &response.topics {
             for result in &topic.partitions {
                 if result.error != ErrorCode::None || result.diverging.is_some() {
                     self.unreported().mark((topic.topic_id, result.partition));

@@ -34,7 +34,7 @@ pub(super) struct PartitionRequest {
 #[derive(Debug)]
 pub(super) struct Draft {
     request: FetchRequest,
-    asked: Vec<PartitionRequest>,
+    requested: Vec<PartitionRequest>,
     /// The requested partitions that consumers read from this broker.
     with_readers: Vec<Key>,
     /// The partitions that leave the session.
@@ -58,18 +58,18 @@ impl Draft {
                 topics: Vec::new(),
                 ..FetchRequest::default()
             },
-            asked: Vec::new(),
+            requested: Vec::new(),
             with_readers: Vec::new(),
             forgotten: BTreeSet::new(),
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.asked.len()
+        self.requested.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.asked.is_empty()
+        self.requested.is_empty()
     }
 
     /// Limits the time for which the leader waits for records.
@@ -78,18 +78,23 @@ impl Draft {
     }
 
     /// Adds a partition. Consecutive partitions of one topic share an entry.
-    pub(super) fn push(&mut self, asked: PartitionRequest, durable_end: Offset, bytes_max: u32) {
-        let (topic_id, partition) = asked.partition.key();
-        let position = asked.ask.position;
+    pub(super) fn push(
+        &mut self,
+        requested: PartitionRequest,
+        durable_end: Offset,
+        bytes_max: u32,
+    ) {
+        let (topic_id, partition) = requested.partition.key();
+        let position = requested.ask.position;
         let entry = FetchPartition {
             partition,
-            leader_epoch: Some(asked.ask.epoch),
+            leader_epoch: Some(requested.ask.epoch),
             offset: position.log_end,
             last_epoch: position.last_epoch,
             durable_end: Some(durable_end.min(position.log_end)),
             log_start: Some(position.log_start),
             bytes_max,
-            clean_end: asked.partition.clean_end(),
+            clean_end: requested.partition.clean_end(),
         };
         match self.request.topics.last_mut() {
             Some(topic) if topic.topic_id == topic_id => topic.partitions.push(entry),
@@ -98,10 +103,10 @@ impl Draft {
                 partitions: vec![entry],
             }),
         }
-        if asked.partition.has_readers() {
+        if requested.partition.has_readers() {
             self.with_readers.push((topic_id, partition));
         }
-        self.asked.push(asked);
+        self.requested.push(requested);
     }
 
     /// Makes this a fetch of the given session, which the `forgotten` partitions leave.
@@ -113,22 +118,24 @@ impl Draft {
     }
 
     /// Takes the requested partitions, by key.
-    pub(super) fn take_asked(&mut self) -> BTreeMap<Key, PartitionRequest> {
-        let asked = std::mem::take(&mut self.asked).into_iter();
-        asked.map(|asked| (asked.partition.key(), asked)).collect()
+    pub(super) fn take_requested(&mut self) -> BTreeMap<Key, PartitionRequest> {
+        let requested = std::mem::take(&mut self.requested).into_iter();
+        requested
+            .map(|requested| (requested.partition.key(), requested))
+            .collect()
     }
 
     pub(super) fn into_parts(self) -> (FetchRequest, Vec<PartitionRequest>) {
         let mut request = self.request;
         request.with_readers = by_topic::partitions(self.with_readers);
         request.forgotten = by_topic::partitions(self.forgotten);
-        (request, self.asked)
+        (request, self.requested)
     }
 }
 
 /// Matches the results of an answer to the requested partitions. `None`: the answer does not fit the request.
 pub(super) fn paired(
-    asked: Vec<PartitionRequest>,
+    requested: Vec<PartitionRequest>,
     response: FetchResponse,
 ) -> Option<Vec<Received>> {
     let results = response.topics.into_iter().flat_map(|topic| {
@@ -137,15 +144,15 @@ pub(super) fn paired(
         results.map(move |result| ((topic_id, result.partition), result))
     });
     let results: Vec<(Key, FetchPartitionResult)> = results.collect();
-    let fits = results.len() == asked.len()
+    let fits = results.len() == requested.len()
         && results
             .iter()
-            .zip(&asked)
-            .all(|((key, _), asked)| *key == asked.partition.key());
-    let paired = asked.into_iter().zip(results);
+            .zip(&requested)
+            .all(|((key, _), requested)| *key == requested.partition.key());
+    let paired = requested.into_iter().zip(results);
     fits.then(|| {
         paired
-            .map(|(asked, (_, result))| Received { asked, result })
+            .map(|(requested, (_, result))| Received { requested, result })
             .collect()
     })
 }

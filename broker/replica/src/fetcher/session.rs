@@ -27,7 +27,7 @@ const AMENDED_WAIT_MS: u32 = 10;
 pub(super) struct Session {
     id: u64,
     round: u32,
-    asked: BTreeMap<Key, PartitionRequest>,
+    requested: BTreeMap<Key, PartitionRequest>,
     /// The partitions that the next request names if it can: those that have changed since their last request, those that are
     /// left out of the session for now, and those that the leader has yet to add to the ISR.
     due: BTreeSet<Key>,
@@ -42,11 +42,11 @@ impl Session {
         let mut session = Self {
             id,
             round: 0,
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             due: BTreeSet::new(),
             forgotten: BTreeSet::new(),
         };
-        let named = draft.take_asked();
+        let named = draft.take_requested();
         session.take_over(draft, named, followed);
         session
     }
@@ -63,7 +63,7 @@ impl Session {
     }
 
     fn forget(&mut self, key: Key) {
-        if self.asked.remove(&key).is_some() {
+        if self.requested.remove(&key).is_some() {
             self.forgotten.insert(key);
         }
     }
@@ -85,13 +85,13 @@ impl Session {
         followed: &[(Key, Followed)],
     ) -> Option<Self> {
         self.round = self.round.checked_add(1)?;
-        let named = draft.take_asked();
+        let named = draft.take_requested();
         for key in due.iter().filter(|key| !named.contains_key(key)) {
             self.forget(*key);
         }
         self.take_over(draft, named, followed);
-        let fits = self.asked.len().max(followed.len()) <= PARTITIONS_MAX;
-        (fits && !self.asked.is_empty()).then_some(self)
+        let fits = self.requested.len().max(followed.len()) <= PARTITIONS_MAX;
+        (fits && !self.requested.is_empty()).then_some(self)
     }
 
     /// Makes `draft` the request of this round.
@@ -103,12 +103,12 @@ impl Session {
     ) {
         // The leader proposes a replica for the ISR when a request names it.
         let is_settled = |key: &Key| {
-            let asked = named.get(key);
-            asked.is_some_and(|asked| asked.standing == Standing::InSync)
+            let requested = named.get(key);
+            requested.is_some_and(|requested| requested.standing == Standing::InSync)
         };
         let keys = followed.iter().map(|(key, _)| *key);
         self.due.extend(keys.filter(|key| !is_settled(key)));
-        self.asked.extend(named);
+        self.requested.extend(named);
         let session = FetchSession {
             id: self.id,
             round: self.round,
@@ -118,7 +118,7 @@ impl Session {
 
     /// Makes the leader answer soon, so that the next fetch can have further amendments.
     pub(super) fn expect_amendments(&self, draft: &mut Draft) {
-        if self.asked.len() >= LARGE_FROM {
+        if self.requested.len() >= LARGE_FROM {
             draft.wait_at_most(AMENDED_WAIT_MS);
         }
     }
@@ -130,14 +130,14 @@ impl Session {
         for topic in response.topics {
             for result in topic.partitions {
                 let key = (topic.topic_id, result.partition);
-                let asked = self.asked.get(&key)?.clone();
+                let requested = self.requested.get(&key)?.clone();
                 let is_error = result.error != ErrorCode::None;
                 let has_records = mutate!(!result.records.is_empty(), ProgressNotFetched => false);
-                let is_trimmed = result.log_start > asked.ask.position.log_start;
+                let is_trimmed = result.log_start > requested.ask.position.log_start;
                 if is_error || result.diverging.is_some() || has_records || is_trimmed {
                     self.due.insert(key);
                 }
-                paired.push(Received { asked, result });
+                paired.push(Received { requested, result });
             }
         }
         Some(paired)

@@ -45,12 +45,12 @@ impl Spread {
 
     /// The bytes to request for each partition after this answer. If it was full, its large partitions leave room for one
     /// more, until each thread has one.
-    pub(super) fn partition_bytes_max(&self, answer_bytes_max: u32, threads_max: usize) -> u32 {
+    pub(super) fn partition_bytes_max(&self, response_bytes_max: u32, threads_max: usize) -> u32 {
         let sharing = u32::try_from(self.large_partitions.min(threads_max)).unwrap_or(u32::MAX);
-        if sharing < 2 || self.bytes < answer_bytes_max as usize {
+        if sharing < 2 || self.bytes < response_bytes_max as usize {
             return PARTITION_BYTES_MAX;
         }
-        let share = answer_bytes_max.saturating_sub(PARTITION_BYTES_MIN) / sharing;
+        let share = response_bytes_max.saturating_sub(PARTITION_BYTES_MIN) / sharing;
         share.clamp(PARTITION_BYTES_MIN, PARTITION_BYTES_MAX)
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn only_a_large_answer_with_several_partitions_is_appended_by_several_threads() {
+    fn only_a_large_response_with_several_partitions_is_appended_by_several_threads() {
         assert_eq!(Spread::default().threads(8), 1);
         assert_eq!(Spread::of([1000; 100]).threads(8), 1);
         assert_eq!(Spread::of([4 * MIB, 1000]).threads(8), 1);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn under_a_backlog_answers_get_more_partitions_until_each_thread_has_one() {
+    fn under_a_backlog_responses_get_more_partitions_until_each_thread_has_one() {
         let mut spread = Spread::default();
         for threads in [2, 3, 4, 5, 6, 7, 7] {
             let each = spread.partition_bytes_max(8 << 20, 7) as usize;
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_keep_their_full_limit_with_one_thread_or_while_answers_have_room() {
+    fn partitions_keep_their_full_limit_with_one_thread_or_while_responses_have_room() {
         for (partitions, threads) in [(8, 1), (7, 8)] {
             let spread = Spread::of(std::iter::repeat_n(MIB, partitions));
             let limit = spread.partition_bytes_max(8 << 20, threads);

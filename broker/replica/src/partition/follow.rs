@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_cluster::replication::follower::{
-    Ask, FollowedAnswer, FollowerStep, LogPosition, PartitionFollower, Quarantine,
+    Ask, FollowerStep, LeaderResponse, LogPosition, PartitionFollower, Quarantine,
 };
 use highwater_protocol::compacted_batch::{EmptyBatch, filler};
 use highwater_protocol::error_code::ErrorCode;
@@ -125,7 +125,7 @@ impl Partition {
     /// Applies an answer of the leader.
     pub fn on_followed(
         &self,
-        asked: &Ask,
+        requested: &Ask,
         result: &FetchPartitionResult,
         now: Timestamp,
     ) -> Followed {
@@ -134,18 +134,18 @@ impl Partition {
             return Followed::Dropped;
         }
         if suspicion::is_suspect(&self.log) {
-            return self.give_up_suspect(asked, result.error);
+            return self.give_up_suspect(requested, result.error);
         }
-        let answer = match (result.error, &result.diverging) {
-            (ErrorCode::None, None) => FollowedAnswer::Agrees,
-            (ErrorCode::None, Some(end)) => FollowedAnswer::Diverges(end.clone()),
-            (ErrorCode::OffsetOutOfRange, _) => FollowedAnswer::OutOfRange {
+        let response = match (result.error, &result.diverging) {
+            (ErrorCode::None, None) => LeaderResponse::Agrees,
+            (ErrorCode::None, Some(end)) => LeaderResponse::Diverges(end.clone()),
+            (ErrorCode::OffsetOutOfRange, _) => LeaderResponse::OutOfRange {
                 log_start: result.log_start,
             },
-            (ErrorCode::EpochAhead, _) => FollowedAnswer::EpochAhead,
+            (ErrorCode::EpochAhead, _) => LeaderResponse::EpochAhead,
             (ErrorCode::OffsetTiered, _) => {
                 return self
-                    .on_offer(asked, result)
+                    .on_offer(requested, result)
                     .unwrap_or_else(Followed::Failed);
             }
             (other, _) => return Followed::Refused(other),
@@ -156,9 +156,9 @@ impl Partition {
                 return Followed::Dropped;
             };
             let epoch_end = |epoch| self.epoch_end(epoch);
-            follower.on_answer(
-                asked,
-                answer,
+            follower.on_response(
+                requested,
+                response,
                 result.high_watermark,
                 self.position(),
                 epoch_end,
@@ -170,7 +170,7 @@ impl Partition {
                 // A log that was never compacted lacks no tombstones.
                 let settled = result.settled_end.unwrap_or_default();
                 let taken = match self.check_settled(settled) {
-                    Ok(true) => self.take_in(asked, result, now),
+                    Ok(true) => self.take_in(requested, result, now),
                     Ok(false) => Ok(false),
                     Err(error) => Err(error.into()),
                 };
@@ -182,7 +182,7 @@ impl Partition {
             }
             FollowerStep::Truncate { to } => {
                 return self
-                    .truncate(to, asked.epoch)
+                    .truncate(to, requested.epoch)
                     .unwrap_or_else(Followed::Failed);
             }
             FollowerStep::Trim { to } => self.log.trim_prefix(to).map(drop).map_err(Into::into),
@@ -198,9 +198,9 @@ impl Partition {
 
     /// A suspect log is rebuilt, because it would keep its damage or its wrong start. But the leader must have answered first:
     /// the metadata may name one that is lost, and this log may be the last copy.
-    fn give_up_suspect(&self, asked: &Ask, error: ErrorCode) -> Followed {
+    fn give_up_suspect(&self, requested: &Ask, error: ErrorCode) -> Followed {
         use ErrorCode::{EpochAhead, OffsetOutOfRange, OffsetTiered};
-        let is_current = matches!(&self.state.lock().role, Role::Follower(follower) if follower.epoch() == asked.epoch);
+        let is_current = matches!(&self.state.lock().role, Role::Follower(follower) if follower.epoch() == requested.epoch);
         if !is_current {
             return Followed::Dropped;
         }
@@ -303,13 +303,13 @@ impl Partition {
     /// continued.
     fn take_in(
         &self,
-        asked: &Ask,
+        requested: &Ask,
         result: &FetchPartitionResult,
         now: Timestamp,
     ) -> Result<bool, FollowError> {
         let mut rest = &result.records[..];
         while !rest.is_empty() {
-            let (first, run) = verified_run(rest, asked.epoch)?;
+            let (first, run) = verified_run(rest, requested.epoch)?;
             let own = self.log.position();
             if first < own.end
                 && let Some((rest_of_filler, bytes)) = filler_behind(run, own.end)
@@ -337,8 +337,8 @@ impl Partition {
         let end = self.log.end();
         // Now this log reaches the high watermark, and so has every marker that there is. Until now the leader cannot have
         // taken it for in sync, so it may be emptied.
-        let lacks_marker =
-            end >= result.high_watermark && self.may_lack_marker(asked.position.log_end, result);
+        let lacks_marker = end >= result.high_watermark
+            && self.may_lack_marker(requested.position.log_end, result);
         if lacks_marker {
             return Ok(false);
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use highwater_cluster::liveness::health::FollowerConditions;
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::{
-    AckState, AckWhen, AlterOutcome, FetchAnswer, FollowerFetch, FollowerFetchError,
+    AckState, AckWhen, AlterOutcome, FetchOutcome, FollowerFetch, FollowerFetchError,
     FollowerProgress, NotEnoughReplicas, PartitionLeader, PartitionView, TakeOver,
 };
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, Timestamp};
@@ -96,7 +96,7 @@ pub enum Acknowledgement {
 #[derive(Debug)]
 pub struct ForFollower {
     /// Records, or where the logs diverge.
-    pub answer: FetchAnswer,
+    pub response: FetchOutcome,
     /// The high watermark to send along: everything below is committed.
     pub high_watermark: Offset,
     /// The last stable offset: transactions with records before it have ended, with markers below the high watermark.
@@ -440,12 +440,12 @@ impl Partition {
         is_new: bool,
         now: Moment,
     ) -> Result<ForFollower, FollowerReadError> {
-        self.answer_follower(fetch, None, is_new, now)
+        self.respond_to_follower(fetch, None, is_new, now)
     }
 
     /// Answers a follower's fetch. `is_new` is false for a fetch that has waited: its progress was recorded
     /// on arrival.
-    pub(crate) fn answer_follower(
+    pub(crate) fn respond_to_follower(
         &self,
         fetch: &FollowerFetch,
         follower_start: Option<Offset>,
@@ -464,22 +464,22 @@ impl Partition {
         if starts_earlier
             && leader.cannot_confirm(fetch, log_start, || self.log.epoch_at(log_start))
             && log_start == self.log_start()
-            && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchAnswer::Records)
+            && leader.check_fetch(fetch, log_start, epoch_end) == Ok(FetchOutcome::Records)
         {
             return Err(FollowerReadError::Fetch(FollowerFetchError::OutOfRange));
         }
         // Under this lock, and before the fetch moves the high watermark: when the log is asked about a high watermark past a
         // marker, it forgets the transaction, which would then count as ended for an earlier high watermark as well.
         let last_stable = self.last_stable();
-        let answer = if is_new {
+        let response = if is_new {
             leader.on_fetch(fetch, log_start, epoch_end, now)
         } else {
             leader.check_fetch(fetch, log_start, epoch_end)
         };
-        let answer = answer.map_err(FollowerReadError::Fetch)?;
+        let response = response.map_err(FollowerReadError::Fetch)?;
         if let Some(start) = follower_start
             && is_new
-            && answer == FetchAnswer::Records
+            && response == FetchOutcome::Records
         {
             leader.on_readable_start(fetch.follower, start);
         }
@@ -490,11 +490,11 @@ impl Partition {
         // The tombstones that were removed are missing whatever the policy is now.
         let settled_end = Some(cleaned::settled_end(&self.log));
         let settled_end = settled_end.filter(|settled| compacts || *settled > Offset::ZERO);
-        let high_watermark = leader.high_watermark_for(&answer);
+        let high_watermark = leader.high_watermark_for(&response);
         let found = ForFollower {
             high_watermark,
             last_stable: last_stable.min(high_watermark),
-            answer,
+            response,
             log_end: self.log.end(),
             settled_end,
             has_readers: leader.has_readers_at(fetch.follower),
@@ -558,10 +558,10 @@ impl Partition {
     }
 
     /// Handles the outcome of a proposal.
-    pub fn on_alter_outcome(&self, asked: &IsrProposal, outcome: AlterOutcome, now: Moment) {
+    pub fn on_alter_outcome(&self, requested: &IsrProposal, outcome: AlterOutcome, now: Moment) {
         let mut state = self.state.lock();
         if let Role::Leader(leader) = &mut state.role {
-            leader.on_alter_outcome(asked, outcome, now);
+            leader.on_alter_outcome(requested, outcome, now);
             self.after_leader_event(state);
             // Producers that wait also learn if too few replicas are in sync now.
             self.progress.moved();

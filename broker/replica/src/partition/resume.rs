@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use highwater_cluster::replication::follower::{Ask, Quarantine};
 use highwater_cluster::replication::leader::{
-    FetchAnswer, FollowerFetch, FollowerFetchError, PartitionLeader, TieredLog,
+    FetchOutcome, FollowerFetch, FollowerFetchError, PartitionLeader, TieredLog,
 };
 use highwater_config::Tiered;
 use highwater_protocol::error_code::ErrorCode;
@@ -61,8 +61,8 @@ impl Partition {
         }
         let resumes = match leader.check_fetch(fetch, start, |epoch| self.epoch_end(epoch)) {
             Err(FollowerFetchError::OutOfRange) => fetch.offset < start,
-            Ok(FetchAnswer::Records) => leader.must_resume(fetch, is_empty, &log),
-            Ok(FetchAnswer::Diverging(_)) | Err(_) => false,
+            Ok(FetchOutcome::Records) => leader.must_resume(fetch, is_empty, &log),
+            Ok(FetchOutcome::Diverging(_)) | Err(_) => false,
         };
         (!resumes).then_some(start)
     }
@@ -91,11 +91,11 @@ impl Partition {
     /// Applies an offer. The caller holds `transition`.
     pub(super) fn on_offer(
         &self,
-        asked: &Ask,
+        requested: &Ask,
         result: &FetchPartitionResult,
     ) -> Result<Followed, FollowError> {
         let own = self.position();
-        let is_current = matches!(&self.state.lock().role, Role::Follower(follower) if follower.is_current(asked, own));
+        let is_current = matches!(&self.state.lock().role, Role::Follower(follower) if follower.is_current(requested, own));
         let (is_paused, snapshot) = match &result.records[..] {
             _ if !is_current => return Ok(Followed::Dropped),
             [] => return Ok(Followed::Dropped),

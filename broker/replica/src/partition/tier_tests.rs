@@ -119,7 +119,7 @@ fn waits(followed: &Followed) -> bool {
 }
 
 fn request(offset: u64, isolation: Isolation) -> FetchRequest {
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         partition: key().1,
         leader_epoch: None,
         offset: Offset::new(offset),
@@ -137,7 +137,7 @@ fn request(offset: u64, isolation: Isolation) -> FetchRequest {
         isolation,
         topics: vec![FetchTopic {
             topic_id: key().0,
-            partitions: vec![asked],
+            partitions: vec![requested],
         }],
         ..FetchRequest::default()
     }
@@ -154,7 +154,7 @@ fn look(leader: &Replica, tier: &TierRead, request: FetchRequest) -> Fetch {
         tier: Some(tier),
         ..leader.fetches()
     };
-    fetches.answer(request, Moment::default()).unwrap()
+    fetches.respond(request, Moment::default()).unwrap()
 }
 
 fn results(leader: &Replica, mut fetch: Fetch) -> Vec<FetchPartitionResult> {
@@ -453,9 +453,9 @@ fn the_response_to_a_follower_fetch_of_offsets_moved_to_tiered_storage_respects_
             broker_epoch: broker_epoch(b.node),
             session: None,
         });
-        let asked = &mut request.topics[0].partitions;
-        asked[0].leader_epoch = Some(LeaderEpoch::new(1));
-        *asked = vec![asked[0].clone(); 1000];
+        let requested = &mut request.topics[0].partitions;
+        requested[0].leader_epoch = Some(LeaderEpoch::new(1));
+        *requested = vec![requested[0].clone(); 1000];
         let results = results(&a, look(&a, &TierRead::Loading, request));
         assert!(
             results
@@ -511,9 +511,9 @@ fn only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit() {
             let served = [false, true].map(|is_kafka_client| {
                 let mut request = request(0, Isolation::ReadUncommitted);
                 request.bytes_max = of_all;
-                let asked = &mut request.topics[0].partitions;
-                asked[0].bytes_max = of_each;
-                *asked = vec![asked[0].clone(); 3];
+                let requested = &mut request.topics[0].partitions;
+                requested[0].bytes_max = of_each;
+                *requested = vec![requested[0].clone(); 3];
                 let fetches = Fetches {
                     tier: Some(&stored),
                     needs: if is_kafka_client {
@@ -523,7 +523,7 @@ fn only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit() {
                     },
                     ..a.fetches()
                 };
-                let results = results(&a, fetches.answer(request, Moment::default()).unwrap());
+                let results = results(&a, fetches.respond(request, Moment::default()).unwrap());
                 results.iter().filter(|one| !one.records.is_empty()).count()
             });
             assert_eq!(served, expected, "{is_evicted} {of_all} {of_each}");

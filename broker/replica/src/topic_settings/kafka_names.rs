@@ -17,13 +17,13 @@ impl TopicSettings {
         &self,
         entries: &mut Vec<ConfigEntry>,
     ) -> Result<TopicConfig, TopicSettingsError> {
-        let asked = entries.clone();
+        let requested = entries.clone();
         let native = self.complete_new(entries);
         if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
             return native;
         }
-        let asked = asked.into_iter().map(|one| (one.key, Some(one.value)));
-        let changes = self.read_as_kafkas(asked, &BTreeMap::new(), self.tiered);
+        let requested = requested.into_iter().map(|one| (one.key, Some(one.value)));
+        let changes = self.read_as_kafkas(requested, &BTreeMap::new(), self.tiered);
         let entry = |ConfigChange { key, value }| Some(ConfigEntry { key, value: value? });
         *entries = changes.into_iter().filter_map(entry).collect();
         self.complete_new(entries)
@@ -38,13 +38,13 @@ impl TopicSettings {
         own: &BTreeMap<String, String>,
         changes: &mut Vec<ConfigChange>,
     ) -> Result<TopicConfig, TopicSettingsError> {
-        let asked = changes.clone();
+        let requested = changes.clone();
         let native = self.complete_changes(own, changes);
         if !matches!(native, Err(Config(_) | ValueTooLong { .. })) {
             return native;
         }
-        let asked = asked.into_iter().map(|one| (one.key, one.value));
-        *changes = self.read_as_kafkas(asked, own, self.in_force(own).tiered);
+        let requested = requested.into_iter().map(|one| (one.key, one.value));
+        *changes = self.read_as_kafkas(requested, own, self.in_force(own).tiered);
         self.complete_changes(own, changes)
     }
 
@@ -79,13 +79,13 @@ impl TopicSettings {
     /// `tiered` without the changes.
     fn read_as_kafkas(
         &self,
-        asked: impl Iterator<Item = (String, Option<String>)>,
+        requested: impl Iterator<Item = (String, Option<String>)>,
         own: &BTreeMap<String, String>,
         now: Tiered,
     ) -> Vec<ConfigChange> {
         // A text that the request has under its stored key is a copy, and asks for nothing.
         let (mut changes, mut translated) = (Vec::new(), BTreeMap::new());
-        for (name, text) in asked {
+        for (name, text) in requested {
             let Some(meant) = kafka::to_changes(&name, text.as_deref()) else {
                 changes.push((name, text));
                 continue;

@@ -286,12 +286,12 @@ fn validation_bounds_the_values_that_take_no_bytes() {
 #[test]
 fn a_valid_record_may_be_deeper_and_longer_than_json_can_show() {
     let list = parse(&record("R", [field("a", ["null", "R"])]));
-    let verdict = |levels: usize| {
+    let result = |levels: usize| {
         let links = [vec![2; levels - 1], vec![0]].concat();
         list.validate(&links, Message::default())
     };
-    assert_eq!(verdict(256), Ok(()));
-    refused(verdict(257).map_err(|error| error.0), "256 levels");
+    assert_eq!(result(256), Ok(()));
+    refused(result(257).map_err(|error| error.0), "256 levels");
     // One block of 2^23 + 1 items, and the end.
     let flags = [b"\x82\x80\x80\x08".to_vec(), vec![0; (1 << 23) + 2]].concat();
     let many = parse(&array("boolean")).validate(&flags, Message::default());

@@ -91,7 +91,7 @@ impl Sizes {
             .saturating_add(STEPS_PER_RECORD)
     }
 
-    fn check_room(self, bytes: usize) -> Result<(), Exceeded> {
+    fn check_capacity(self, bytes: usize) -> Result<(), Exceeded> {
         if self.tree.saturating_add(bytes) > self.memory {
             return Err(Exceeded::Memory);
         }
@@ -128,7 +128,7 @@ impl Budget {
         }
         if cost.backtracks {
             self.sizes
-                .check_room(text.len() * BACKTRACKING_BYTES_PER_BYTE)?;
+                .check_capacity(text.len() * BACKTRACKING_BYTES_PER_BYTE)?;
             self.read_clock()?;
         }
         self.spend(1 + text.len() / BYTES_PER_STEP + work / MATCH_WORK_PER_STEP)
@@ -200,8 +200,8 @@ pub(super) fn reserve_spent_time() {
 }
 
 /// Demands that `bytes` fit beside the parsed record.
-pub(super) fn need_room(bytes: usize) {
-    charge(|budget| budget.sizes.check_room(bytes));
+pub(super) fn need_capacity(bytes: usize) {
+    charge(|budget| budget.sizes.check_capacity(bytes));
 }
 
 /// A value meets a subschema that is shared or recursive.
@@ -250,6 +250,6 @@ pub(super) fn copy(bytes: usize) {
         if budget.errors_bytes > budget.sizes.memory / 2 {
             return Err(Exceeded::Memory);
         }
-        budget.sizes.check_room(budget.errors_bytes)
+        budget.sizes.check_capacity(budget.errors_bytes)
     });
 }

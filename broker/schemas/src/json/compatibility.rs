@@ -69,11 +69,11 @@ fn compare(reader: &Reading, writer: &Reading, found: &mut Findings) -> bool {
     if reader == writer {
         return true;
     }
-    let mut judge = Prover::default();
-    let verdict = judge.covers_member(reader.root(Side::Reader), &[writer.root(Side::Writer)]);
-    found.steps += judge.steps();
-    if let Err(problem) = &verdict {
+    let mut prover = Prover::default();
+    let result = prover.covers_member(reader.root(Side::Reader), &[writer.root(Side::Writer)]);
+    found.steps += prover.steps();
+    if let Err(problem) = &result {
         problem.report(found);
     }
-    verdict.is_ok()
+    result.is_ok()
 }

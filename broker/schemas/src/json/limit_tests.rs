@@ -58,13 +58,13 @@ fn a_long_chain_that_is_compiled_from_its_end_is_dropped_without_overflowing_the
 #[test]
 fn a_union_with_too_many_options_that_share_subschemas_is_refused_before_it_is_compiled() {
     for keyword in ["allOf", "anyOf", "oneOf"] {
-        let verdict = |count: usize| {
+        let result = |count: usize| {
             let options = list(count, |at| format!("{{'$ref':'#/x/{at}'}}"));
             let beside = format!("'items':{{'{keyword}':{options}}},");
             encode(&stored(&chain(&beside, "{'items':@}", count)), "1")
         };
-        assert_eq!(verdict(300), Ok(()));
-        assert_refused(verdict(3000), "too long to compile");
+        assert_eq!(result(300), Ok(()));
+        assert_refused(result(3000), "too long to compile");
     }
 }
 
@@ -198,8 +198,8 @@ fn a_valid_record_may_be_larger_and_deeper_than_one_that_is_shown() {
         format!("\"{}\"", "a".repeat(17 << 20)),
         "[".repeat(127) + &"]".repeat(127),
     ] {
-        let verdict = schema.validate(record.as_bytes(), Message::default());
-        assert_eq!(verdict, Ok(()), "{record:.20}");
+        let result = schema.validate(record.as_bytes(), Message::default());
+        assert_eq!(result, Ok(()), "{record:.20}");
     }
 }
 
@@ -246,12 +246,12 @@ fn a_record_is_refused_if_it_does_not_fit_into_the_memory_that_is_given() {
 #[test]
 fn the_results_that_are_remembered_for_shared_subschemas_are_limited() {
     let schema = stored(&chain("'items':{'$ref':'#/x/0'},", "{'allOf':[@,@]}", 40));
-    let verdict = |count: usize| {
+    let result = |count: usize| {
         let record = list(count, |_| "0".to_owned());
         schema.validate_within(record.as_bytes(), Message::default(), 64 << 10)
     };
-    assert_eq!(verdict(10), Ok(()));
-    assert_refused(verdict(200), "too many references");
+    assert_eq!(result(10), Ok(()));
+    assert_refused(result(200), "too many references");
 }
 
 #[test]

@@ -230,7 +230,7 @@ impl<'a> json::Array<'a, Metered> for Array<'a> {
             item.equality_key()
         };
         // The keys themselves would take several times the memory of the record.
-        budget::need_room(self.items.len() * size_of::<(u64, &Tree<'_>)>());
+        budget::need_capacity(self.items.len() * size_of::<(u64, &Tree<'_>)>());
         let hasher = RandomState::new();
         let hashed = self
             .items

@@ -250,7 +250,7 @@ impl Pattern {
             return true;
         };
         budget::match_text(self.cost, text);
-        let verdict = match &self.matcher {
+        let result = match &self.matcher {
             Matcher::Backtracking(backtracker) => backtracker.is_match(text),
             Matcher::Library(library) => match library.validate(node) {
                 Ok(()) => Some(true),
@@ -261,7 +261,7 @@ impl Pattern {
             },
         };
         // An unfinished match is not a failed one, which `not` would turn into a success.
-        verdict.unwrap_or_else(|| budget::give_up(Exceeded::Backtracking))
+        result.unwrap_or_else(|| budget::give_up(Exceeded::Backtracking))
     }
 
     /// Spends what a match of `name` costs, if it backtracks.

@@ -47,16 +47,16 @@ fn rows<const N: usize>(table: &str) -> impl Iterator<Item = [&str; N]> {
 
 fn assert_separates(schema: &Schema, valid: &str, invalid: &str) {
     for (record, is_valid) in [(valid, true), (invalid, false)] {
-        let verdict = encode(schema, record);
+        let result = encode(schema, record);
         assert_eq!(
-            verdict.is_ok(),
+            result.is_ok(),
             is_valid,
-            "{} with {record}: {verdict:?}",
+            "{} with {record}: {result:?}",
             schema.text()
         );
         assert_eq!(
             schema.validate(text(record).as_bytes(), Message::default()),
-            verdict
+            result
         );
     }
 }

@@ -189,7 +189,7 @@ pub(super) fn check_metaschema(root: Subschema<'_>, text: &str) -> Result<(), In
         Err(_) if drafts::declared(root.value).is_none() && check(Draft::Draft201909).is_ok() => {
             Ok(())
         }
-        verdict => verdict.map_err(|why| Invalid(format!("#{why}"))),
+        result => result.map_err(|why| Invalid(format!("#{why}"))),
     }
 }
 

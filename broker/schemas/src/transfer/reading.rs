@@ -87,7 +87,7 @@ impl Reading {
                 self.leave(subject, item, failure);
                 Ok(None)
             }
-            answer => answer.map(Some),
+            response => response.map(Some),
         }
     }
 

@@ -83,10 +83,10 @@ impl Setting {
         }
         let target = format!("/{route}/{}?force=true", escape(&self.subject));
         let field = self.kind.field();
-        let answer = api
+        let response = api
             .call::<Value>("PUT", &target, json!({ field: self.value }))
             .await;
-        let stored = answer.map_err(|cause| self.left_behind(cause))?;
+        let stored = response.map_err(|cause| self.left_behind(cause))?;
         // A cluster that cannot store `normalize` accepts it, but does not repeat it.
         if self.kind == Kind::Normalize && stored[field].is_null() {
             let why = "the cluster cannot store it yet: run `highwater cluster upgrade`";

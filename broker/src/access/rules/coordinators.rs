@@ -104,11 +104,11 @@ impl Guarded for m::OffsetFetchRequest {
                 group.topics.retain(|topic| {
                     named.contains(&topic.topic_id) || permissions.may_see(topic.topic_id)
                 });
-                let asked = group
+                let requested = group
                     .topics
                     .iter_mut()
                     .filter(|topic| named.contains(&topic.topic_id));
-                for topic in asked {
+                for topic in requested {
                     let Err(error) = permissions.check_topic(Describe, topic.topic_id) else {
                         continue;
                     };

@@ -16,11 +16,11 @@ use crate::access::{Guard, Guarded, Permissions};
 /// Makes the result of a topic in which every partition has the refusal, and these other fields.
 macro_rules! each_partition {
     ($topic:ident, $partition:ident { $($field:ident: $value:expr),* }) => {
-        |topic, refusal| {
-            let partitions = topic.partitions.iter().map(|asked| m::$partition {
-                partition: asked.partition,
-                error: refusal.code,
-                message: Some(refusal.message.clone()),
+        |topic, error| {
+            let partitions = topic.partitions.iter().map(|requested| m::$partition {
+                partition: requested.partition,
+                error: error.code,
+                message: Some(error.message.clone()),
                 $($field: $value),*
             });
             m::$topic { topic_id: topic.topic_id, partitions: partitions.collect() }

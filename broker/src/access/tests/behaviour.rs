@@ -127,8 +127,8 @@ async fn a_deny_acl_in_create_topics_blocks_only_matching_topics_and_never_an_ad
         acks: m::Acks::None,
         ..world.produce(Some("foreign"))
     };
-    let answer = send(shared, user("alice"), &silent);
-    assert!(matches!(answer, Eventual::Ready(none) if none.is_empty() && !none.closes));
+    let response = send(shared, user("alice"), &silent);
+    assert!(matches!(response, Eventual::Ready(none) if none.is_empty() && !none.closes));
     world.broker.shutdown().await.unwrap();
 }
 
@@ -137,9 +137,9 @@ async fn a_long_poll_fetch_is_authorized_again_after_its_wait() {
     let rule = |user| Acl::allow(user, Read, Topic, PRESENT.topic);
     let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
-        let answer = send(world.shared(), user(name), &world.fetch(1, 60_000));
-        assert!(matches!(answer, Eventual::Pending(_)));
-        tokio::spawn(awaited(answer))
+        let reply = send(world.shared(), user(name), &world.fetch(1, 60_000));
+        assert!(matches!(reply, Eventual::Pending(_)));
+        tokio::spawn(awaited(reply))
     });
     let filters = vec![rule("User:leaves").into()];
     world.insist(&m::DeleteAclsRequest { filters }).await;
@@ -184,14 +184,14 @@ async fn authorization_errors_in_a_pending_response_count_toward_the_connections
     let names: Vec<_> = names.iter().map(String::as_str).chain(["own"]).collect();
     let request = frame(&new_topics(&names));
     let mut peer = peer(user(&name["User:".len()..]), None);
-    let answer = dispatch(world.shared(), &mut peer, request.clone(), Instant::now());
-    let Eventual::Pending(pending) = &answer else {
+    let response = dispatch(world.shared(), &mut peer, request.clone(), Instant::now());
+    let Eventual::Pending(pending) = &response else {
         panic!("the fetch does not wait");
     };
     // The decoded request counts as four times its size.
-    let for_refusals = pending.held_bytes - 4 * (request.len() - 8);
-    let bytes = awaited(answer).await.len();
-    assert!(for_refusals > bytes, "{for_refusals} for {bytes}");
+    let for_errors = pending.held_bytes - 4 * (request.len() - 8);
+    let bytes = awaited(response).await.len();
+    assert!(for_errors > bytes, "{for_errors} for {bytes}");
     world.broker.shutdown().await.unwrap();
 }
 
@@ -269,7 +269,7 @@ async fn the_controller_audits_a_forwarded_request_under_its_original_caller() {
 }
 
 #[tokio::test]
-async fn permissive_mode_refuses_nothing_and_counts_would_be_refusals_by_principal() {
+async fn permissive_mode_refuses_nothing_and_counts_would_be_errors_by_principal() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     world.allow("User:alice", Write, Topic, "*").await;
     for caller in [user("alice"), user("b\"ob"), Caller::default()] {

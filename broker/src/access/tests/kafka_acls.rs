@@ -21,8 +21,8 @@ async fn ask_in<R: highwater_kafka::api::Request>(
     request: &R,
 ) -> R::Response {
     let frame = frame_in(version, request);
-    let answer = send_frame(world.shared(), peer(caller, None), frame);
-    let response = awaited(answer).await;
+    let reply = send_frame(world.shared(), peer(caller, None), frame);
+    let response = awaited(reply).await;
     read_response::<R>(response, version, 1000).unwrap().1
 }
 
@@ -97,19 +97,19 @@ fn bits(numbers: &[u8]) -> i32 {
     numbers.iter().map(|number| 1_i32 << number).sum()
 }
 
-fn metadata(is_asked: bool) -> k::metadata::MetadataRequest {
+fn metadata(is_requested: bool) -> k::metadata::MetadataRequest {
     k::metadata::MetadataRequest {
-        include_cluster_authorized_operations: is_asked,
-        include_topic_authorized_operations: is_asked,
+        include_cluster_authorized_operations: is_requested,
+        include_topic_authorized_operations: is_requested,
         ..super::kafka::metadata(PRESENT.topic, false)
     }
 }
 
 /// The authorized operations on the cluster, the topic and the group. Two APIs tell those on the cluster, and two those on groups.
-async fn operations(world: &World, name: &str, is_asked: bool) -> [i32; 3] {
-    let described = ask_in(world, user(name), 10, &metadata(is_asked)).await;
+async fn operations(world: &World, name: &str, is_requested: bool) -> [i32; 3] {
+    let described = ask_in(world, user(name), 10, &metadata(is_requested)).await;
     let request = k::describe_cluster::DescribeClusterRequest {
-        include_cluster_authorized_operations: is_asked,
+        include_cluster_authorized_operations: is_requested,
         ..Default::default()
     };
     let cluster = ask_in(world, user(name), 0, &request).await;
@@ -119,12 +119,12 @@ async fn operations(world: &World, name: &str, is_asked: bool) -> [i32; 3] {
     // Version 5 has no error for a group that is not a classic one.
     let request = k::describe_groups::DescribeGroupsRequest {
         groups: vec![PRESENT.group.to_owned()],
-        include_authorized_operations: is_asked,
+        include_authorized_operations: is_requested,
     };
     let classic = ask_in(world, user(name), 5, &request).await;
     let request = k::consumer_group_describe::ConsumerGroupDescribeRequest {
         group_ids: vec![PRESENT.group.to_owned()],
-        include_authorized_operations: is_asked,
+        include_authorized_operations: is_requested,
     };
     let consumer = ask_in(world, user(name), 0, &request).await;
     let group = consumer.groups[0].authorized_operations;
@@ -227,7 +227,7 @@ async fn authorized_operations_lists_everything_with_security_off_or_permissive(
 }
 
 #[tokio::test]
-async fn authorized_operations_follow_the_acls_and_do_not_count_as_refusals() {
+async fn authorized_operations_follow_the_acls_and_do_not_count_as_errors() {
     let world = with_member(SecurityMode::On).await;
     world
         .add(vec![
@@ -283,7 +283,7 @@ async fn acl_apis_return_security_disabled_when_security_is_off() {
 
 /// Version 1 of OffsetFetch has no error of the whole group.
 #[tokio::test]
-async fn the_refusal_of_a_group_has_no_state_and_from_version_2_on_no_offsets() {
+async fn the_error_of_a_group_has_no_state_and_from_version_2_on_no_offsets() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let offsets = k::offset_fetch::OffsetFetchRequest {
         group_id: PRESENT.group.to_owned(),

@@ -22,8 +22,8 @@ async fn a_broker_principal_is_allowed_only_describe_operations_on_client_apis()
                 || needs
                     .iter()
                     .all(|need| matches!(need.0, Describe | DescribeConfigs));
-            let answer = Native::dispatch(&world, peer(node(NodeId::new(2)), None), frame);
-            let response = Native::shown(*api, awaited(answer).await);
+            let reply = Native::dispatch(&world, peer(node(NodeId::new(2)), None), frame);
+            let response = Native::shown(*api, awaited(reply).await);
             let is_refused = Native::refuses(&response, None);
             assert_eq!(is_refused, !only_looks, "{api:?}: {response}");
         }

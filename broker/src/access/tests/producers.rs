@@ -40,8 +40,8 @@ fn stamped(
 async fn written(world: &World, peer: &mut Peer, request: &m::ProduceRequest) -> ErrorCode {
     let deadline = Instant::now() + TIME_LIMIT;
     loop {
-        let answer = dispatch(world.shared(), peer, frame(request), Instant::now());
-        let response = decoded::<m::ProduceRequest>(awaited(answer).await).unwrap();
+        let reply = dispatch(world.shared(), peer, frame(request), Instant::now());
+        let response = decoded::<m::ProduceRequest>(awaited(reply).await).unwrap();
         let error = response.topics[0].partitions[0].error;
         if !error.is_retriable() || Instant::now() > deadline {
             return error;

@@ -76,8 +76,8 @@ async fn a_reader_of_the_dead_letters_changes_settings_only_if_it_may_read_the_j
         .await;
     let request = queue_setting("jobs", "attempts", "1");
     let error = async || {
-        let answer = ask(world.shared(), user("ann"), &request).await;
-        answer.err().map(|(code, _)| code)
+        let response = ask(world.shared(), user("ann"), &request).await;
+        response.err().map(|(code, _)| code)
     };
     world.allow(ANN, AlterConfigs, Group, "jobs").await;
     assert_eq!(error().await, None);
@@ -277,8 +277,8 @@ async fn describe_queue_on_an_inter_broker_connection_requires_the_broker_princi
     };
     let me = world.shared().cluster.node_id;
     let mut link = peer(user("ann"), Some(me));
-    let answer = dispatch(world.shared(), &mut link, frame(&describe), Instant::now());
-    let refused = decoded::<m::DescribeQueueRequest>(awaited(answer).await);
+    let response = dispatch(world.shared(), &mut link, frame(&describe), Instant::now());
+    let refused = decoded::<m::DescribeQueueRequest>(awaited(response).await);
     assert_eq!(refused.unwrap_err().0, ErrorCode::NotAuthorized);
     let described =
         crate::api::queues::ask_broker(&world.shared().coordinators, me, &describe).await;

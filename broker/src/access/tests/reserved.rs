@@ -12,8 +12,8 @@ async fn assert_refused_only_if_set<R: Request>(world: &World) {
         assert_eq!(request.pop(), Some(0));
         request.push(byte);
         let mut peer = peer(link.map_or_else(|| user("no-rule"), node), link);
-        let answer = dispatch(world.shared(), &mut peer, request.into(), Instant::now());
-        let outcome = decoded::<R>(awaited(answer).await);
+        let response = dispatch(world.shared(), &mut peer, request.into(), Instant::now());
+        let outcome = decoded::<R>(awaited(response).await);
         let is_refused = outcome.as_ref().is_err_and(|(code, message)| {
             *code == ErrorCode::MalformedRequest && message.contains("reserved byte")
         });

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
 
 use crate::admin::{AdminError, ClusterView};
 use crate::api;
-use crate::service::controller::Asker;
+use crate::service::controller::Requester;
 use crate::shared::Shared;
 
 /// Time limit for the controller's response.
@@ -22,7 +22,7 @@ pub(super) async fn cluster(shared: Arc<Shared>) -> Result<ClusterView, AdminErr
         include_fenced: true,
     };
     let described =
-        api::cluster::describe(Arc::clone(&shared), None, Asker::Client, request).await?;
+        api::cluster::describe(Arc::clone(&shared), None, Requester::Client, request).await?;
     let image = shared.cluster.metadata.image();
     let health = PartitionHealth::of_cluster(&image);
     Ok(ClusterView {

@@ -26,12 +26,12 @@ type Committed = BTreeMap<Key, m::CommittedOffset>;
 pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, ApiError> {
     // A group that moves between two responses is in both.
     let mut groups = BTreeMap::new();
-    let (mut loading, mut room) = (0, LAGS_MAX);
+    let (mut loading, mut capacity) = (0, LAGS_MAX);
     for broker in client.brokers() {
         let request = m::ListGroupsRequest { states: Vec::new() };
-        let answer = client.ask(broker, &request).await?;
-        loading += answer.loading;
-        for listed in answer.groups.chunks(PARTS_MAX) {
+        let response = client.ask(broker, &request).await?;
+        loading += response.loading;
+        for listed in response.groups.chunks(PARTS_MAX) {
             let names: Vec<&str> = listed.iter().map(|group| &*group.group_id).collect();
             let committed = committed_of_many(client, broker, &names).await;
             let image = client.image();
@@ -39,10 +39,10 @@ pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, ApiError>
             for (name, commits) in committed {
                 let mut own: Vec<_> = commits.iter().map(lag::committed).collect();
                 // One more than fits is not looked up, and makes the sum unknown.
-                let others = lag::uncommitted(&commits, &image).take(room + 1);
+                let others = lag::uncommitted(&commits, &image).take(capacity + 1);
                 own.extend(others.map(|(key, _)| (key, OffsetSpec::FromOffset(Offset::ZERO))));
-                let taken = room.min(own.len() - commits.len());
-                room -= taken;
+                let taken = capacity.min(own.len() - commits.len());
+                capacity -= taken;
                 wanted.extend_from_slice(&own[..commits.len() + taken]);
                 origins.insert(name, own);
             }
@@ -72,8 +72,8 @@ async fn committed_of_many(
     broker: NodeId,
     names: &[&str],
 ) -> BTreeMap<String, Vec<Commit>> {
-    let answer = client.ask(broker, &offset_fetch(names)).await;
-    let groups = answer.map(|answer| answer.groups).unwrap_or_default();
+    let response = client.ask(broker, &offset_fetch(names)).await;
+    let groups = response.map(|response| response.groups).unwrap_or_default();
     let groups = groups.into_iter().map(|group| {
         let offsets = by_partition(group.topics).into_iter();
         let offsets = offsets.map(|(key, one)| (key, one.offset, one.committed_at));
@@ -86,8 +86,8 @@ pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<Group
     let request = m::DescribeGroupsRequest {
         groups: vec![name.to_owned()],
     };
-    let read = |answer: m::DescribeGroupsResponse| {
-        let group = only(answer.groups)?;
+    let read = |response: m::DescribeGroupsResponse| {
+        let group = only(response.groups)?;
         check(group.error, group.message.clone()).map(|()| group)
     };
     let group = client.ask_coordinator(KIND, name, &request, read).await?;
@@ -107,16 +107,16 @@ pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<Group
 
 /// Asks the leaders for the ends of the partitions, and for the age of the first records that wait.
 async fn find_ends(client: &ClusterClient, image: &ClusterImage, positions: &mut [GroupPosition]) {
-    let (mut asked, mut wanted) = (Vec::new(), Vec::new());
+    let (mut requested, mut wanted) = (Vec::new(), Vec::new());
     for position in positions {
         if let Some(topic) = image.topic(&position.partition.topic) {
             let key = (topic.id, position.partition.partition);
             wanted.extend(position.look_ups().map(|spec| (key, spec)));
-            asked.push(position);
+            requested.push(position);
         }
     }
     let found = client.list_offsets(&wanted).await;
-    for (position, found) in asked.into_iter().zip(found.chunks(3)) {
+    for (position, found) in requested.into_iter().zip(found.chunks(3)) {
         let offset = |place: usize| found[place].as_ref().and_then(|found| found.offset);
         (position.start, position.end) = (offset(0), offset(1));
         if let ([_, Some(end), Some(next)], Some(_)) = (found, position.origin()) {
@@ -139,8 +139,8 @@ fn offset_fetch(names: &[&str]) -> m::OffsetFetchRequest {
 
 async fn committed(client: &ClusterClient, name: &str) -> Result<Committed, ApiError> {
     let request = offset_fetch(&[name]);
-    let read = |answer: m::OffsetFetchResponse| {
-        let group = only(answer.groups)?;
+    let read = |response: m::OffsetFetchResponse| {
+        let group = only(response.groups)?;
         check(group.error, group.message.clone()).map(|()| group)
     };
     let group = client.ask_coordinator(KIND, name, &request, read).await?;
@@ -266,8 +266,11 @@ async fn commit(
         transaction: None,
         topics: topics.collect(),
     };
-    let all = |answer: m::OffsetCommitResponse| {
-        let mut results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+    let all = |response: m::OffsetCommitResponse| {
+        let mut results = response
+            .topics
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
         let refused = results.find(|result| result.error != ErrorCode::None);
         refused.map_or(Ok(()), |result| {
             let message = result.message;
@@ -282,8 +285,8 @@ pub(super) async fn delete(client: &ClusterClient, name: &str) -> Result<(), Api
     let request = m::DeleteGroupsRequest {
         groups: vec![name.to_owned()],
     };
-    let read = |answer: m::DeleteGroupsResponse| {
-        let group = only(answer.groups)?;
+    let read = |response: m::DeleteGroupsResponse| {
+        let group = only(response.groups)?;
         check(group.error, group.message)
     };
     client.ask_coordinator(KIND, name, &request, read).await

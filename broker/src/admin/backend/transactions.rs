@@ -58,8 +58,8 @@ async fn find(client: &ClusterClient, id: &str) -> Result<m::TransactionDescript
     let request = m::DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned()],
     };
-    let read = |answer: m::DescribeTransactionsResponse| {
-        let found = only(answer.transactions)?;
+    let read = |response: m::DescribeTransactionsResponse| {
+        let found = only(response.transactions)?;
         check(found.error, found.message.clone()).map(|()| found)
     };
     client.ask_coordinator(KIND, id, &request, read).await
@@ -82,8 +82,8 @@ pub(super) async fn abort(client: &ClusterClient, id: &str) -> Result<(), ApiErr
         transactional_id: id.to_owned(),
         identity: find(client, id).await?.identity,
     };
-    let asked = client.ask_coordinator(KIND, id, &request, |_| Ok(()));
-    asked.await
+    let requested = client.ask_coordinator(KIND, id, &request, |_| Ok(()));
+    requested.await
 }
 
 /// Asks the leaders of all partitions for their open transactions.
@@ -96,11 +96,11 @@ async fn look_at_partitions(client: &ClusterClient, image: &ClusterImage) -> Ope
     }
     let mut open = OpenInPartitions::default();
     let requests = open.requests(partitions.into_iter()).into_iter();
-    let asked = requests.map(|(leader, request)| async move {
+    let requested = requests.map(|(leader, request)| async move {
         let response = client.ask(leader, &request).await;
         (request, response.ok())
     });
-    for (request, response) in join_all(asked).await {
+    for (request, response) in join_all(requested).await {
         open.add(request, response);
     }
     open

@@ -121,7 +121,7 @@ pub(super) struct Batcher {
     /// The outcome of a record until its leader has written or refused it.
     unwritten: Failed,
     /// The first refusal with each code. Later ones share its message.
-    refusals: Vec<Arc<ApiError>>,
+    errors: Vec<Arc<ApiError>>,
 }
 
 impl Batcher {
@@ -148,10 +148,10 @@ impl Batcher {
             partitions: BTreeMap::new(),
             places: Vec::new(),
             unwritten: Failed {
-                refusal: Arc::new(api_error(ErrorCode::Busy, late)),
+                error: Arc::new(api_error(ErrorCode::Busy, late)),
                 is_at_fault: false,
             },
-            refusals: Vec::new(),
+            errors: Vec::new(),
         }
     }
 
@@ -206,16 +206,16 @@ impl Batcher {
 
     /// Leaves out the record for which [`Self::push`] has just failed.
     pub(super) fn leave_out(&mut self, failure: &Failure) {
-        let new = codes::as_refusal(failure);
-        let known = self.refusals.iter().position(|one| one.code == new.code);
-        let at = known.unwrap_or(self.refusals.len());
+        let new = codes::as_error(failure);
+        let known = self.errors.iter().position(|one| one.code == new.code);
+        let at = known.unwrap_or(self.errors.len());
         if known.is_none() {
-            self.refusals.push(Arc::new(new));
+            self.errors.push(Arc::new(new));
         }
         self.places.push(RecordSlot {
             partition: self.for_keyless,
             outcome: Err(Failed {
-                refusal: Arc::clone(&self.refusals[at]),
+                error: Arc::clone(&self.errors[at]),
                 is_at_fault: true,
             }),
         });

@@ -40,7 +40,7 @@ pub(super) fn failure(error: &ApiError) -> Failure {
 }
 
 /// What the metrics and the log say of records that the gateway refuses itself.
-pub(super) fn as_refusal(failure: &Failure) -> ApiError {
+pub(super) fn as_error(failure: &Failure) -> ApiError {
     let code = match failure.error_code {
         NOT_AUTHORIZED => ErrorCode::NotAuthorized,
         TOPIC_NOT_FOUND | PARTITION_NOT_FOUND => ErrorCode::UnknownTopicOrPartition,

@@ -44,14 +44,14 @@ pub(super) type Outcome = Result<Offset, Failed>;
 
 #[derive(Clone)]
 pub(super) struct Failed {
-    pub(super) refusal: Arc<ApiError>,
+    pub(super) error: Arc<ApiError>,
     /// Whether this very record is refused, and not all those for its partition.
     pub(super) is_at_fault: bool,
 }
 
 /// The offset of the first record for a partition.
-type Answer = Result<Offset, ProduceError>;
-type Answers = BTreeMap<PartitionId, Answer>;
+type PartitionOutcome = Result<Offset, ProduceError>;
+type PartitionOutcomes = BTreeMap<PartitionId, PartitionOutcome>;
 
 /// Connections to the other brokers on the current runtime. They carry only these records, so they delay no heartbeat.
 pub(super) fn links(cluster: &Cluster) -> Arc<Peers> {
@@ -82,14 +82,14 @@ impl Delivery<'_> {
             for (leader, partitions) in self.by_leader(&pending) {
                 sending.push(self.send(leader, partitions));
             }
-            let answers = join_all(sending).await;
+            let responses = join_all(sending).await;
             let mut has_shrunk = false;
-            for (partition, answer) in answers.into_iter().flatten() {
+            for (partition, response) in responses.into_iter().flatten() {
                 let Some(mut load) = pending.remove(&partition) else {
                     continue;
                 };
                 let before = load.positions.len();
-                let goes_again = settle(&mut load, answer, &mut places);
+                let goes_again = settle(&mut load, response, &mut places);
                 has_shrunk |= load.positions.len() < before;
                 if goes_again {
                     pending.insert(partition, load);
@@ -135,9 +135,13 @@ impl Delivery<'_> {
         leaders
     }
 
-    async fn send(&self, leader: Option<NodeId>, partitions: Vec<PartitionBatches>) -> Answers {
-        let asked: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
-        let answer = match leader {
+    async fn send(
+        &self,
+        leader: Option<NodeId>,
+        partitions: Vec<PartitionBatches>,
+    ) -> PartitionOutcomes {
+        let requested: Vec<PartitionId> = partitions.iter().map(|one| one.partition).collect();
+        let response = match leader {
             Some(leader) if leader == self.shared.cluster.node_id => {
                 self.produce_here(partitions).await
             }
@@ -155,19 +159,22 @@ impl Delivery<'_> {
             ErrorCode::Internal,
             "the leader's response lacks the partition",
         );
-        let (mut answers, of_others) = match answer {
-            Ok(answers) => (answers, missing),
-            Err(refused) => (Answers::new(), refused),
+        let (mut responses, of_others) = match response {
+            Ok(responses) => (responses, missing),
+            Err(refused) => (PartitionOutcomes::new(), refused),
         };
-        for partition in asked {
-            answers
+        for partition in requested {
+            responses
                 .entry(partition)
                 .or_insert_with(|| Err(of_others.clone().into()));
         }
-        answers
+        responses
     }
 
-    async fn produce_here(&self, partitions: Vec<PartitionBatches>) -> Result<Answers, ApiError> {
+    async fn produce_here(
+        &self,
+        partitions: Vec<PartitionBatches>,
+    ) -> Result<PartitionOutcomes, ApiError> {
         self.shared.readiness.check_serves_clients()?;
         let producer = Producer {
             origin: self.origin.clone(),
@@ -199,7 +206,7 @@ impl Delivery<'_> {
         &self,
         leader: NodeId,
         partitions: Vec<PartitionBatches>,
-    ) -> Result<Answers, ApiError> {
+    ) -> Result<PartitionOutcomes, ApiError> {
         let partitions = partitions.into_iter().map(|one| ProducePartition {
             partition: one.partition,
             leader_epoch: one.leader_epoch,
@@ -222,14 +229,14 @@ impl Delivery<'_> {
             .into_iter()
             .flat_map(|topic| topic.partitions);
         Ok(results
-            .map(|result| (result.partition, answer_of(result)))
+            .map(|result| (result.partition, response_of(result)))
             .collect())
     }
 }
 
 /// Notes what an answer means for the records of a partition. Returns whether those that are left are sent again.
-fn settle(load: &mut Load, answer: Answer, places: &mut [RecordSlot]) -> bool {
-    let error = match answer {
+fn settle(load: &mut Load, response: PartitionOutcome, places: &mut [RecordSlot]) -> bool {
+    let error = match response {
         Ok(base) => {
             for (position, offset) in load.positions.iter().zip(base.get()..) {
                 places[*position].outcome = Ok(Offset::new(offset));
@@ -241,7 +248,7 @@ fn settle(load: &mut Load, answer: Answer, places: &mut [RecordSlot]) -> bool {
     let mut at_fault = error.invalid_records().to_vec();
     at_fault.sort_unstable();
     let failed = Failed {
-        refusal: Arc::new(error.to_api_error()),
+        error: Arc::new(error.to_api_error()),
         is_at_fault: !at_fault.is_empty(),
     };
     if failed.is_at_fault {
@@ -252,7 +259,7 @@ fn settle(load: &mut Load, answer: Answer, places: &mut [RecordSlot]) -> bool {
     }
     // A response names a limited number of records, and other partitions have used that up.
     if matches!(
-        failed.refusal.code,
+        failed.error.code,
         ErrorCode::KeyRequired | ErrorCode::SchemaMismatch
     ) {
         return true;
@@ -270,7 +277,7 @@ fn is_repeated(error: &ProduceError) -> bool {
         && !error.may_have_appended()
 }
 
-fn answer_of(result: ProducePartitionResult) -> Answer {
+fn response_of(result: ProducePartitionResult) -> PartitionOutcome {
     match (result.error, result.base_offset) {
         (ErrorCode::None, Some(offset)) => Ok(offset),
         _ => Err(decode_error(result)),

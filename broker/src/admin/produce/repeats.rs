@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn only_a_bounded_number_of_failed_chunks_and_lines_is_remembered() {
         let failed = Failed {
-            refusal: Arc::new(api_error(ErrorCode::Busy, "a test")),
+            error: Arc::new(api_error(ErrorCode::Busy, "a test")),
             is_at_fault: false,
         };
         for (lines, kept) in [(2, REQUESTS_MAX), (LINES_MAX / 2, 2)] {

@@ -128,7 +128,7 @@ pub(super) fn reply(is_fluent_bit: bool, places: &[RecordSlot]) -> Reply {
         },
         // Only the first record of a refusal has the whole message, which limits the size of the response.
         Err(failed) => {
-            let is_first = explained.insert(Arc::as_ptr(&failed.refusal));
+            let is_first = explained.insert(Arc::as_ptr(&failed.error));
             failed_entry(failed, is_first && !is_fluent_bit)
         }
     });
@@ -148,12 +148,12 @@ fn failed_entry(failed: &Failed, has_message: bool) -> Entry<'_> {
     let code = if failed.is_at_fault {
         codes::RECORD_REFUSED
     } else {
-        codes::of_record(failed.refusal.code)
+        codes::of_record(failed.error.code)
     };
     let error = if has_message {
-        codes::clipped(&failed.refusal.message)
+        codes::clipped(&failed.error.message)
     } else {
-        failed.refusal.code.name()
+        failed.error.code.name()
     };
     Entry {
         error_code: Some(code),
@@ -167,14 +167,14 @@ fn failure_of_partitions(places: &[RecordSlot]) -> Option<Failure> {
     let failed = places.iter().filter_map(|one| one.outcome.as_ref().err());
     failed
         .filter(|failed| !failed.is_at_fault)
-        .map(|failed| codes::failure(&failed.refusal))
+        .map(|failed| codes::failure(&failed.error))
         .max_by_key(Failure::status)
 }
 
 /// The error of the first record that has failed.
 fn failure_of_records(places: &[RecordSlot]) -> Option<Failure> {
     let first = places.iter().find_map(|one| one.outcome.as_ref().err())?;
-    let error = &first.refusal;
+    let error = &first.error;
     if error.code == ErrorCode::UnknownTopicOrPartition {
         return Some(Failure::new(codes::PARTITION_NOT_FOUND, &error.message));
     }

@@ -166,7 +166,7 @@ impl Summary {
                 Reply::new(200, &response)
             }
             Err(failed) => {
-                let failure = codes::failure(&failed.refusal);
+                let failure = codes::failure(&failed.error);
                 Reply::new(failure.status(), &failure)
             }
         }

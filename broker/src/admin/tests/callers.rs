@@ -89,14 +89,14 @@ async fn send(
     method: &str,
     path: &str,
     body: &Value,
-) -> Answer {
+) -> HttpResponse {
     let (method, body) = (method.to_uppercase(), body.to_string());
     let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
     let headers = bearer.unwrap_or_default() + JSON;
     request(broker.admin_address(), &method, path, &headers, &body).await
 }
 
-async fn get(world: &World, token: Option<&str>, path: &str) -> Answer {
+async fn get(world: &World, token: Option<&str>, path: &str) -> HttpResponse {
     send(&world.broker, token, "get", path, &Value::Null).await
 }
 
@@ -173,10 +173,10 @@ async fn every_protected_route_requires_a_valid_token_and_exactly_the_expected_a
         world.add(rules).await;
         let before = world.state();
         for (token, status) in refused {
-            let answer = send(broker, token.as_deref(), method, &path, &body).await;
-            let case = format!("{method} {path} {token:?}: {answer:?}");
-            assert_eq!(answer.status, status, "{case}");
-            let is_challenge = answer.head.contains("www-authenticate: bearer");
+            let response = send(broker, token.as_deref(), method, &path, &body).await;
+            let case = format!("{method} {path} {token:?}: {response:?}");
+            assert_eq!(response.status, status, "{case}");
+            let is_challenge = response.head.contains("www-authenticate: bearer");
             assert_eq!(is_challenge, status == 401, "{case}");
         }
         assert_eq!(world.state(), before, "{method} {path}");
@@ -185,9 +185,9 @@ async fn every_protected_route_requires_a_valid_token_and_exactly_the_expected_a
     // Deletions last.
     permitted.sort_by_key(|(method, ..)| *method == "delete");
     for (method, path, body, exact) in permitted {
-        let answer = send(broker, Some(&exact), method, &path, &body).await;
-        let has_failed = matches!(answer.status, 401 | 403 | 500);
-        assert!(!has_failed, "{method} {path}: {answer:?}");
+        let response = send(broker, Some(&exact), method, &path, &body).await;
+        let has_failed = matches!(response.status, 401 | 403 | 500);
+        assert!(!has_failed, "{method} {path}: {response:?}");
     }
 }
 
@@ -213,9 +213,9 @@ async fn callers_without_permissions_see_no_readiness_details_topics_or_groups()
         while !list().await.contains(name_of(kind)) {
             assert!(Instant::now() < deadline, "{path}");
         }
-        let answer = get(&world, Some("nobody"), path).await;
-        assert_eq!(answer.status, 200);
-        assert!(!answer.body.contains("present"), "{answer:?}");
+        let response = get(&world, Some("nobody"), path).await;
+        assert_eq!(response.status, 200);
+        assert!(!response.body.contains("present"), "{response:?}");
     }
 }
 
@@ -339,16 +339,20 @@ async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let broker = &world.broker;
     let ask = async |method, path, body: Value, schema| {
-        let answer = send(broker, None, method, path, &body).await;
-        assert_eq!(answer.status == 400, schema == "Error", "{path} {answer:?}");
-        openapi::conforms(&answer.json(), schema);
-        answer.json()
+        let response = send(broker, None, method, path, &body).await;
+        assert_eq!(
+            response.status == 400,
+            schema == "Error",
+            "{path} {response:?}"
+        );
+        openapi::conforms(&response.json(), schema);
+        response.json()
     };
     let of_topic = allow("a", (Read, Topic)).prefixed();
     let of_group = allow("a", (All, Group)).denying();
     let both = json!({"acls": [of_topic, of_group]});
-    let answer = ask("post", "/v1/acls", both.clone(), "CreatedAcls").await;
-    assert_eq!(answer["created"], 2);
+    let response = ask("post", "/v1/acls", both.clone(), "CreatedAcls").await;
+    assert_eq!(response["created"], 2);
     let mut unknown = json!(of_topic);
     unknown["operation"] = "eat".into();
     let refused = ask("post", "/v1/acls", json!({"acls": [unknown]}), "Error").await;
@@ -364,11 +368,11 @@ async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
     assert_eq!(ask("get", "/v1/acls", Value::Null, "Acls").await, both);
     let covering = "/v1/acls?resource=topic&name=present-topic-2&covering=true";
     for method in ["get", "delete"] {
-        let answer = ask(method, covering, Value::Null, "Acls").await;
-        assert_eq!(answer, json!({"acls": [of_topic]}));
+        let response = ask(method, covering, Value::Null, "Acls").await;
+        assert_eq!(response, json!({"acls": [of_topic]}));
     }
-    let answer = ask("get", "/v1/acls", Value::Null, "Acls").await;
-    assert_eq!(answer, json!({"acls": [of_group]}));
+    let response = ask("get", "/v1/acls", Value::Null, "Acls").await;
+    assert_eq!(response, json!({"acls": [of_group]}));
 
     let quotas = json!([
         {"entity": "user", "name": null, "limit": "requests", "value": 5},
@@ -377,24 +381,24 @@ async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
     ]);
     let changes = json!({ "quotas": quotas });
     openapi::conforms(&changes, "QuotaChanges");
-    let answer = ask("post", "/v1/quotas", changes, "ChangedQuotas").await;
-    assert_eq!(answer["changed"], 3);
+    let response = ask("post", "/v1/quotas", changes, "ChangedQuotas").await;
+    assert_eq!(response["changed"], 3);
     let without_value = json!({"entity": "user", "name": null, "limit": "requests"});
     let incomplete = json!({"quotas": [without_value]});
     ask("post", "/v1/quotas", incomplete, "Error").await;
     ask("delete", "/v1/quotas?entity=user", Value::Null, "Error").await;
-    let answer = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
-    assert_eq!(answer["quotas"], quotas);
+    let response = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
+    assert_eq!(response["quotas"], quotas);
     for path in [
         "/v1/quotas?entity=user&name=*&limit=memory",
         "/v1/quotas?entity=user&name=*",
         "/v1/quotas?entity=topic_prefix&name=a.",
     ] {
-        let answer = ask("delete", path, Value::Null, "ChangedQuotas").await;
-        assert_eq!(answer["changed"], 1);
+        let response = ask("delete", path, Value::Null, "ChangedQuotas").await;
+        assert_eq!(response["changed"], 1);
     }
-    let answer = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
-    assert_eq!(answer["quotas"], json!([]));
+    let response = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
+    assert_eq!(response["quotas"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -413,12 +417,12 @@ async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal()
     ] {
         let deadline = Instant::now() + 6 * DEADLINE;
         loop {
-            let answer = send(tls_listener, Some(&token), method, path, &body).await;
-            if answer.status < 300 {
+            let response = send(tls_listener, Some(&token), method, path, &body).await;
+            if response.status < 300 {
                 break;
             }
-            assert_eq!(answer.status, 503, "{path}: {answer:?}");
-            assert!(Instant::now() < deadline, "{path}: {answer:?}");
+            assert_eq!(response.status, 503, "{path}: {response:?}");
+            assert!(Instant::now() < deadline, "{path}: {response:?}");
         }
     }
     for api in ["CreateTopics", "DeleteGroups", "AlterQueue", "DeleteTopics"] {
@@ -437,9 +441,12 @@ async fn a_queue_is_created_changed_and_deleted_with_the_permissions_of_its_call
     let world = World::start(SecurityMode::On, |_| {}).await;
     let local = local_token(&world.broker);
     let ask = async |token: &str, method: &str, path: &str, body: &Value, status: u16| {
-        let answer = send(&world.broker, Some(token), method, path, body).await;
-        assert_eq!(answer.status, status, "{method} {path} {body}: {answer:?}");
-        answer.body.parse::<Value>().unwrap_or_default()
+        let response = send(&world.broker, Some(token), method, path, body).await;
+        assert_eq!(
+            response.status, status,
+            "{method} {path} {body}: {response:?}"
+        );
+        response.body.parse::<Value>().unwrap_or_default()
     };
     let (all, one, none) = ("/v1/queues", "/v1/queues/mail", &Value::Null);
     let topics = [name_of(Topic)];

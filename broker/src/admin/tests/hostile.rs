@@ -5,8 +5,8 @@ use std::ops::RangeBounds;
 use super::*;
 
 /// Whether the server has closed without an answer, or has answered with one of these statuses.
-fn is_closed_or(statuses: impl RangeBounds<u16>, answer: &str) -> bool {
-    answer.is_empty() || statuses.contains(&Answer::parse(answer).status)
+fn is_closed_or(statuses: impl RangeBounds<u16>, response: &str) -> bool {
+    response.is_empty() || statuses.contains(&HttpResponse::parse(response).status)
 }
 
 async fn assert_alive(served: &Served) {
@@ -33,8 +33,8 @@ async fn invalid_http_gets_an_error_status_or_a_closed_connection() {
         let mut stream = served.connect().await;
         let _ = stream.write_all(garbage).await;
         let _ = stream.shutdown().await;
-        let answer = read_to_end(&mut stream).await;
-        assert!(is_closed_or(400.., &answer), "{answer:?}");
+        let response = read_to_end(&mut stream).await;
+        assert!(is_closed_or(400.., &response), "{response:?}");
     }
     assert_alive(&served).await;
 }
@@ -55,8 +55,8 @@ async fn requests_with_an_ambiguous_body_length_are_refused() {
         );
         let mut stream = served.begin(&request).await;
         stream.shutdown().await.unwrap();
-        let answer = read_to_end(&mut stream).await;
-        assert!(is_closed_or(400.., &answer), "{framing}: {answer:?}");
+        let response = read_to_end(&mut stream).await;
+        assert!(is_closed_or(400.., &response), "{framing}: {response:?}");
     }
     assert_eq!(served.get("/v1/topics").await.json(), json!({"topics": []}));
 }
@@ -69,8 +69,8 @@ async fn oversized_request_lines_and_headers_are_refused() {
     let long_header = with(format!("A: {}\r\n", "a".repeat(1 << 20)));
     let [many, some_more] = [100_000, 65].map(|count| with("A: b\r\n".repeat(count)));
     for request in [long_path, long_header, many, some_more] {
-        let answer = served.raw(request.as_bytes()).await;
-        assert!(is_closed_or(400..=499, &answer), "{answer:?}");
+        let response = served.raw(request.as_bytes()).await;
+        assert!(is_closed_or(400..=499, &response), "{response:?}");
     }
     assert_alive(&served).await;
 }
@@ -79,22 +79,22 @@ async fn oversized_request_lines_and_headers_are_refused() {
 async fn bodies_over_the_limit_are_refused() {
     let served = Served::start_with(|config| config.request_bytes_max = 1024).await;
     let body = format!(r#"{{"name": "{}"}}"#, "a".repeat(2000));
-    let answer = served.request("POST", "/v1/topics", JSON, &body).await;
-    assert_eq!(answer.error(), "413 BodyTooLarge");
+    let response = served.request("POST", "/v1/topics", JSON, &body).await;
+    assert_eq!(response.error(), "413 BodyTooLarge");
 
     // Announced only: nothing is reserved, nothing waited for.
     let announced = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                      Content-Type: application/json\r\nContent-Length: 99999999999\r\n\r\n{";
-    let answer = served.raw(announced.as_bytes()).await;
-    assert_eq!(Answer::parse(&answer).status, 413);
+    let response = served.raw(announced.as_bytes()).await;
+    assert_eq!(HttpResponse::parse(&response).status, 413);
 
     // Not announced: chunk after chunk.
     let mut chunked = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                        Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
         .to_owned();
     chunked.push_str(&format!("64\r\n{}\r\n", "a".repeat(100)).repeat(100));
-    let answer = served.raw(chunked.as_bytes()).await;
-    assert_eq!(Answer::parse(&answer).status, 413);
+    let response = served.raw(chunked.as_bytes()).await;
+    assert_eq!(HttpResponse::parse(&response).status, 413);
     assert_alive(&served).await;
 }
 
@@ -104,16 +104,16 @@ async fn cross_origin_requests_and_form_posts_cannot_change_topics() {
     served.create(&json!({"name": "precious"})).await;
     let origin = "Origin: http://evil.example\r\nContent-Type: application/json\r\n";
     let body = r#"{"name": "evil"}"#;
-    let answer = served.request("POST", "/v1/topics", origin, body).await;
-    assert_eq!(answer.error(), "403 CrossOrigin");
+    let response = served.request("POST", "/v1/topics", origin, body).await;
+    assert_eq!(response.error(), "403 CrossOrigin");
     let deletion = served.request("DELETE", "/v1/topics/precious", origin, "");
     assert_eq!(deletion.await.status, 403);
     // A form of a page has no JSON to offer.
     let form = "Content-Type: text/plain\r\n";
-    let answer = served.request("POST", "/v1/topics", form, body).await;
-    assert_eq!(answer.error(), "415 UnsupportedMediaType");
-    let answer = served.request("POST", "/v1/topics", "", body).await;
-    assert_eq!(answer.status, 415);
+    let response = served.request("POST", "/v1/topics", form, body).await;
+    assert_eq!(response.error(), "415 UnsupportedMediaType");
+    let response = served.request("POST", "/v1/topics", "", body).await;
+    assert_eq!(response.status, 415);
     let topics = served.get("/v1/topics").await.json();
     assert_eq!(topics["topics"].as_array().map(Vec::len), Some(1));
 }
@@ -129,11 +129,14 @@ async fn slow_clients_are_cut_off_and_others_served() {
 
     assert_alive(&served).await;
     assert_eq!(read_to_end(&mut silent).await, "");
-    let answer = read_to_end(&mut slow_head).await;
-    assert!(is_closed_or(408..=408, &answer), "{answer:?}");
-    assert_eq!(Answer::read(&mut slow_body).await.error(), "408 Timeout");
+    let response = read_to_end(&mut slow_head).await;
+    assert!(is_closed_or(408..=408, &response), "{response:?}");
+    assert_eq!(
+        HttpResponse::read(&mut slow_body).await.error(),
+        "408 Timeout"
+    );
     // Answered, kept for a while, then closed.
-    assert_eq!(Answer::read(&mut idle).await.status, 200);
+    assert_eq!(HttpResponse::read(&mut idle).await.status, 200);
 }
 
 #[tokio::test]
@@ -176,7 +179,7 @@ async fn connections_over_the_limit_are_queued_but_health_checks_are_served() {
     assert!(early.is_err(), "answered before a place was free");
     assert_alive(&served).await;
     drop((first, second));
-    assert_eq!(Answer::read(&mut third).await.status, 200);
+    assert_eq!(HttpResponse::read(&mut third).await.status, 200);
 }
 
 /// As many half requests as there may be connections, and more: health checks are answered at once.
@@ -190,8 +193,8 @@ async fn incomplete_requests_do_not_delay_health_checks() {
         let _ = stream.write_all(b"GET /v1/topics HTTP/1.1\r\nHo").await;
         half.push(stream);
         if half.len() % 50 == 0 {
-            let answer = timeout(Duration::from_secs(2), served.get("/readyz")).await;
-            assert_eq!(answer.expect("a health check does not wait").status, 200);
+            let response = timeout(Duration::from_secs(2), served.get("/readyz")).await;
+            assert_eq!(response.expect("a health check does not wait").status, 200);
         }
     }
     assert_eq!(served.get("/v1/topics").await.status, 200);
@@ -213,7 +216,7 @@ async fn a_burst_of_health_checks_is_answered() {
         })
         .collect();
     for mut stream in burst {
-        assert_eq!(Answer::read(&mut stream).await.status, 200);
+        assert_eq!(HttpResponse::read(&mut stream).await.status, 200);
     }
 }
 
@@ -223,18 +226,18 @@ async fn an_unknown_host_header_is_refused_except_on_health_checks() {
     let served = Served::start_with(|config| config.hosts = vec!["hw.example".to_owned()]).await;
     let get = async |path: &str, host: &str| {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        Answer::parse(&served.raw(request.as_bytes()).await)
+        HttpResponse::parse(&served.raw(request.as_bytes()).await)
     };
     for path in ["/v1/topics", "/metrics", "/v1/limits"] {
-        let answer = get(path, "evil.example:7180").await;
-        assert_eq!(answer.error(), "421 UnknownHost");
+        let response = get(path, "evil.example:7180").await;
+        assert_eq!(response.error(), "421 UnknownHost");
         for own in ["hw.example", "127.0.0.1:7180", "localhost:7180"] {
             assert_eq!(get(path, own).await.status, 200, "{path} of {own}");
         }
     }
     let absolute = "GET http://evil.example/v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let answer = served.raw(absolute.as_bytes()).await;
-    assert_eq!(Answer::parse(&answer).status, 421);
+    let response = served.raw(absolute.as_bytes()).await;
+    assert_eq!(HttpResponse::parse(&response).status, 421);
     assert_eq!(get("/healthz", "probe.example").await.status, 200);
 }
 
@@ -271,15 +274,15 @@ async fn an_http_client_gets_its_response_after_closing_the_write_half_of_its_so
     let served = Served::start().await;
     let mut stream = served.begin(HEALTH).await;
     stream.shutdown().await.unwrap();
-    assert_eq!(Answer::read(&mut stream).await.status, 200);
+    assert_eq!(HttpResponse::read(&mut stream).await.status, 200);
 }
 
 #[tokio::test]
 async fn a_long_path_with_script_tags_gets_a_short_json_error() {
     let served = Served::start().await;
     let path = format!("/{}", "%3Cscript%3E".repeat(500));
-    let answer = served.get(&path).await;
-    assert_eq!(answer.status, 404);
-    assert!(answer.body.len() < 600, "{}", answer.body.len());
-    assert!(answer.head.contains("content-type: application/json"));
+    let response = served.get(&path).await;
+    assert_eq!(response.status, 404);
+    assert!(response.body.len() < 600, "{}", response.body.len());
+    assert!(response.head.contains("content-type: application/json"));
 }

@@ -45,7 +45,7 @@ fn records_of(count: usize, length: usize) -> String {
     json!({ "records": records }).to_string()
 }
 
-impl Answer {
+impl HttpResponse {
     /// One field of each record in a response of v2.
     fn column(&self, field: &str) -> Value {
         let json = self.json();
@@ -129,12 +129,12 @@ impl Stage {
         self.change(&creation).await;
     }
 
-    async fn post(&self, path: &str, headers: &str, body: &str) -> Answer {
+    async fn post(&self, path: &str, headers: &str, body: &str) -> HttpResponse {
         request(self.address(0), "POST", path, headers, body).await
     }
 
     /// Sends JSON records to `logs`.
-    async fn send(&self, body: &str) -> Answer {
+    async fn send(&self, body: &str) -> HttpResponse {
         self.post("/topics/logs", V2_JSON, body).await
     }
 
@@ -167,9 +167,9 @@ impl Stage {
             let running = (0..self.cluster.len()).filter(|at| self.cluster.broker(*at).is_up());
             for shared in running.map(|at| self.shared(at)) {
                 let topic_id = shared.cluster.metadata.image().topic("logs").unwrap().id;
-                let mut asked = fetch(topic_id, 0, 1 << 20);
-                asked.topics[0].partitions[0].partition = PartitionId::new(partition);
-                let response = ask(shared, administrator(), &asked).await.unwrap();
+                let mut requested = fetch(topic_id, 0, 1 << 20);
+                requested.topics[0].partitions[0].partition = PartitionId::new(partition);
+                let response = ask(shared, administrator(), &requested).await.unwrap();
                 let result = &response.topics[0].partitions[0];
                 if result.error == ErrorCode::None {
                     found = Some(result.records.clone());
@@ -202,10 +202,13 @@ async fn fluent_bit_gets_a_response_that_fits_into_its_buffer() {
     let record = format!(r#"{{"partition":1,"key":"web","value":{line}}}"#);
     let body = format!(r#"{{"records":[{}]}}"#, vec![record; 500].join(","));
     let headers = format!("User-Agent: Fluent-Bit\r\n{V2_JSON}");
-    let answer = stage.post("/topics/logs", &headers, &body).await;
-    answer.assert_written();
-    assert!(answer.head.len() + answer.body.len() < 4000, "{answer:?}");
-    assert_eq!(answer.json()["offsets_omitted"], 480);
+    let response = stage.post("/topics/logs", &headers, &body).await;
+    response.assert_written();
+    assert!(
+        response.head.len() + response.body.len() < 4000,
+        "{response:?}"
+    );
+    assert_eq!(response.json()["offsets_omitted"], 480);
     assert_eq!(stage.values(1).await, [line; 500]);
     assert_eq!(
         stage.records(1).await[0].key.as_deref().unwrap(),
@@ -222,18 +225,18 @@ async fn grafana_delivers_alerts_with_both_versions_of_the_routes() {
     let alert = r#"{"description":"[FIRING:1]","client":"Grafana","details":"load \u003e 5\n","alert_state":"alerting"}"#;
     let headers = format!("{V2_JSON}Accept: application/vnd.kafka.v2+json\r\n");
     let body = format!(r#"{{"records":[{{"value":{alert}}}]}}"#);
-    let answer = stage.post("/topics/logs", &headers, &body).await;
-    answer.assert_written();
-    assert!(answer.head.contains("application/vnd.kafka.v2+json"));
+    let response = stage.post("/topics/logs", &headers, &body).await;
+    response.assert_written();
+    assert!(response.head.contains("application/vnd.kafka.v2+json"));
     let entry = json!({"partition": 0, "offset": 0, "error_code": null, "error": null});
     let expected = json!({"offsets": [entry], "key_schema_id": null, "value_schema_id": null});
-    assert_eq!(answer.json(), expected);
+    assert_eq!(response.json(), expected);
 
     let headers = format!("{JSON}Accept: application/json\r\n");
     let body = format!(r#"{{"value":{{"type":"JSON","data":{alert}}}}}"#);
-    let answer = stage.post(&stage.v3_path().await, &headers, &body).await;
-    answer.assert_written();
-    let json = answer.json();
+    let response = stage.post(&stage.v3_path().await, &headers, &body).await;
+    response.assert_written();
+    let json = response.json();
     assert_eq!(json["error_code"], 200);
     assert_eq!(json["offset"], 1);
     assert_eq!(json["value"], json!({"type": "JSON", "size": alert.len()}));
@@ -250,16 +253,16 @@ async fn a_record_of_v3_keeps_its_partition_headers_and_timestamp() {
         "value": {"type": "STRING", "data": "two\nlines"},
         "timestamp": "2001-09-09T03:46:40.5+02:00",
     });
-    let answer = stage
+    let response = stage
         .post(&stage.v3_path().await, JSON, &body.to_string())
         .await;
-    answer.assert_written();
-    assert_eq!(answer.json()["timestamp"], "2001-09-09T01:46:40.500Z");
+    response.assert_written();
+    assert_eq!(response.json()["timestamp"], "2001-09-09T01:46:40.500Z");
     let tombstone = r#"{"records":[{"key":"AP8=","value":null}]}"#;
-    let answer = stage
+    let response = stage
         .post("/topics/logs/partitions/2", V2_BINARY, tombstone)
         .await;
-    answer.assert_written();
+    response.assert_written();
 
     let records = stage.records(2).await;
     assert_eq!(records[0].timestamp.millis(), 1_000_000_000_500);
@@ -275,8 +278,8 @@ async fn a_record_of_v3_keeps_its_partition_headers_and_timestamp() {
 async fn an_array_does_not_pass_for_an_object_in_an_http_request() {
     let stage = Stage::with_logs(1, &[]).await;
     for body in [r#"{"records":[[1,2,0]]}"#, "[[{}],null,null,null,null]"] {
-        let answer = stage.send(body).await;
-        answer.assert_refused(42206, "expected an object");
+        let response = stage.send(body).await;
+        response.assert_refused(42206, "expected an object");
     }
     let v3 = stage.v3_path().await;
     for body in [
@@ -285,11 +288,11 @@ async fn an_array_does_not_pass_for_an_object_in_an_http_request() {
         r#"{"value":["JSON",1]}"#,
         r#"{"headers":[["a","YQ=="]]}"#,
     ] {
-        let answer = stage.post(&v3, JSON, body).await;
-        answer.assert_refused(42206, "expected an object");
+        let response = stage.post(&v3, JSON, body).await;
+        response.assert_refused(42206, "expected an object");
     }
-    let answer = stage.send(r#"{"records":[{"value":[1,2,0]}]}"#).await;
-    answer.assert_written();
+    let response = stage.send(r#"{"records":[{"value":[1,2,0]}]}"#).await;
+    response.assert_written();
     assert_eq!(stage.values(0).await, ["[1,2,0]"]);
 }
 
@@ -303,8 +306,8 @@ async fn a_bad_http_request_names_its_fault_and_writes_nothing() {
         (r#"{"key":7}"#, 42206, "records[1].key"),
     ] {
         let body = format!(r#"{{"records":[{{"value":"YQ=="}},{second}]}}"#);
-        let answer = stage.post("/topics/logs", V2_BINARY, &body).await;
-        answer.assert_refused(code, cause);
+        let response = stage.post("/topics/logs", V2_BINARY, &body).await;
+        response.assert_refused(code, cause);
     }
     let deep = format!(r#"{{"records":[{{"value":{}"#, "[".repeat(100_000));
     for (body, code, cause) in [
@@ -350,8 +353,8 @@ async fn a_bad_http_request_names_its_fault_and_writes_nothing() {
         ),
         ("/consumers/billing", V2_JSON, 404, "only takes records"),
     ] {
-        let answer = stage.post(path, headers, ONE_RECORD).await;
-        answer.assert_refused(code, cause);
+        let response = stage.post(path, headers, ONE_RECORD).await;
+        response.assert_refused(code, cause);
     }
     let put = request(stage.address(0), "PUT", "/topics/logs", V2_JSON, ONE_RECORD).await;
     put.assert_refused(405, "POST");
@@ -366,10 +369,10 @@ async fn a_partly_failed_http_request_says_which_records_were_written() {
         {"partition": 1, "key": "b", "value": 2},
         {"partition": 0, "value": 3},
     ]});
-    let answer = stage.send(&body.to_string()).await;
-    answer.assert_refused(42206, "has no key");
-    assert_eq!(answer.column("offset"), json!([0, 0, null]));
-    assert_eq!(answer.column("error_code"), json!([null, null, 50002]));
+    let response = stage.send(&body.to_string()).await;
+    response.assert_refused(42206, "has no key");
+    assert_eq!(response.column("offset"), json!([0, 0, null]));
+    assert_eq!(response.column("error_code"), json!([null, null, 50002]));
     assert_eq!(stage.values(0).await, ["1"]);
     assert_eq!(stage.values(1).await, ["2"]);
 
@@ -395,6 +398,6 @@ async fn an_http_body_may_begin_with_a_byte_order_mark() {
 #[tokio::test]
 async fn an_http_producer_is_not_told_to_create_an_internal_topic() {
     let stage = Stage::start(1, |_, _| {}).await;
-    let answer = stage.post("/topics/__offsets", V2_JSON, ONE_RECORD).await;
-    answer.assert_refused(42206, "is internal");
+    let response = stage.post("/topics/__offsets", V2_JSON, ONE_RECORD).await;
+    response.assert_refused(42206, "is internal");
 }

@@ -30,19 +30,19 @@ fn address(broker: &EmbeddedBroker) -> SocketAddr {
 }
 
 /// The code of an error, or 200.
-fn code(answer: &Answer) -> u64 {
+fn code(response: &HttpResponse) -> u64 {
     let kind = "content-type: application/vnd.schemaregistry.v1+json";
-    assert!(answer.head.contains(kind), "{answer:?}");
+    assert!(response.head.contains(kind), "{response:?}");
     assert_eq!(
-        answer.head.contains("www-authenticate: basic"),
-        answer.status == 401
+        response.head.contains("www-authenticate: basic"),
+        response.status == 401
     );
-    if answer.status == 200 {
+    if response.status == 200 {
         return 200;
     }
-    assert!(answer.json()["message"].is_string(), "{answer:?}");
-    let code = answer.json()["error_code"].as_u64().unwrap();
-    assert!(code.to_string().starts_with(&answer.status.to_string()));
+    assert!(response.json()["message"].is_string(), "{response:?}");
+    let code = response.json()["error_code"].as_u64().unwrap();
+    assert!(code.to_string().starts_with(&response.status.to_string()));
     code
 }
 
@@ -86,11 +86,11 @@ async fn the_schema_registry_refuses_cross_origin_write_requests() {
         ("DELETE", "/subjects/orders-value"),
         ("OPTIONS", VERSIONS),
     ] {
-        let answer = request(at, method, path, "Origin: null\r\n", SCHEMA).await;
-        assert_eq!(code(&answer), 40301);
+        let response = request(at, method, path, "Origin: null\r\n", SCHEMA).await;
+        assert_eq!(code(&response), 40301);
     }
     let rebound = exchange(at, b"GET /subjects HTTP/1.1\r\nHost: evil.example\r\n\r\n").await;
-    assert_eq!(code(&Answer::parse(&rebound)), 42101);
+    assert_eq!(code(&HttpResponse::parse(&rebound)), 42101);
     assert_eq!(
         request(at, "GET", "/subjects", "", "").await.json(),
         json!(["orders-value"])
@@ -127,15 +127,15 @@ async fn ignored_fields_are_named_in_a_header_that_is_short_and_escaped() {
     for number in 0..100 {
         body[format!("b{number}{}", "é".repeat(200))] = json!(1);
     }
-    let answer = request(at, "POST", VERSIONS, "", &body.to_string()).await;
-    assert_eq!(code(&answer), 200);
+    let response = request(at, "POST", VERSIONS, "", &body.to_string()).await;
+    assert_eq!(code(&response), 200);
     for part in [
         "warning: 299 highwater \"ignored: a%0d%0a%22, b0",
         "and 85 more\"",
     ] {
-        assert!(answer.head.contains(part), "{answer:?}");
+        assert!(response.head.contains(part), "{response:?}");
     }
-    assert!(answer.head.len() < 2000);
+    assert!(response.head.len() < 2000);
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn body_size_is_limited_per_request_and_across_requests() {
         let mut stream = begin(rest).await;
         in_time(stream.readable()).await.unwrap();
         stream.shutdown().await.ok();
-        assert_eq!(code(&Answer::read(&mut stream).await), 42201);
+        assert_eq!(code(&HttpResponse::read(&mut stream).await), 42201);
     }
 
     let mut stalled = Vec::new();
@@ -211,7 +211,7 @@ async fn a_stalled_request_times_out() {
         .unwrap();
     in_time(stream.readable()).await.unwrap();
     stream.shutdown().await.ok();
-    assert_eq!(code(&Answer::read(&mut stream).await), 50002);
+    assert_eq!(code(&HttpResponse::read(&mut stream).await), 50002);
 }
 
 #[tokio::test]
@@ -304,8 +304,8 @@ async fn the_registry_authenticates_clients_by_tls_certificate() {
         stream.flush().await.unwrap();
         let mut bytes = Vec::new();
         let _ = in_time(stream.read_to_end(&mut bytes)).await;
-        let answer = Answer::parse(&String::from_utf8_lossy(&bytes));
-        code(&answer)
+        let response = HttpResponse::parse(&String::from_utf8_lossy(&bytes));
+        code(&response)
     };
     for (tls, expected) in [(&shop, 200), (&guest, 40301), (&nobody, 40101)] {
         assert_eq!(register(tls).await, expected);

@@ -24,15 +24,15 @@ pub(crate) async fn measure(
         .iter()
         .map(|(_, queue)| QueuePartitionView::all(queue, size, now));
     let mut all: Vec<_> = all.collect();
-    let (mut asked, mut wanted) = (Vec::new(), Vec::new());
+    let (mut requested, mut wanted) = (Vec::new(), Vec::new());
     for one in all.iter_mut().flatten() {
         if let Some(topic) = image.topic(&one.topic) {
             wanted.extend(one.look_ups().map(|spec| ((topic.id, one.partition), spec)));
-            asked.push(one);
+            requested.push(one);
         }
     }
     let mut found = client.list_offsets(&wanted).await.into_iter();
-    for one in asked {
+    for one in requested {
         // With a result missing, the partition stays unmeasured.
         let own = found.by_ref().take(one.look_ups().len()).flatten();
         let own = own.map(|at| {

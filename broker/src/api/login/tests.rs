@@ -231,8 +231,8 @@ async fn concurrent_scram_attempts_do_not_bypass_the_failed_login_rate_limit() {
         codes.push(guess.as_mut().take_output().unwrap());
     }
     assert_eq!(codes[..10], [Some(FAILED); 10]);
-    let judged = codes.iter().filter(|code| **code != Some(ErrorCode::Busy));
-    assert!(judged.count() <= allowed, "{codes:?}");
+    let evaluated = codes.iter().filter(|code| **code != Some(ErrorCode::Busy));
+    assert!(evaluated.count() <= allowed, "{codes:?}");
     let elsewhere = Visitor::new(&broker, 2).scram("alice", "right").await;
     assert_eq!(elsewhere, Ok(true), "the account is not locked");
 }

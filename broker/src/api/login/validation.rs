@@ -27,7 +27,7 @@ use crate::service::api_error;
 use crate::shared::Shared;
 
 /// A refusal waits for this time, and for up to twice as long in addition.
-const REFUSAL_DELAY: Duration = Duration::from_millis(100);
+const ERROR_DELAY: Duration = Duration::from_millis(100);
 
 /// One step of a login.
 pub(super) struct Attempt {
@@ -55,13 +55,13 @@ fn wrong(user: &str, reason: impl Display) -> Denial {
 
 impl Attempt {
     /// Returns the message for the client, too.
-    pub(super) async fn judge(
+    pub(super) async fn evaluate(
         &self,
         challenged: Option<Box<ServerChallenged>>,
         message: &Masked,
     ) -> Result<(Progress, Masked), ApiError> {
         let message = message.expose();
-        let judged = match (self.mechanism, challenged) {
+        let evaluated = match (self.mechanism, challenged) {
             (Mechanism::Scram(hash), None) => self.challenge(hash, message),
             (Mechanism::Scram(hash), Some(challenged)) if challenged.keys().hash == hash => {
                 self.scram(*challenged, message)
@@ -70,8 +70,8 @@ impl Attempt {
             (Mechanism::Plain, None) => self.plain(message).await,
             (Mechanism::OAuthBearer, None) => self.bearer(message).await,
         };
-        match judged {
-            Ok(judged) => Ok(judged),
+        match evaluated {
+            Ok(evaluated) => Ok(evaluated),
             Err(denial) => Err(self.refuse(denial).await),
         }
     }
@@ -276,7 +276,7 @@ impl Attempt {
             }
         };
         let [share] = random::bytes();
-        tokio::time::sleep(REFUSAL_DELAY + REFUSAL_DELAY * u32::from(share) / 128).await;
+        tokio::time::sleep(ERROR_DELAY + ERROR_DELAY * u32::from(share) / 128).await;
         error
     }
 }

@@ -36,8 +36,8 @@ impl Handle for PeekQueueRequest {
             Err(error) => return call.refuse(error),
         };
         // The leader compares every unfinished record with this list, while it holds the partition's lock.
-        let (mut asked, mut seen) = (self.peek, HashSet::new());
-        asked.states.retain(|state| seen.insert(*state));
+        let (mut requested, mut seen) = (self.peek, HashSet::new());
+        requested.states.retain(|state| seen.insert(*state));
         let shared = Arc::clone(call.shared);
         call.later(async move {
             let peeked = look(
@@ -45,7 +45,7 @@ impl Handle for PeekQueueRequest {
                 &shared.cluster,
                 &shared.replicas,
                 &queue,
-                &asked,
+                &requested,
             )
             .await?;
             Ok(PeekQueueResponse::new(peeked))
@@ -58,14 +58,14 @@ async fn look(
     cluster: &Cluster,
     replicas: &Replicas,
     queue: &LedQueue,
-    asked: &QueuePeek,
+    requested: &QueuePeek,
 ) -> Result<PeekedPartition, ApiError> {
     let check_lease = || cluster.lease.is_valid().then_some(()).ok_or_else(no_lease);
     let deadline = Instant::now() + LOAD_WAIT;
     let mut loading = None;
     loop {
         check_lease()?;
-        let peeked = queue.peek(replicas.leaders(), asked, &mut loading, lease::now())?;
+        let peeked = queue.peek(replicas.leaders(), requested, &mut loading, lease::now())?;
         if let Some(peeked) = peeked {
             return check_lease().map(|()| peeked);
         }

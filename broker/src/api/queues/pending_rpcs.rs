@@ -23,7 +23,7 @@ use highwater_transport::RequestError;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::api::{Answered, Call, Handle, Peer, Reply, Response};
+use crate::api::{Call, Handle, Peer, Reply, Response, ServedApi};
 use crate::cluster::lease;
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
@@ -328,7 +328,7 @@ async fn ask<R>(
     request: R,
 ) -> Result<R::Response, ApiError>
 where
-    R: Answered + Request<Response: Send> + Sync,
+    R: ServedApi + Request<Response: Send> + Sync,
 {
     let node = find(&shared.cluster.metadata.image())
         .ok_or_else(|| unavailable("its partition has no leader"))?;
@@ -337,7 +337,7 @@ where
     }
     tokio::select! {
         biased;
-        answer = ask_broker(&shared.coordinators, node, &request) => answer,
+        response = ask_broker(&shared.coordinators, node, &request) => response,
         () = shared.cluster.metadata.until(|image| find(image) != Some(node)) => Err(unavailable("its leader has changed")),
     }
 }
@@ -349,8 +349,8 @@ pub(crate) async fn ask_broker<R: Request + Sync>(
     request: &R,
 ) -> Result<R::Response, ApiError> {
     let links = coordinators.peers()?;
-    let answer = links.call(node, request, links.stretched(TIMEOUT)).await;
-    answer.map_err(|error| match error {
+    let response = links.call(node, request, links.stretched(TIMEOUT)).await;
+    response.map_err(|error| match error {
         RequestError::Refused { code, message } => ApiError { code, message },
         error => unavailable(&format!("broker {node} does not respond: {error}")),
     })
@@ -361,7 +361,7 @@ fn unavailable(message: &str) -> ApiError {
 }
 
 /// Passes a request of this broker's own to its handler. It has no caller, so no rule of access applies.
-async fn ask_here<R: Answered + Request<Response: Send>>(
+async fn ask_here<R: ServedApi + Request<Response: Send>>(
     shared: &Arc<Shared>,
     request: R,
 ) -> Result<R::Response, ApiError> {
@@ -370,13 +370,13 @@ async fn ask_here<R: Answered + Request<Response: Send>>(
         let _ = done.send(result);
         Response::none()
     });
-    let answer = request.answer(Call {
+    let response = request.serve(Call {
         shared,
         peer: &mut Peer::default(),
         reply,
         held: 0,
     });
-    answer.await;
+    response.await;
     outcome.await.unwrap_or_else(|_| {
         Err(api_error(
             ErrorCode::Internal,

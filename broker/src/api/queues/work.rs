@@ -229,16 +229,16 @@ impl Handle for SettleRequest {
         }
         let (queue, worker) = match open(call.shared, call.peer, &self.queue, &self.member_id) {
             Ok(opened) => opened,
-            Err(refusal) => return call.refuse(refusal),
+            Err(rejection) => return call.refuse(rejection),
         };
         let (shared, now) = (Arc::clone(call.shared), lease::now());
         call.held += self.partitions.len() * PARTITION_BYTES;
         let partitions = self.partitions.into_iter();
         let settling: Vec<_> = partitions
-            .map(|asked| {
+            .map(|requested| {
                 (
-                    asked.at,
-                    queue.settle(shared.replicas.leaders(), &worker, asked, now),
+                    requested.at,
+                    queue.settle(shared.replicas.leaders(), &worker, requested, now),
                 )
             })
             .collect();
@@ -256,7 +256,7 @@ impl Handle for SettleRequest {
                         lease_ms = Some(settled.lease_ms.min(lease_ms.unwrap_or(u32::MAX)));
                         (ErrorCode::None, None, settled.lost)
                     }
-                    Err(refusal) => (refusal.code, Some(refusal.message), Vec::new()),
+                    Err(rejection) => (rejection.code, Some(rejection.message), Vec::new()),
                 };
                 partitions.push(SettledPartition { at, error, message, lost });
             }

@@ -78,13 +78,13 @@ impl Dialing {
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if R::API.needs() == Needs::Nothing {
-            let answer = match ask(&address, self.first().as_ref(), request, timeout).await {
+            let reply = match ask(&address, self.first().as_ref(), request, timeout).await {
                 Err(error) if self.tries_tls_after(error.broker_code()) => {
                     ask(&address, self.tls().as_ref(), request, left()).await
                 }
-                answer => answer,
+                reply => reply,
             };
-            let (response, chain) = answer?;
+            let (response, chain) = reply?;
             let found = (&response as &dyn Any).downcast_ref::<DiscoverResponse>();
             let checked = self.check_seed(&chain, found.and_then(|found| found.node_id));
             checked.map_err(|reason| ConnectError::Tls { address, reason })?;
@@ -202,11 +202,11 @@ impl Dialing {
         };
         let found = opened.directory.get_or_try_init(async || {
             let incarnation = IncarnationId::random();
-            let answer = opened
+            let response = opened
                 .connection
                 .call(&DiscoverRequest { incarnation }, timeout)
                 .await;
-            answer.map(|answer| answer.directory)
+            response.map(|response| response.directory)
         });
         let found = *found.await?;
         if found == expected {

@@ -100,7 +100,7 @@ impl TestBroker {
 }
 
 /// Encodes the answer of a handler.
-pub(crate) fn answer<B: Wire>(header: RequestHeader, body: &B) -> Option<Vec<Bytes>> {
+pub(crate) fn respond<B: Wire>(header: RequestHeader, body: &B) -> Option<Vec<Bytes>> {
     Some(encode_response(body, header.version, header.correlation))
 }
 
@@ -114,7 +114,7 @@ async fn serve(
     let mut received = BytesMut::new();
     let mut frames = FrameReader::new(FRAME_BYTES_MAX_DEFAULT);
     let (mut reader, mut writer) = stream.split();
-    let (answers, mut answered) = mpsc::channel::<Vec<Bytes>>(64);
+    let (responses, mut answered) = mpsc::channel::<Vec<Bytes>>(64);
     let reading = async {
         loop {
             while let Ok(Some(frame)) = frames.next_frame(&mut received) {
@@ -125,15 +125,15 @@ async fn serve(
                 if header.api == Api::Hello.code() {
                     let _: HelloRequest = decode_body(input, header.version).expect("a Hello");
                     hellos.fetch_add(1, Ordering::SeqCst);
-                    let hello = answer(header, &hello(node, cluster)).expect("an answer");
-                    let _ = answers.send(hello).await;
+                    let hello = respond(header, &hello(node, cluster)).expect("an answer");
+                    let _ = responses.send(hello).await;
                     continue;
                 }
                 let handling = handler(header, input);
-                let answers = answers.clone();
+                let responses = responses.clone();
                 tokio::spawn(async move {
                     if let Some(frame) = handling.await {
-                        let _ = answers.send(frame).await;
+                        let _ = responses.send(frame).await;
                     }
                 });
             }

@@ -21,7 +21,7 @@ use highwater_quorum::{Applied, Connections as _};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
-use super::test_broker::{Handling, TestBroker, answer};
+use super::test_broker::{Handling, TestBroker, respond};
 use super::*;
 use crate::access::tests::eventually;
 use crate::cluster::addresses::Addresses;
@@ -53,7 +53,7 @@ fn echo(request: &RaftProbeRequest) -> RaftProbeResponse {
 fn echo_probes(header: RequestHeader, input: Decoder) -> Handling {
     Box::pin(async move {
         let request = decode_body(input, header.version).expect("a probe");
-        answer(header, &echo(&request))
+        respond(header, &echo(&request))
     })
 }
 
@@ -67,8 +67,8 @@ async fn send_probe(peers: &Peers, number: u32) -> Result<RaftProbeResponse, Req
 
 /// The error of a probe that must fail.
 async fn failure(peers: &Peers, number: u32) -> RequestError {
-    let answer = send_probe(peers, number).await;
-    answer.expect_err("the probe fails")
+    let response = send_probe(peers, number).await;
+    response.expect_err("the probe fails")
 }
 
 /// Sends a probe, which must get its own answer.
@@ -120,7 +120,7 @@ async fn raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a
             controller: None,
             quorum: QuorumGeneration::ZERO,
         };
-        Box::pin(ready(answer(header, &found)))
+        Box::pin(ready(respond(header, &found)))
     })
     .await;
     let applied_with = |directory| {
@@ -170,7 +170,7 @@ async fn out_of_order_responses_on_one_connection_are_matched_to_their_requests(
             gate.acquire().await.expect("open").forget();
             let micros = u64::from(100 - request.from.get()) * 100;
             tokio::time::sleep(Duration::from_micros(micros)).await;
-            answer(header, &echo(&request))
+            respond(header, &echo(&request))
         })
     })
     .await;
@@ -195,7 +195,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
                 std::future::pending::<()>().await;
             }
             let markers = Vec::new();
-            answer(header, &WriteMarkersResponse { markers })
+            respond(header, &WriteMarkersResponse { markers })
         })
     })
     .await;
@@ -229,8 +229,8 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
 #[tokio::test]
 async fn connecting_to_a_broker_with_the_wrong_node_or_cluster_id_fails_at_the_handshake() {
     let cluster = ClusterId::random();
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&asked);
+    let requested = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&requested);
     let count = move |_, _| -> Handling {
         counter.fetch_add(1, Ordering::SeqCst);
         Box::pin(async { None })
@@ -247,7 +247,7 @@ async fn connecting_to_a_broker_with_the_wrong_node_or_cluster_id_fails_at_the_h
         assert!(!error.may_have_committed());
         assert_eq!(broker.hellos(), 1);
     }
-    assert_eq!(asked.load(Ordering::SeqCst), 0);
+    assert_eq!(requested.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -264,7 +264,7 @@ async fn a_late_response_is_not_matched_to_another_request() {
                 gate.notified().await;
                 sent.notify_one();
             }
-            answer(header, &echo(&request))
+            respond(header, &echo(&request))
         })
     })
     .await;
@@ -286,8 +286,8 @@ async fn a_late_response_is_not_matched_to_another_request() {
 #[tokio::test]
 async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
     let cluster = ClusterId::random();
-    let asked = Arc::new(Notify::new());
-    let signal = Arc::clone(&asked);
+    let requested = Arc::new(Notify::new());
+    let signal = Arc::clone(&requested);
     let broker = TestBroker::start(OTHER, cluster, move |_, _| {
         signal.notify_one();
         Box::pin(async { None })
@@ -297,7 +297,7 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
     let peers = peers_at(cluster, listener_address);
     let calling = Arc::clone(&peers);
     let call = tokio::spawn(async move { failure(&calling, 1).await });
-    asked.notified().await;
+    requested.notified().await;
     broker.stop();
     let error = call.await.expect("no panic");
     assert_lost(&error);
@@ -340,9 +340,9 @@ async fn a_malformed_response_body_fails_only_its_own_call() {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
             let refuse = |code, message| encode_error_response(code, message, header.correlation);
             match request.from.get() {
-                0 => answer(header, &77u8),
+                0 => respond(header, &77u8),
                 1 => Some(refuse(ErrorCode::NodeRefused, "not this one")),
-                _ => answer(header, &echo(&request)),
+                _ => respond(header, &echo(&request)),
             }
         })
     })

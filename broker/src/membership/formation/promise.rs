@@ -43,15 +43,15 @@ impl Promise {
     }
 
     /// Whether a request with this `incarnation` is answered: it is no claim, or the claim is hereby granted.
-    pub(super) fn admits(&self, asked: IncarnationId) -> bool {
-        if asked != claim(asked, self.own) {
+    pub(super) fn admits(&self, requested: IncarnationId) -> bool {
+        if requested != claim(requested, self.own) {
             return true;
         }
         let mut granted = self.granted.lock();
-        if granted.is_some_and(|(other, at)| other != asked && at.elapsed() < BINDING) {
+        if granted.is_some_and(|(other, at)| other != requested && at.elapsed() < BINDING) {
             return false;
         }
-        *granted = Some((asked, Instant::now()));
+        *granted = Some((requested, Instant::now()));
         true
     }
 

@@ -20,7 +20,7 @@ pub(super) struct Seed {
     /// When the name last resolved to each address.
     resolved: BTreeMap<SocketAddr, Instant>,
     /// The answers of the last round.
-    pub(super) answers: BTreeMap<SocketAddr, Option<DiscoverResponse>>,
+    pub(super) responses: BTreeMap<SocketAddr, Option<DiscoverResponse>>,
 }
 
 /// How much of a seed has answered.
@@ -42,7 +42,7 @@ impl Seed {
         Self {
             name: name.to_owned(),
             resolved: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
         }
     }
 
@@ -66,13 +66,13 @@ impl Seed {
 
     /// The addresses that have answered.
     pub(super) fn answered(&self) -> impl Iterator<Item = (SocketAddr, &DiscoverResponse)> {
-        let answers = self.answers.iter();
-        answers.filter_map(|(at, answer)| Some((*at, answer.as_ref()?)))
+        let responses = self.responses.iter();
+        responses.filter_map(|(at, response)| Some((*at, response.as_ref()?)))
     }
 
     pub(super) fn heard(&self) -> Heard {
         let families = [false, true].map(|is_v6| {
-            let all = self.answers.keys().filter(|at| at.is_ipv6() == is_v6);
+            let all = self.responses.keys().filter(|at| at.is_ipv6() == is_v6);
             let answered = self.answered().filter(|(at, _)| at.is_ipv6() == is_v6);
             (all.count(), answered.count())
         });
@@ -91,10 +91,13 @@ impl Seed {
         if !self.is_name() {
             return name.clone();
         }
-        if self.answers.is_empty() {
+        if self.responses.is_empty() {
             return format!("{name} (which does not resolve in DNS)");
         }
-        let silent = self.answers.iter().filter(|(_, answer)| answer.is_none());
+        let silent = self
+            .responses
+            .iter()
+            .filter(|(_, response)| response.is_none());
         let silent: Vec<String> = silent.map(|(at, _)| at.to_string()).collect();
         format!("{name} (at {})", silent.join(" and "))
     }

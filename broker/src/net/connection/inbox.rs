@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::frame::{FrameError, FrameReader};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-use super::wire::Reader;
+use super::wire::SocketReader;
 use crate::resources::admission::{Budget, FREE_BYTES, Reservation, Share};
 use crate::shared::Shared;
 
@@ -85,17 +85,17 @@ impl Inbox {
     /// Otherwise incomplete frames could hold all memory and wait for more of it.
     ///
     /// Cancel safety: a cancelled call keeps the received bytes.
-    async fn make_room(&mut self, budget: &Budget) {
+    async fn make_space(&mut self, budget: &Budget) {
         let missing = match self.frames.announced() {
             Some(_) => self.frames.needed(),
             None => READ_BYTES,
         };
-        let room = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
+        let available = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
         // Room for the whole frame first, while few bytes have to move for it.
-        if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(room.min(missing)) {
+        if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(available.min(missing)) {
             return;
         }
-        let capacity = self.buffer.len() + room;
+        let capacity = self.buffer.len() + available;
         if capacity > FREE_BYTES {
             let frame = capacity.max(self.buffer.len() + missing);
             if !budget.try_reserve(&mut self.reservation, frame) {
@@ -103,7 +103,7 @@ impl Inbox {
                 budget.reserve(&mut self.reservation, frame).await;
             }
         }
-        self.buffer.reserve(room);
+        self.buffer.reserve(available);
         self.capacity = self.capacity.max(capacity);
     }
 
@@ -113,23 +113,23 @@ impl Inbox {
     pub(super) async fn fill(
         &mut self,
         budget: &Budget,
-        reader: &mut Reader<'_>,
+        reader: &mut SocketReader<'_>,
     ) -> io::Result<usize> {
         if self.capacity == 0 && self.buffer.is_empty() {
             return poll_fn(|context| self.poll_copy(reader, context)).await;
         }
-        self.make_room(budget).await;
+        self.make_space(budget).await;
         self.read(reader).await
     }
 
     /// Reads through [`THREAD_BUFFER`].
     fn poll_copy(
         &mut self,
-        reader: &mut Reader<'_>,
+        reader: &mut SocketReader<'_>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        THREAD_BUFFER.with_borrow_mut(|room| {
-            let mut read = ReadBuf::new(room);
+        THREAD_BUFFER.with_borrow_mut(|capacity| {
+            let mut read = ReadBuf::new(capacity);
             ready!(Pin::new(reader).poll_read(context, &mut read))?;
             self.buffer.extend_from_slice(read.filled());
             Poll::Ready(Ok(read.filled().len()))
@@ -138,15 +138,17 @@ impl Inbox {
 
     /// Reads the available bytes, but not beyond the end of a large frame, so that its buffer never
     /// contains the start of the next one. A small buffer takes as many frames as fit, which saves system calls.
-    async fn read(&mut self, reader: &mut Reader<'_>) -> io::Result<usize> {
-        let room = match self.frames.announced() {
+    async fn read(&mut self, reader: &mut SocketReader<'_>) -> io::Result<usize> {
+        let capacity = match self.frames.announced() {
             _ if self.capacity <= FREE_BYTES && self.buffer.len() < FREE_BYTES => {
                 FREE_BYTES - self.buffer.len()
             }
             Some(_) => self.frames.needed().min(LARGE_READ_BYTES),
             None => READ_BYTES,
         };
-        reader.read_buf(&mut (&mut self.buffer).limit(room)).await
+        reader
+            .read_buf(&mut (&mut self.buffer).limit(capacity))
+            .await
     }
 
     /// Releases the buffer of an earlier frame while little of the next one has arrived, so that the

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use highwater_storage::FileRange;
 
-use super::wire::Writer;
+use super::wire::SocketWriter;
 use crate::api::Response;
 use crate::telemetry::metrics::Metrics;
 
@@ -74,7 +74,7 @@ impl Outbox {
     }
 
     /// Writes as much as the socket accepts now.
-    pub(super) fn write(&mut self, writer: &Writer<'_>, metrics: &Metrics) -> io::Result<()> {
+    pub(super) fn write(&mut self, writer: &SocketWriter<'_>, metrics: &Metrics) -> io::Result<()> {
         while let Some(first) = self.slices.front_mut() {
             let written = match &first.file {
                 Some(file) if writer.sends_files() => {
@@ -103,7 +103,7 @@ impl Outbox {
     }
 
     /// Writes the slices up to the next one that is sent from its file.
-    fn write_from_memory(&self, writer: &Writer<'_>) -> io::Result<usize> {
+    fn write_from_memory(&self, writer: &SocketWriter<'_>) -> io::Result<usize> {
         let mut vector = [io::IoSlice::new(&[]); WRITE_SLICES_MAX];
         let mut count = 0;
         for (place, slice) in vector.iter_mut().zip(&self.slices) {

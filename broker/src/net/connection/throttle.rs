@@ -21,7 +21,7 @@ use tracing::info;
 use super::protocol::Protocol;
 use crate::api::{Peer, Response};
 use crate::auth::caller::Caller;
-use crate::resources::quotas::{QuotaAccounts, Seat};
+use crate::resources::quotas::{AccountConnection, QuotaAccounts};
 use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
 use crate::shared::{Resources, Shared};
@@ -39,7 +39,7 @@ const WITH_RECORDS: [Api; 4] = [Api::Produce, Api::Fetch, Api::RestoreBatches, A
 pub(crate) struct Throttle {
     /// The quotas and the caller for which the seats were taken.
     known: Option<(Arc<Quotas>, Arc<Caller>)>,
-    seats: Vec<Seat>,
+    seats: Vec<AccountConnection>,
     /// Whether the client's name was known then. A Kafka client gives it with its first request.
     had_name: bool,
     /// What the request that is held back has been charged.
@@ -103,8 +103,8 @@ fn refused(protocol: &Protocol, frame: Bytes, error: &ApiError) -> Response {
 /// Beyond the limits of connections, commands may look and repair. Those that move records would stay, and take the places
 /// of the others.
 fn check_beyond_limits(peer: &Peer, frame: &[u8]) -> Result<(), ApiError> {
-    let is_asked = |api: &Api| frame.starts_with(&api.code().to_be_bytes());
-    if peer.is_command_line() && WITH_RECORDS.iter().any(is_asked) {
+    let is_requested = |api: &Api| frame.starts_with(&api.code().to_be_bytes());
+    if peer.is_command_line() && WITH_RECORDS.iter().any(is_requested) {
         return Err(ApiError {
             code: ErrorCode::Busy,
             message: "too many connections: in total, from this address, or for a quota".to_owned(),

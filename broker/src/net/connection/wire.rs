@@ -103,7 +103,7 @@ impl Wire {
             let reason = "it uses plain text on a port that needs TLS";
             return Err(Failure::Refused(reason.to_owned()));
         }
-        let _turn = slot.handshake_turn().await;
+        let _turn = slot.handshake_permit().await;
         let (stream, credential) = handshake::accept(certificates, stream, port).await?;
         if let Some(shown) = &credential {
             let checked = shown.check_user(&shared.cluster.quorum.applied().image);
@@ -144,22 +144,22 @@ impl Wire {
 pub(super) fn split<'a>(
     stream: &'a mut TcpStream,
     encryption: Option<&'a Encryption>,
-) -> (Reader<'a>, Writer<'a>) {
+) -> (SocketReader<'a>, SocketWriter<'a>) {
     let (read_half, socket) = stream.split();
-    let reader = Reader {
+    let reader = SocketReader {
         socket: read_half,
         encryption,
     };
-    (reader, Writer { socket, encryption })
+    (reader, SocketWriter { socket, encryption })
 }
 
 /// The bytes from the client.
-pub(super) struct Reader<'a> {
+pub(super) struct SocketReader<'a> {
     pub(super) socket: ReadHalf<'a>,
     encryption: Option<&'a Encryption>,
 }
 
-impl AsyncRead for Reader<'_> {
+impl AsyncRead for SocketReader<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -173,12 +173,12 @@ impl AsyncRead for Reader<'_> {
 }
 
 /// The bytes to the client.
-pub(super) struct Writer<'a> {
+pub(super) struct SocketWriter<'a> {
     pub(super) socket: WriteHalf<'a>,
     encryption: Option<&'a Encryption>,
 }
 
-impl Writer<'_> {
+impl SocketWriter<'_> {
     /// Writes without waiting. After [`io::ErrorKind::WouldBlock`] the next call must begin with the same bytes.
     pub(super) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.encryption {

@@ -54,7 +54,7 @@ struct Relay {
 }
 
 impl WakeQueue {
-    /// The wake queue of the calling thread, which must run [`Self::answer`].
+    /// The wake queue of the calling thread, which must run [`Self::respond`].
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             thread: std::thread::current().id(),
@@ -65,7 +65,7 @@ impl WakeQueue {
     }
 
     /// Passes wake-ups on to their tasks, until cancelled.
-    pub(super) async fn answer(self: Arc<Self>) {
+    pub(super) async fn respond(self: Arc<Self>) {
         let mut next = Vec::new();
         loop {
             self.notify.notified().await;
@@ -196,15 +196,15 @@ mod tests {
     fn many_wake_ups_from_another_thread_wake_the_network_thread_only_once() {
         let wake_queue = WakeQueue::new();
         let (notified, tasks) = (Arc::<Count>::default(), Arc::<Count>::default());
-        let mut answer = pin!(Arc::clone(&wake_queue).answer());
-        assert!(notified.poll(answer.as_mut()).is_pending());
+        let mut response = pin!(Arc::clone(&wake_queue).respond());
+        assert!(notified.poll(response.as_mut()).is_pending());
         let wakers: Vec<_> = (0..50).map(|_| tasks.waker(&wake_queue, false)).collect();
         for _ in 0..2 {
             std::thread::scope(|scope| {
                 scope.spawn(|| wakers.iter().chain(&wakers).for_each(Waker::wake_by_ref));
             });
             assert_eq!((notified.take(), tasks.take()), (1, 0));
-            assert!(notified.poll(answer.as_mut()).is_pending());
+            assert!(notified.poll(response.as_mut()).is_pending());
             assert_eq!(tasks.take(), 50);
         }
         wakers[0].wake_by_ref();
@@ -215,9 +215,9 @@ mod tests {
     fn a_producer_overtakes_woken_consumers_but_they_keep_half_of_the_turns() {
         let wake_queue = WakeQueue::new();
         let [notified, consumers, producers] = [(); 3].map(|()| Arc::<Count>::default());
-        let mut answer = pin!(Arc::clone(&wake_queue).answer());
+        let mut response = pin!(Arc::clone(&wake_queue).respond());
         let mut next_group = || {
-            assert!(notified.poll(answer.as_mut()).is_pending());
+            assert!(notified.poll(response.as_mut()).is_pending());
             (producers.take(), consumers.take())
         };
         for _ in 0..500 {
@@ -238,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn tasks_on_a_network_thread_miss_no_wakeup_from_other_threads() {
         let wake_queue = WakeQueue::new();
-        tokio::spawn(Arc::clone(&wake_queue).answer());
+        tokio::spawn(Arc::clone(&wake_queue).respond());
         let talk = |number| {
             let wake_queue = Arc::clone(&wake_queue);
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);

@@ -27,7 +27,7 @@ use crate::resources::disk_space::Writers;
 use crate::resources::spawn;
 
 /// How long an answer may take beyond the time that the leader was asked to wait for records.
-const ANSWER_GRACE: Duration = Duration::from_secs(5);
+const RESPONSE_GRACE: Duration = Duration::from_secs(5);
 /// Shortest time between two fetches if the first one brought nothing new: a leader that is stopping answers
 /// without waiting.
 const EMPTY_ROUND_MIN: Duration = Duration::from_millis(5);
@@ -122,7 +122,7 @@ impl Task<'_> {
             Next::Pause(millis) => return Some(Duration::from_millis(millis)),
         };
         let began = Instant::now();
-        let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
+        let within = deps.replication.fetch_wait_max + RESPONSE_GRACE;
         let long_poll = Duration::from_millis(request.wait_ms_max.into());
         let call =
             (self.shared.calls[self.fetcher_kind as usize])(self.source.leader(), request, within);
@@ -136,13 +136,13 @@ impl Task<'_> {
             }
             tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
         };
-        let answer = tokio::select! {
-            answer = call => answer,
+        let reply = tokio::select! {
+            reply = call => reply,
             // The followed partitions have changed: send a request that reflects it.
             () = outdated => return Some(GATHER),
         };
-        let received = match answer {
-            Ok(response) => self.fetcher.on_answer(sent, response),
+        let received = match reply {
+            Ok(response) => self.fetcher.on_response(sent, response),
             Err(error) => {
                 debug!(leader = %self.source.leader(), %error, "fetch from leader failed");
                 None
@@ -288,7 +288,7 @@ fn write_back(replicas: &[Arc<Partition>]) {
 impl Shared {
     fn situation(&self, broker_epoch: BrokerEpoch) -> Situation {
         let replication = &self.deps.replication;
-        let has_room = self.deps.disk.writers() > Writers::Nobody;
+        let has_capacity = self.deps.disk.writers() > Writers::Nobody;
         let (catchup_bytes, catchup_wait_ms) = self.throttle.allowance();
         Situation {
             node: self.deps.node,
@@ -296,7 +296,7 @@ impl Shared {
             now: lease::now(),
             random: random(),
             wait_ms_max: u32::try_from(replication.fetch_wait_max.as_millis()).unwrap_or(u32::MAX),
-            bytes_max: has_room.then_some(replication.fetch_bytes_max),
+            bytes_max: has_capacity.then_some(replication.fetch_bytes_max),
             catchup_bytes,
             catchup_wait_ms,
             move_bytes: u64::MAX,
@@ -321,12 +321,12 @@ pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
             continue;
         };
         let call =
-            (shared.calls[FetcherKind::InSync as usize])(source.leader(), request, ANSWER_GRACE);
+            (shared.calls[FetcherKind::InSync as usize])(source.leader(), request, RESPONSE_GRACE);
         tokio::select! {
             () = shared.stop.cancelled() => return,
-            answer = call => {
-                source.on_reported(&keys, answer.as_ref().ok());
-                if let Err(error) = answer {
+            response = call => {
+                source.on_reported(&keys, response.as_ref().ok());
+                if let Err(error) = response {
                     debug!(leader = %source.leader(), %error, "report to leader failed");
                     tokio::time::sleep(REPORT_PAUSE).await;
                 }

@@ -74,7 +74,7 @@ impl Network {
             return std::future::pending().await;
         }
         let began = Instant::now();
-        let fetch = leader.fetches().answer(request, lease::now());
+        let fetch = leader.fetches().respond(request, lease::now());
         let refused = |ApiError { code, message }| RequestError::Refused { code, message };
         let mut fetch = fetch.map_err(refused)?;
         while !fetch.is_enough() && began.elapsed() < long_poll {
@@ -99,8 +99,8 @@ impl Network {
 }
 
 fn names_first_partition(request: &FetchRequest) -> bool {
-    let mut asked = request.topics.iter().flat_map(|topic| &topic.partitions);
-    asked.any(|one| one.partition == key().1)
+    let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+    requested.any(|one| one.partition == key().1)
 }
 
 struct Follower {
@@ -240,7 +240,7 @@ fn a_replica_that_has_caught_up_takes_part_in_commits_before_the_metadata_has_it
 }
 
 #[test]
-fn large_answers_for_many_partitions_are_replicated_and_committed_with_any_number_of_cores() {
+fn large_responses_for_many_partitions_are_replicated_and_committed_with_any_number_of_cores() {
     for cores in [1, 4, 32] {
         let (network, [a, b, _c]) = replicas(Durability::Synced);
         let pairs = [1, 2, 3, 4, 5, 6].map(|number| a.lead_another(number, &b));

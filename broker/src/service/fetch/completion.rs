@@ -11,10 +11,11 @@ use highwater_protocol::messages::{
     AclOperation, FetchPartition, FetchPartitionResult, FetchRedirect, FetchTopicResult, QuotaLimit,
 };
 use highwater_replica::api_error::ApiError;
-use highwater_replica::fetch::{Answer, Fetch};
+use highwater_replica::fetch::{Fetch, FetchOutput};
 
 use super::{
-    FetchError, FetchResult, Fetched, FetchedTopic, PARTITION_BYTES, Reader, Transfer, mapped_bytes,
+    FetchCaller, FetchError, FetchResult, Fetched, FetchedTopic, PARTITION_BYTES, Transfer,
+    mapped_bytes,
 };
 use crate::access::Permissions;
 use crate::auth::caller::Origin;
@@ -63,20 +64,24 @@ impl Completion {
 
     /// `had_lease` says whether the lease was valid right after the last read.
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> FetchResult {
-        let answer = fetch.finish(&shared.replicas.fetch_sessions);
+        let response = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
             Self::Follower(quota_accounts) => {
-                Ok(for_follower(&shared.metrics, answer, &quota_accounts))
+                Ok(for_follower(&shared.metrics, response, &quota_accounts))
             }
-            Self::Consumer(consumer) => consumer.complete(shared, answer, had_lease),
+            Self::Consumer(consumer) => consumer.complete(shared, response, had_lease),
         }
     }
 }
 
-fn for_follower(metrics: &Metrics, answer: Answer, quota_accounts: &QuotaAccounts) -> Fetched {
-    metrics.replication().sent(answer.bytes);
-    quota_accounts.charge(QuotaLimit::FetchBytes, answer.bytes);
-    let topics = answer.topics.into_iter().map(|topic| FetchedTopic {
+fn for_follower(
+    metrics: &Metrics,
+    response: FetchOutput,
+    quota_accounts: &QuotaAccounts,
+) -> Fetched {
+    metrics.replication().sent(response.bytes);
+    quota_accounts.charge(QuotaLimit::FetchBytes, response.bytes);
+    let topics = response.topics.into_iter().map(|topic| FetchedTopic {
         topic: TopicRef::Id(topic.topic_id),
         id: Some(topic.topic_id),
         partitions: topic.partitions,
@@ -89,7 +94,7 @@ fn for_follower(metrics: &Metrics, answer: Answer, quota_accounts: &QuotaAccount
             ..Transfer::default()
         },
         topics,
-        redirects: answer.redirects,
+        redirects: response.redirects,
         returns_to_leader: Vec::new(),
         throttle_ms: quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
         session_id: None,
@@ -98,7 +103,7 @@ fn for_follower(metrics: &Metrics, answer: Answer, quota_accounts: &QuotaAccount
 
 impl Consumer {
     pub(super) fn new(
-        reader: &Reader,
+        reader: &FetchCaller,
         permissions: &Permissions<'_>,
         session: Option<Box<Session>>,
     ) -> Self {
@@ -152,28 +157,33 @@ impl Consumer {
         self.topics.iter().any(|topic| topic.id.is_none())
     }
 
-    fn complete(mut self, shared: &Shared, mut answer: Answer, had_lease: bool) -> FetchResult {
+    fn complete(
+        mut self,
+        shared: &Shared,
+        mut response: FetchOutput,
+        had_lease: bool,
+    ) -> FetchResult {
         if !(had_lease && shared.cluster.lease.is_valid()) {
-            fence(&mut answer);
+            fence(&mut response);
         }
-        let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
         if !self.skips_aborted && results.any(|result| !result.aborted.is_empty()) {
             return Err(FetchError::HasAborted);
         }
-        let delivery = Delivery::of(&answer);
+        let delivery = Delivery::of(&response);
         shared.metrics.delivered(delivery);
         self.quota_accounts
-            .charge(QuotaLimit::FetchBytes, answer.bytes);
-        self.authorize_again(shared, &mut answer);
+            .charge(QuotaLimit::FetchBytes, response.bytes);
+        self.authorize_again(shared, &mut response);
         let returns_to_leader =
-            returns_to_leader(&shared.cluster, &answer.topics, &self.named_epochs);
+            returns_to_leader(&shared.cluster, &response.topics, &self.named_epochs);
         let read = self.topics.iter_mut().filter(|topic| topic.id.is_some());
-        for (topic, found) in read.zip(answer.topics) {
+        for (topic, found) in read.zip(response.topics) {
             topic.partitions = found.partitions;
         }
         let session_id = self.session.map(|mut session| {
             let id = session.id();
-            let mut news = session.news(&answer.redirects);
+            let mut news = session.news(&response.redirects);
             self.topics.retain_mut(|topic| {
                 topic
                     .partitions
@@ -189,25 +199,25 @@ impl Consumer {
         Ok(Fetched {
             transfer: Transfer {
                 mapped_bytes: mapped_bytes(&self.topics),
-                files: answer.files,
+                files: response.files,
                 shareable: Some(delivery),
             },
             topics: self.topics,
-            redirects: answer.redirects,
+            redirects: response.redirects,
             returns_to_leader,
             throttle_ms: self.quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
             session_id,
         })
     }
 
-    fn authorize_again(&self, shared: &Shared, answer: &mut Answer) {
+    fn authorize_again(&self, shared: &Shared, response: &mut FetchOutput) {
         let permissions = Permissions::of(shared, &self.origin, Api::Fetch.name());
         if permissions.index() == self.rules_index {
             return;
         }
-        for topic in &mut answer.topics {
+        for topic in &mut response.topics {
             if let Err(error) = permissions.check_topic(AclOperation::Read, topic.topic_id) {
-                answer
+                response
                     .redirects
                     .retain(|redirect| redirect.topic_id != topic.topic_id);
                 for result in &mut topic.partitions {
@@ -219,8 +229,8 @@ impl Consumer {
 }
 
 /// Replaces the results by errors: another broker may lead these partitions by now, and have committed more.
-fn fence(answer: &mut Answer) {
-    let results = answer
+fn fence(response: &mut FetchOutput) {
+    let results = response
         .topics
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions);
@@ -230,9 +240,9 @@ fn fence(answer: &mut Answer) {
         result.records = Bytes::new();
         result.aborted = Vec::new();
     }
-    answer.bytes = 0;
-    answer.follower_bytes = 0;
-    answer.redirects.clear();
+    response.bytes = 0;
+    response.follower_bytes = 0;
+    response.redirects.clear();
 }
 
 /// See [`Fetched::returns_to_leader`]. `named_epochs` has an element for each result, or none.

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::completion::Completion;
-use super::{FetchError, FetchResult, PARTITION_BYTES, Reader, WAIT_MS_MAX};
+use super::{FetchCaller, FetchError, FetchResult, PARTITION_BYTES, WAIT_MS_MAX};
 use crate::cluster::lease;
 use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
 use crate::service::api_error;
@@ -63,12 +63,12 @@ impl Default for ColdReads {
 /// Reads what is there, and waits for more if the request says so.
 pub(super) fn read(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     mut request: FetchRequest,
     locality: Locality,
     completion: Completion,
 ) -> Eventual<FetchResult> {
-    let mut wait = Wait::of(&request, &reader);
+    let mut wait = LongPoll::of(&request, &reader);
     if wait.longest.is_zero() && !wait.is_for_follower {
         // Only for a load, and only until there is any record.
         request.wait_ms_max = 1;
@@ -76,7 +76,7 @@ pub(super) fn read(
     }
     let mut fetch = match wait
         .fetches(shared)
-        .answer_from(request, locality, lease::now())
+        .begin_from(request, locality, lease::now())
     {
         Ok(fetch) => fetch,
         Err(error) => return Eventual::Ready(Err(FetchError::Other(error))),
@@ -92,7 +92,7 @@ pub(super) fn read(
     }
     let held_bytes = fetch.partition_count() * PARTITION_BYTES + completion.held_bytes();
     let shared = Arc::clone(shared);
-    let Reader {
+    let FetchCaller {
         hurried,
         cold_reads,
         ..
@@ -125,7 +125,7 @@ pub(super) fn read(
 
 /// How a request waits for records.
 #[derive(Debug, Clone, Copy)]
-struct Wait {
+struct LongPoll {
     is_for_follower: bool,
     needs: ConsumerNeeds,
     /// A consumer that wants many bytes is not woken by each append.
@@ -136,8 +136,8 @@ struct Wait {
     connection: u64,
 }
 
-impl Wait {
-    fn of(request: &FetchRequest, reader: &Reader) -> Self {
+impl LongPoll {
+    fn of(request: &FetchRequest, reader: &FetchCaller) -> Self {
         let is_for_follower = request.replica.is_some();
         Self {
             is_for_follower,
@@ -327,7 +327,7 @@ impl Progress {
 async fn bring_in(
     shared: Arc<Shared>,
     mut fetch: Fetch,
-    wait: Wait,
+    wait: LongPoll,
     mut had_lease: bool,
     cold_reads: ColdReads,
     completion: Completion,

@@ -16,7 +16,7 @@ use highwater_replica::fetch::{Fetches, NEVER_WAITS};
 use tokio::time::Instant;
 
 use super::long_poll::pause;
-use super::{FetchError, FetchLimits, FetchParams, FetchResult, Reader, SessionParams, read};
+use super::{FetchCaller, FetchError, FetchLimits, FetchParams, FetchResult, SessionParams, read};
 use crate::access::Permissions;
 use crate::cluster::lease;
 use crate::resources::spawn::RequestClass;
@@ -32,7 +32,7 @@ use crate::shared::topic_ref::TopicRef;
 /// Begins or continues a session. A request that is refused a new session is answered without one.
 pub(super) fn fetch(
     shared: &Arc<Shared>,
-    reader: Reader,
+    reader: FetchCaller,
     params: FetchParams,
     named: SessionParams,
 ) -> Eventual<FetchResult> {
@@ -63,7 +63,7 @@ pub(super) fn fetch(
 
 fn take(
     replicas: &Replicas,
-    reader: &Reader,
+    reader: &FetchCaller,
     params: &FetchParams,
     named: &SessionParams,
     now: Moment,
@@ -90,7 +90,7 @@ fn take(
 
 /// A request that has its session.
 struct InSession {
-    reader: Reader,
+    reader: FetchCaller,
     limits: FetchLimits,
     rack: String,
     session: Box<Session>,

@@ -145,7 +145,7 @@ async fn list_offsets_follows_record_deletion_across_remote_and_local_segments()
     let measured = quotas::measure(&shared.replicas, &m::MeasureStorageRequest { prefixes });
     assert_eq!(measured.bytes[0] / 1000, 5);
     // The earliest, the newest, the earliest local, the last stored, and two times.
-    let asked = [-2, -3, -4, -5, 400, 800];
+    let requested = [-2, -3, -4, -5, 400, 800];
     for (start, expected) in [
         (0, [0, 0, 4, 3, 0, 0]),
         (1, [1, 2, 4, 3, 2, -1]),
@@ -159,7 +159,7 @@ async fn list_offsets_follows_record_deletion_across_remote_and_local_segments()
         )
         .await;
         assert_eq!(deleted.topics[0].partitions[0].log_start, before);
-        for (timestamp, offset) in asked.into_iter().zip(expected) {
+        for (timestamp, offset) in requested.into_iter().zip(expected) {
             assert_eq!(
                 offset_at(&shared, timestamp).await,
                 offset,

@@ -44,7 +44,7 @@ pub(super) struct Decompression {
     /// Decompressed bytes of the partitions before the current one.
     of_others: usize,
     /// Bytes that the network thread may still decompress.
-    room: usize,
+    capacity: usize,
     /// What the broker's memory allows for one batch.
     piece_bytes_max: usize,
 }
@@ -56,7 +56,7 @@ impl Decompression {
             received,
             bytes: 0,
             of_others: 0,
-            room: ON_NETWORK_THREAD_BYTES_MAX,
+            capacity: ON_NETWORK_THREAD_BYTES_MAX,
             piece_bytes_max: memory.piece_bytes_max,
         }
     }
@@ -68,7 +68,7 @@ impl Decompression {
 
     /// The bytes that the network thread has decompressed, at most.
     pub(super) fn on_network_thread(&self) -> usize {
-        ON_NETWORK_THREAD_BYTES_MAX - self.room
+        ON_NETWORK_THREAD_BYTES_MAX - self.capacity
     }
 
     /// The limits of one batch, and of the request.
@@ -90,16 +90,16 @@ impl Decompression {
         let (of_batch, of_request) = self.limits(message_bytes_max);
         let left = of_request.saturating_sub(self.bytes);
         let limits = RecordLimits {
-            decompressed_bytes_max: self.room.min(of_batch).min(left),
+            decompressed_bytes_max: self.capacity.min(of_batch).min(left),
         };
-        if (header.compression == Compression::None || batch.len() <= self.room / RATIO_USUAL)
+        if (header.compression == Compression::None || batch.len() <= self.capacity / RATIO_USUAL)
             && let Ok(opened) = unfold_producer_batch(batch, limits)
         {
             self.bytes += opened.0.unfolded_bytes();
-            self.room -= opened.0.unfolded_bytes();
+            self.capacity -= opened.0.unfolded_bytes();
             return Some(opened);
         }
-        (self.bytes, self.room) = (self.of_others, 0);
+        (self.bytes, self.capacity) = (self.of_others, 0);
         None
     }
 

@@ -134,23 +134,23 @@ impl Results {
             indexes.truncate(REJECTED_MAX - self.rejected);
             self.rejected += indexes.len();
         }
-        let (topic, refusal) = (
+        let (topic, rejection) = (
             &self.produced.topics[position.0].topic,
             error.to_api_error(),
         );
         let image = cluster.metadata.image();
         match (topic, topic.find(&image)) {
             (_, Some(found)) => {
-                metrics.batch_refused(found.name.as_str(), self.client, &refusal);
+                metrics.batch_refused(found.name.as_str(), self.client, &rejection);
             }
             (TopicRef::Name(name), None) => {
-                metrics.batch_refused(name, self.client, &refusal);
+                metrics.batch_refused(name, self.client, &rejection);
             }
             (TopicRef::Id(id), None) => {
-                metrics.batch_refused(&id.to_string(), self.client, &refusal);
+                metrics.batch_refused(&id.to_string(), self.client, &rejection);
             }
         }
-        self.held_bytes += refusal.message.len();
+        self.held_bytes += rejection.message.len();
         self.has_error = true;
         self.set(position, Err(error));
     }

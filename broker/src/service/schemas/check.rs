@@ -28,17 +28,17 @@ fn objections(
     new: &Schema,
     (version, old): (u32, &Schema),
     level: Level,
-    judge: fn(&Schema, &Schema) -> Vec<String>,
+    evaluate: fn(&Schema, &Schema) -> Vec<String>,
 ) -> Vec<String> {
     let mut reasons = Vec::new();
     if !matches!(level, Level::Forward | Level::ForwardTransitive) {
-        let found = judge(new, old).into_iter();
+        let found = evaluate(new, old).into_iter();
         reasons.extend(
             found.map(|why| format!("the new schema cannot read version {version}: {why}")),
         );
     }
     if !matches!(level, Level::Backward | Level::BackwardTransitive) {
-        let found = judge(old, new).into_iter();
+        let found = evaluate(old, new).into_iter();
         reasons.extend(
             found.map(|why| format!("version {version} cannot read the new schema: {why}")),
         );
@@ -213,10 +213,10 @@ impl RegistryRequest<'_> {
             }
             identity => self.compare(subject, &identity?.parsed, level, &earlier)?,
         };
-        let mut verdict = json!({ "is_compatible": reasons.is_empty() });
+        let mut result = json!({ "is_compatible": reasons.is_empty() });
         if self.flag("verbose") {
-            verdict["messages"] = reasons.into();
+            result["messages"] = reasons.into();
         }
-        Ok(json(&verdict))
+        Ok(json(&result))
     }
 }

@@ -121,7 +121,7 @@ pub(super) fn plan(
     let with_values = pairs(query)?
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)));
-    let asked = RegistryRequest {
+    let requested = RegistryRequest {
         shared,
         shard,
         query: with_values.collect(),
@@ -129,8 +129,8 @@ pub(super) fn plan(
         permissions: Permissions::of(shared, origin, API),
         body: &request.body,
     };
-    asked.permissions.check_logged_in().map_err(failure)?;
-    check_query(&asked.fields, query)?;
+    requested.permissions.check_logged_in().map_err(failure)?;
+    check_query(&requested.fields, query)?;
     if let ["subjects" | "config" | "mode", subject, ..] | ["compatibility", _, subject, ..] =
         path[..]
         && !matches!(path[..], ["config" | "mode", ""])
@@ -140,23 +140,25 @@ pub(super) fn plan(
     let subject = path.get(1).copied().unwrap_or_default();
     match (request.method.as_str(), &path[..]) {
         (method @ ("GET" | "PUT" | "DELETE"), ["config" | "mode"] | ["config" | "mode", _]) => {
-            asked.setting(method, path[0] == "mode", subject)
+            requested.setting(method, path[0] == "mode", subject)
         }
         (_, ["contexts", _, ..] | ["exporters" | "dek-registry", ..]) => Err(unsupported(path[0])),
-        ("GET", path) => asked.read(path).map(Plan::from),
-        ("POST", ["subjects", _]) => asked.look_up(subject).map(Plan::from),
-        ("POST", ["subjects", _, "versions"]) => asked.register(subject),
+        ("GET", path) => requested.read(path).map(Plan::from),
+        ("POST", ["subjects", _]) => requested.look_up(subject).map(Plan::from),
+        ("POST", ["subjects", _, "versions"]) => requested.register(subject),
         (
             "POST",
             ["compatibility", "subjects", subject, "versions"]
             | ["compatibility", "subjects", subject, "versions", _],
-        ) => asked.test(subject, path.get(4).copied()).map(Plan::from),
+        ) => requested
+            .test(subject, path.get(4).copied())
+            .map(Plan::from),
         ("DELETE", ["subjects", _] | ["subjects", _, "versions", _]) => {
-            asked.delete(subject, path.get(3).copied())
+            requested.delete(subject, path.get(3).copied())
         }
         ("PUT", ["highwater", "state"]) => {
-            asked.check(Alter, "")?;
-            let state: State = asked.body()?;
+            requested.check(Alter, "")?;
+            let state: State = requested.body()?;
             Ok(Plan::new(
                 Change::Grant(state.next_id..state.next_id),
                 move |_| json(&state),

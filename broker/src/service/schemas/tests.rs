@@ -221,11 +221,11 @@ async fn each_compatibility_level_checks_the_right_versions_in_the_right_directi
     ] {
         at.send("PUT /config/s", json!({ "compatibility": level }))
             .await;
-        for (fields, verdict) in [&[][..], &["b"], &["a", "b"]].into_iter().zip(verdicts) {
+        for (fields, result) in [&[][..], &["b"], &["a", "b"]].into_iter().zip(verdicts) {
             let got = at
                 .send("POST /compatibility/subjects/s/versions", record(fields))
                 .await;
-            assert_eq!(got["is_compatible"], verdict, "{level} {fields:?}");
+            assert_eq!(got["is_compatible"], result, "{level} {fields:?}");
         }
     }
     let refused = at.add("s", record(&["b", "price"])).await.to_string();

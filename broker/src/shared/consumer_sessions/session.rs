@@ -78,7 +78,7 @@ pub(crate) struct Session {
 
 #[derive(Debug)]
 struct Entry {
-    asked: m::FetchPartition,
+    requested: m::FetchPartition,
     /// Partitions are read in this order. One that got records goes last, so that a full response starves none.
     turn: u64,
     /// `None`: the topic does not exist, or the client may not read it.
@@ -120,9 +120,9 @@ impl Entry {
         marks: &Arc<DirtyKeys>,
     ) -> Option<Arc<Partition>> {
         let key = self.key?;
-        let (partition, route) = fetches.route(key, &self.asked, locality).ok()?;
+        let (partition, route) = fetches.route(key, &self.requested, locality).ok()?;
         if matches!(route, Route::Redirect(_))
-            || divergence(&partition, &self.asked).ok()?.is_some()
+            || divergence(&partition, &self.requested).ok()?.is_some()
         {
             return None;
         }
@@ -141,7 +141,7 @@ impl Entry {
 /// A partition of which only a read tells how much it has for the client.
 struct Unread {
     partition: Arc<Partition>,
-    asked: m::FetchPartition,
+    requested: m::FetchPartition,
     /// [`Partition::readable_bytes`] before that read.
     readable: u64,
 }
@@ -228,15 +228,15 @@ impl Session {
         &mut self,
         topic: &Arc<TopicRef>,
         id: Option<TopicId>,
-        asked: m::FetchPartition,
+        requested: m::FetchPartition,
         must_report: bool,
     ) {
-        let place = (Arc::clone(topic), asked.partition);
+        let place = (Arc::clone(topic), requested.partition);
         let entry = self.entries.entry(place.clone()).or_insert_with(|| {
             self.size.add(topic, 1);
             self.last_turn += 1;
             Entry {
-                asked: asked.clone(),
+                requested: requested.clone(),
                 turn: self.last_turn,
                 key: None,
                 sent: None,
@@ -244,7 +244,7 @@ impl Session {
                 is_dozing: false,
             }
         });
-        entry.asked = asked;
+        entry.requested = requested;
         entry.sent.take_if(|_| must_report);
         entry.resolve(&place, id, &mut self.places);
         self.pending.insert(entry.turn, place);
@@ -305,17 +305,17 @@ impl Session {
                 true => last_stable,
                 false => high_watermark,
             };
-            if (end..=high_watermark).contains(&entry.asked.offset) {
+            if (end..=high_watermark).contains(&entry.requested.offset) {
                 let ends = [high_watermark, last_stable, partition.log_start()];
                 return entry.sent != Some(ends);
             }
             // Records in the store may have to be loaded first.
             let local = partition.log().log_start()..end;
-            is_due |= bytes_min == 1 && local.contains(&entry.asked.offset);
+            is_due |= bytes_min == 1 && local.contains(&entry.requested.offset);
             if !is_due {
                 unread.push(Unread {
                     readable: partition.readable_bytes(),
-                    asked: entry.asked.clone(),
+                    requested: entry.requested.clone(),
                     partition,
                 });
             }
@@ -324,7 +324,7 @@ impl Session {
         if is_due || unread.is_empty() {
             return is_due;
         }
-        match fetches.answer_from(trial(&unread, isolation, bytes_min), locality, now) {
+        match fetches.begin_from(trial(&unread, isolation, bytes_min), locality, now) {
             Ok(fetch) if !fetch.is_enough() => {
                 self.doze(&unread, isolation, fetch.missing_bytes());
                 false
@@ -356,7 +356,7 @@ impl Session {
             let Some(entry) = self.entries.get(place) else {
                 continue;
             };
-            let partition = entry.asked.clone();
+            let partition = entry.requested.clone();
             match topics.last_mut() {
                 Some((topic, partitions)) if *topic == place.0 => partitions.push(partition),
                 _ => topics.push((Arc::clone(&place.0), vec![partition])),
@@ -423,7 +423,7 @@ impl News<'_> {
 fn trial(unread: &[Unread], isolation: m::Isolation, bytes_min: u32) -> m::FetchRequest {
     let topics = unread.iter().map(|one| m::FetchTopic {
         topic_id: one.partition.topic_id(),
-        partitions: vec![one.asked.clone()],
+        partitions: vec![one.requested.clone()],
     });
     m::FetchRequest {
         replica: None,

@@ -16,7 +16,7 @@ pub(crate) struct Demand {
 
 /// The requests that one pass serves. Dropping them tells them that the task had no right to write.
 #[derive(Debug)]
-pub(crate) struct Askers(Vec<oneshot::Sender<Outcome>>);
+pub(crate) struct Requesters(Vec<oneshot::Sender<Outcome>>);
 
 impl Demand {
     /// Waits for the outcome of a new pass.
@@ -41,19 +41,19 @@ impl Demand {
     }
 
     /// Must be called before a pass reads the state that it saves.
-    pub(crate) fn take(&self) -> Askers {
-        Askers(std::mem::take(&mut *self.waiting.lock()))
+    pub(crate) fn take(&self) -> Requesters {
+        Requesters(std::mem::take(&mut *self.waiting.lock()))
     }
 }
 
-impl Askers {
+impl Requesters {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn answer(self, outcome: &Outcome) {
-        for asker in self.0 {
-            let _ = asker.send(outcome.clone());
+    pub(crate) fn respond(self, outcome: &Outcome) {
+        for requester in self.0 {
+            let _ = requester.send(outcome.clone());
         }
     }
 }

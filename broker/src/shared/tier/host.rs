@@ -109,12 +109,15 @@ impl Host for BrokerHost {
     }
 
     fn may_expire(&self, topic: TopicId) -> bool {
-        let doubts = self.owner.doubts.lock();
-        self.store.url.is_none() || doubts.as_ref().is_some_and(|all| all.may_expire(topic))
+        let suspect_marks = self.owner.suspect_marks.lock();
+        self.store.url.is_none()
+            || suspect_marks
+                .as_ref()
+                .is_some_and(|all| all.may_expire(topic))
     }
 
     fn proven_round(&self, key: Key) -> Option<u64> {
-        self.owner.doubts.lock().as_ref()?.proven_round(key)
+        self.owner.suspect_marks.lock().as_ref()?.proven_round(key)
     }
 
     fn stamp(&self) -> Timestamp {

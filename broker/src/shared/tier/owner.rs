@@ -10,7 +10,7 @@ use highwater_protocol::ids::{ClusterId, QuorumGeneration, Timestamp, TopicId};
 use highwater_protocol::messages::METADATA_IS_OLDER;
 use highwater_replica::agreed_settings::{Agreed, AgreedSettings};
 use highwater_tier::StoreError;
-use highwater_tier::catalog::{Catalog, Doubts};
+use highwater_tier::catalog::{Catalog, SuspectMarks};
 use highwater_tier::owner::{self, Claim, Standing};
 use parking_lot::Mutex;
 
@@ -48,7 +48,7 @@ pub(crate) struct Owner {
     turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
     /// `None` until this broker has caught up with the metadata.
-    pub(crate) doubts: Mutex<Option<Doubts>>,
+    pub(crate) suspect_marks: Mutex<Option<SuspectMarks>>,
     /// Deleted topics that only the catalog knows of, and that still have objects.
     pub(crate) inherited_purges: Mutex<BTreeSet<TopicId>>,
 }
@@ -81,7 +81,7 @@ impl Owner {
             interval: config.catalog_interval / 5,
             turn: tokio::sync::Mutex::default(),
             state: Mutex::default(),
-            doubts: Mutex::default(),
+            suspect_marks: Mutex::default(),
             inherited_purges: Mutex::default(),
         }
     }
@@ -124,16 +124,16 @@ impl Owner {
             })
     }
 
-    /// See [`Doubts::compare`]. Returns the doubts that are left.
+    /// See [`SuspectMarks::compare`]. Returns the doubts that are left.
     pub(crate) fn compare(
         &self,
         newest: Option<&Catalog>,
         image: &ClusterImage,
         defaults: &TopicConfig,
-    ) -> Option<Doubts> {
-        let mut doubts = self.doubts.lock();
-        doubts.as_mut()?.compare(newest, image, defaults);
-        doubts.clone()
+    ) -> Option<SuspectMarks> {
+        let mut suspect_marks = self.suspect_marks.lock();
+        suspect_marks.as_mut()?.compare(newest, image, defaults);
+        suspect_marks.clone()
     }
 
     pub(crate) fn on_differences(&self, differences: Vec<String>) {

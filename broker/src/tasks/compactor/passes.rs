@@ -89,12 +89,12 @@ impl Passes {
     }
 
     /// Waits until a pass fits beside the running ones, or none is running; `None` after the stop. `needs` is asked again after
-    /// each wait, because the log grows. `has_room` tells whether the disk has so many bytes.
+    /// each wait, because the log grows. `has_capacity` tells whether the disk has so many bytes.
     pub(super) fn admit(
         &self,
         key: Key,
         needs: impl Fn() -> Needs,
-        has_room: impl Fn(u64) -> bool,
+        has_capacity: impl Fn(u64) -> bool,
     ) -> Option<Permit<'_>> {
         let mut state = self.state.lock();
         while !state.is_stopped {
@@ -105,8 +105,9 @@ impl Passes {
                 total.disk_bytes += other.disk_bytes;
             }
             let is_free = !state.running.contains_key(&key);
-            let fits =
-                is_free && total.memory_bytes <= self.memory_bytes && has_room(total.disk_bytes);
+            let fits = is_free
+                && total.memory_bytes <= self.memory_bytes
+                && has_capacity(total.disk_bytes);
             if fits || state.running.is_empty() {
                 state.running.insert(key, needs);
                 return Some(Permit {
@@ -202,15 +203,17 @@ mod tests {
     /// Whether a second thread gets its permit at once, while partition 0 has half of the memory and half of the disk.
     fn runs_beside_another(partition: u32, wanted: Needs) -> bool {
         let passes = Passes::new(64, 1);
-        let has_room = |bytes: u64| bytes <= 100;
-        let first = passes.admit(key(0), || needs(32, 50), has_room).unwrap();
+        let has_capacity = |bytes: u64| bytes <= 100;
+        let first = passes
+            .admit(key(0), || needs(32, 50), has_capacity)
+            .unwrap();
         let (tried, tries) = mpsc::channel();
         let ask = || {
             tried.send(()).unwrap();
             wanted
         };
         std::thread::scope(|scope| {
-            scope.spawn(|| assert!(passes.admit(key(partition), ask, has_room).is_some()));
+            scope.spawn(|| assert!(passes.admit(key(partition), ask, has_capacity).is_some()));
             tries.recv_timeout(Duration::from_secs(60)).unwrap();
             drop(first);
         });

@@ -13,7 +13,7 @@ use crate::shared::replicas::Replicas;
 use crate::telemetry::lag::{LAGS_MAX, QueueBacklog};
 
 /// A queue takes at least the room of so many partitions, which limits the series to those of 1,000 queues.
-const ROOM_MIN: usize = LAGS_MAX / 1000;
+const CAPACITY_MIN: usize = LAGS_MAX / 1000;
 
 /// The queues that the metrics have room for, and the number of the others.
 pub(super) async fn look(shared: &Shared, client: &ClusterClient) -> (Vec<QueueBacklog>, u64) {
@@ -36,7 +36,7 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
         listed.extend(queues.into_iter().flatten().map(|one| (shard, one)));
     }
     listed.sort_by_key(|(_, one)| one.members == 0);
-    let (mut chosen, mut room, all) = (Vec::new(), LAGS_MAX, listed.len());
+    let (mut chosen, mut capacity, all) = (Vec::new(), LAGS_MAX, listed.len());
     for (shard, one) in listed {
         let expiry = shared.clock.expiry();
         let at = At {
@@ -58,10 +58,10 @@ fn choose(shared: &Shared) -> (Vec<(String, DescribeQueueResponse)>, u64) {
         };
         let topics = queue.topics.iter().filter_map(|t| image.topic(t.as_str()));
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
-        let Some(left) = room.checked_sub(partitions.max(ROOM_MIN)) else {
+        let Some(left) = capacity.checked_sub(partitions.max(CAPACITY_MIN)) else {
             break;
         };
-        room = left;
+        capacity = left;
         chosen.push((request.queue, queue));
     }
     let left_out = (all - chosen.len()) as u64;

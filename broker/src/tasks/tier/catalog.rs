@@ -64,7 +64,7 @@ pub(super) async fn save_changes(cluster: &Cluster, replicas: &Replicas) -> Resu
 }
 
 /// Whether a catalog would get all groups and queues.
-async fn coordinators_answer(coordinators: &Coordinators, client: &ClusterClient) -> bool {
+async fn coordinators_respond(coordinators: &Coordinators, client: &ClusterClient) -> bool {
     let (_, has_all_groups) = groups(client).await;
     let (_, _, has_all_queues) = queues(coordinators, client).await;
     has_all_groups && has_all_queues
@@ -77,7 +77,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         shared.config.tier.catalog_interval,
     );
     // A catalog that is written without them would drop what they are about.
-    while owner.doubts.lock().is_none() {
+    while owner.suspect_marks.lock().is_none() {
         sleep(CHECK_INTERVAL / 50).await;
     }
     let client = ClusterClient::new(&shared, &Handle::current());
@@ -87,7 +87,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let demand = &shared.replicas.tier.catalog_demand;
     loop {
         demand.pause(CHECK_INTERVAL.min(interval / 10)).await;
-        let askers = demand.take();
+        let requesters = demand.take();
         let (Ok(term), Some(Standing::Ours(claim))) =
             (shared.cluster.controller.term(), owner.standing())
         else {
@@ -104,13 +104,13 @@ pub(super) async fn run(shared: Arc<Shared>) {
         });
         let (topics, began) = (digest(&shared.cluster.metadata.image()), Instant::now());
         let is_due = began >= due || *saved.lock() != Some(topics);
-        if !is_due && askers.is_empty() {
+        if !is_due && requesters.is_empty() {
             continue;
         }
         // A flush asks until it gets a complete catalog, and must not fill the store with others.
-        if !is_due && !coordinators_answer(&shared.coordinators, &client).await {
+        if !is_due && !coordinators_respond(&shared.coordinators, &client).await {
             let message = "a coordinator of groups or queues is offline or loading";
-            askers.answer(&Err(message.to_owned()));
+            requesters.respond(&Err(message.to_owned()));
             continue;
         }
         let outcome = write(&shared, &client, writer)
@@ -124,7 +124,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
             Err(message) => warn!("{message}"),
         }
         owner.on_catalog(outcome.clone());
-        askers.answer(&outcome.map(drop));
+        requesters.respond(&outcome.map(drop));
         // Topics that keep changing must not fill the store.
         demand.pause(interval / 30).await;
     }
@@ -184,9 +184,9 @@ async fn write(
     catalog.purges.extend(inherited);
     let mut differences = Vec::new();
     if let Some(before) = &before {
-        let doubts = owner.compare(Some(before), &image, &config.topic_defaults);
+        let suspect_marks = owner.compare(Some(before), &image, &config.topic_defaults);
         differences = catalog
-            .carry(host, before, &image, &doubts.unwrap_or_default())
+            .carry(host, before, &image, &suspect_marks.unwrap_or_default())
             .await?;
     }
     owner.on_differences(differences);
@@ -271,11 +271,11 @@ async fn groups(client: &ClusterClient) -> (Vec<m::OffsetFetchGroupResult>, bool
     for &node in leaders.iter().flatten() {
         asking.insert(node, groups_of(client, node));
     }
-    let answers = join_all(asking.into_values()).await;
+    let responses = join_all(asking.into_values()).await;
     // A group that has moved may be in two answers, or in none.
     let is_stable = !leaders.contains(&None) && leaders == coordinator_nodes(&client.image());
-    let is_complete = is_stable && answers.iter().all(|(_, is_complete)| *is_complete);
-    let groups = answers.into_iter().flat_map(|(groups, _)| groups);
+    let is_complete = is_stable && responses.iter().all(|(_, is_complete)| *is_complete);
+    let groups = responses.into_iter().flat_map(|(groups, _)| groups);
     let groups: BTreeMap<_, _> = groups
         .map(|group| (group.group_id.clone(), group))
         .collect();
@@ -299,7 +299,7 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
                 topics: None,
             })
             .collect();
-        let Ok(answer) = client
+        let Ok(response) = client
             .ask(
                 node,
                 &m::OffsetFetchRequest {
@@ -311,12 +311,12 @@ async fn groups_of(client: &ClusterClient, node: NodeId) -> (Vec<m::OffsetFetchG
         else {
             return (found, false);
         };
-        is_complete &= answer
+        is_complete &= response
             .groups
             .iter()
             .all(|group| group.error == ErrorCode::None);
         found.extend(
-            answer
+            response
                 .groups
                 .into_iter()
                 .filter(|group| !group.topics.is_empty()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_tier::TierError;
-use highwater_tier::catalog::{self, Doubts};
+use highwater_tier::catalog::{self, SuspectMarks};
 use highwater_tier::owner::{self, Standing};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -31,7 +31,7 @@ pub(super) async fn until_claimed(shared: &Arc<Shared>) {
 async fn finds_claim(shared: Arc<Shared>) -> bool {
     let (known, host) = (&shared.replicas.tier.owner, &*shared.replicas.tier.any_host);
     // Once the other tasks run, they watch the claims.
-    while known.doubts.lock().is_none() {
+    while known.suspect_marks.lock().is_none() {
         // A look would report an unused store as one that has lost its claims.
         if let Ok(claims) = owner::newest(host).await {
             if claims.is_empty() {
@@ -54,10 +54,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
         sleep(PAUSE_MIN).await;
     }
     // A private store is restored together with the metadata.
-    *owner.doubts.lock() = Some(if shared.config.has_private_store() {
-        Doubts::default()
+    *owner.suspect_marks.lock() = Some(if shared.config.has_private_store() {
+        SuspectMarks::default()
     } else {
-        Doubts::of(&shared.cluster.metadata.image())
+        SuspectMarks::of(&shared.cluster.metadata.image())
     });
     let (mut due, mut pause) = (Instant::now(), PAUSE_MIN);
     while !is_settled(&shared.cluster, &shared.replicas) {
@@ -79,10 +79,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 fn is_settled(cluster: &Cluster, replicas: &Replicas) -> bool {
-    let mut doubts = replicas.tier.owner.doubts.lock();
-    doubts.as_mut().is_some_and(|doubts| {
-        doubts.on_image(&cluster.metadata.image());
-        doubts.is_settled()
+    let mut suspect_marks = replicas.tier.owner.suspect_marks.lock();
+    suspect_marks.as_mut().is_some_and(|suspect_marks| {
+        suspect_marks.on_image(&cluster.metadata.image());
+        suspect_marks.is_settled()
     })
 }
 

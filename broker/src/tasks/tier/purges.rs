@@ -80,8 +80,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
                     .await
                     {
                         Ok(_) => info!(%topic, "a deleted topic is gone from the store"),
-                        Err(refusal) => {
-                            warn!(%topic, reason = refusal.message, "cannot report a purge; trying again later");
+                        Err(rejection) => {
+                            warn!(%topic, reason = rejection.message, "cannot report a purge; trying again later");
                         }
                     }
                 }

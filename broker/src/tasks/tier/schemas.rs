@@ -32,7 +32,7 @@ async fn until_compared(shared: &Arc<Shared>) {
             Err(error) => {
                 let message = format!("cannot compare the schemas with the store: {error}");
                 tracing::warn!("{message}");
-                demand.take().answer(&Err(message));
+                demand.take().respond(&Err(message));
             }
         }
         demand.pause(pause).await;
@@ -48,7 +48,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let is_due =
             shared.cluster.controller.term().is_ok() && shared.replicas.tier.owner.is_owner();
         let demand = &shared.replicas.tier.schemas_demand;
-        let askers = demand.take();
+        let requesters = demand.take();
         if is_due {
             let outcome = save(&shared)
                 .await
@@ -56,9 +56,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
             if let Err(message) = &outcome {
                 tracing::warn!("{message}");
             }
-            askers.answer(&outcome);
+            requesters.respond(&outcome);
         } else {
-            drop(askers);
+            drop(requesters);
         }
         if !is_due {
             shared.replicas.tier.any_host.store.on_schemas(None);

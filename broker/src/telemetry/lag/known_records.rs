@@ -199,8 +199,8 @@ mod tests {
             self.now_ms += 10_000;
             let now = Timestamp::from_millis(self.now_ms);
             let start = self.result(Some(self.start), None);
-            let asked = self.known.starts_to_ask().into_iter();
-            let starts = asked.map(|(key, _)| (key, Some(start.clone())));
+            let requested = self.known.starts_to_ask().into_iter();
+            let starts = requested.map(|(key, _)| (key, Some(start.clone())));
             let is_compacted = self.is_compacted;
             self.known.review(starts, now, |_| is_compacted);
             now

@@ -1,7 +1,7 @@
 //! The counters of consumers that name their rack.
 
 use highwater_cluster::metadata::locality::Locality;
-use highwater_replica::fetch::Answer;
+use highwater_replica::fetch::FetchOutput;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
@@ -57,7 +57,7 @@ impl RackCounters {
     }
 }
 
-/// What is counted of an [`Answer`] to a consumer.
+/// What is counted of an [`FetchOutput`] to a consumer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Delivery {
     pub(super) bytes: usize,
@@ -68,12 +68,12 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn of(answer: &Answer) -> Self {
+    pub(crate) fn of(response: &FetchOutput) -> Self {
         Self {
-            bytes: answer.bytes,
-            follower_bytes: answer.follower_bytes,
-            redirects: answer.redirects.len(),
-            is_same_rack: match answer.locality {
+            bytes: response.bytes,
+            follower_bytes: response.follower_bytes,
+            redirects: response.redirects.len(),
+            is_same_rack: match response.locality {
                 Locality::Unknown => None,
                 Locality::SameRack => Some(true),
                 Locality::OtherRack(_) => Some(false),

@@ -82,7 +82,7 @@ impl Stalls {
     }
 
     /// Runs a turn of a connection. `latest` keeps the API of its latest request, whose work may go on in later turns.
-    pub(crate) fn time_turn<T>(&self, latest: &mut &'static str, turn: impl FnOnce() -> T) -> T {
+    pub(crate) fn time_poll<T>(&self, latest: &mut &'static str, turn: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         TURN.set(Some(TimeSlice::begin(latest, began)));
         let output = turn();
@@ -161,11 +161,11 @@ mod tests {
     fn long_turns_and_decisions_are_counted_under_their_names() {
         let stalls = Stalls::default();
         let mut latest = "Hello";
-        stalls.time_turn(&mut latest, || {
+        stalls.time_poll(&mut latest, || {
             Stalls::on_request("Metadata", Instant::now());
         });
         assert_eq!(latest, "Metadata");
-        stalls.time_turn(&mut latest, || std::thread::sleep(LONG));
+        stalls.time_poll(&mut latest, || std::thread::sleep(LONG));
         stalls.time_decision("stalls", || std::thread::sleep(LONG));
         for (held, work) in [("network_thread", "Metadata"), ("heartbeat_lock", "stalls")] {
             let labels = [("held", held), ("work", work)];

@@ -9,7 +9,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 
-use super::{Catalog, Doubts};
+use super::{Catalog, SuspectMarks};
 use crate::queues::SavedLetters;
 use crate::testing::{Memory, run};
 use crate::{Host as _, names};
@@ -66,7 +66,7 @@ fn deleted(is_done: bool) -> ClusterImage {
 
 struct Outcome {
     catalog: Catalog,
-    doubts: Doubts,
+    suspect_marks: SuspectMarks,
     differences: String,
 }
 
@@ -74,14 +74,15 @@ struct Outcome {
 fn restart(saved: &ClusterImage, local: &ClusterImage) -> Outcome {
     let host = Memory::default();
     let start = |before: &Catalog| {
-        let (mut catalog, mut doubts) = (Catalog::of(local, host.stamp()), Doubts::of(local));
-        doubts.compare(Some(before), local, &TopicConfig::default());
-        let differences = run(catalog.carry(&host, before, local, &doubts))
+        let (mut catalog, mut suspect_marks) =
+            (Catalog::of(local, host.stamp()), SuspectMarks::of(local));
+        suspect_marks.compare(Some(before), local, &TopicConfig::default());
+        let differences = run(catalog.carry(&host, before, local, &suspect_marks))
             .unwrap()
             .concat();
         Outcome {
             catalog,
-            doubts,
+            suspect_marks,
             differences,
         }
     };
@@ -132,11 +133,11 @@ fn metadata_that_is_newer_than_the_catalog_replaces_it() {
     ] {
         let Outcome {
             catalog,
-            doubts,
+            suspect_marks,
             differences,
         } = restart(&stored(&[ON], 1, 0), &local);
         assert!(
-            differences.is_empty() && doubts.is_settled(),
+            differences.is_empty() && suspect_marks.is_settled(),
             "{differences}"
         );
         assert_eq!(catalog, Catalog::of(&local, catalog.written));
@@ -150,14 +151,14 @@ fn a_restored_shorter_retention_waits_until_it_is_set_again() {
         ("retention.bytes", "1GiB", "9GiB"),
     ] {
         let [local, saved] = [short, long].map(|value| stored(&[ON, (key, value)], 1, 0));
-        assert!(!Doubts::of(&local).may_expire(ID));
-        assert!(restart(&local, &saved).doubts.may_expire(ID));
+        assert!(!SuspectMarks::of(&local).may_expire(ID));
+        assert!(restart(&local, &saved).suspect_marks.may_expire(ID));
         let mut outcome = restart(&saved, &local);
         assert!(outcome.differences.contains(&format!("set {key}={long}")));
-        assert!(!outcome.doubts.may_expire(ID));
-        outcome.doubts.on_image(&saved);
-        outcome.doubts.on_image(&local);
-        assert!(outcome.doubts.may_expire(ID));
+        assert!(!outcome.suspect_marks.may_expire(ID));
+        outcome.suspect_marks.on_image(&saved);
+        outcome.suspect_marks.on_image(&local);
+        assert!(outcome.suspect_marks.may_expire(ID));
     }
 }
 
@@ -177,7 +178,7 @@ fn the_handled_letters_of_a_hidden_topic_are_carried() {
         }],
     });
     let mut next = Catalog::of(&local, host.stamp());
-    run(next.carry(&host, &before, &local, &Doubts::default())).unwrap();
+    run(next.carry(&host, &before, &local, &SuspectMarks::default())).unwrap();
     assert_eq!(next.handled, before.handled);
 }
 
@@ -190,8 +191,8 @@ fn a_hidden_incomplete_topic_without_objects_is_forgotten() {
 
 #[test]
 fn a_catalog_proves_that_a_round_was_committed() {
-    let doubts = restart(&stored(&[ON], 2, 0), &stored(&[ON], 1, 0)).doubts;
-    assert_eq!(doubts.proven_round((ID, PartitionId::ZERO)), Some(2));
+    let suspect_marks = restart(&stored(&[ON], 2, 0), &stored(&[ON], 1, 0)).suspect_marks;
+    assert_eq!(suspect_marks.proven_round((ID, PartitionId::ZERO)), Some(2));
 }
 
 #[test]

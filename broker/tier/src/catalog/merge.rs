@@ -10,7 +10,7 @@ use highwater_cluster::metadata::image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{ConfigEntry, RESTORE_ID};
 
-use super::stale_metadata::{Doubts, RETENTION, TIERED, pointer_of};
+use super::stale_metadata::{RETENTION, SuspectMarks, TIERED, pointer_of};
 use super::{Catalog, CatalogTopic};
 use crate::error::TierError;
 use crate::host::Host;
@@ -58,7 +58,7 @@ impl Catalog {
         host: &impl Host,
         before: &Self,
         image: &ClusterImage,
-        doubts: &Doubts,
+        suspect_marks: &SuspectMarks,
     ) -> Result<Vec<String>, TierError> {
         let (mut differences, mut hidden) = (Vec::new(), BTreeSet::new());
         let mut topics = BTreeMap::new();
@@ -78,7 +78,7 @@ impl Catalog {
                     };
                     hidden.insert(id);
                 } else {
-                    differences.extend(next.carry(before, stored, local, doubts));
+                    differences.extend(next.carry(before, stored, local, suspect_marks));
                 }
             } else if (!image.was_deleted(id) && !stored.is_incomplete())
                 || has_objects(host, id).await?
@@ -93,7 +93,10 @@ impl Catalog {
         self.topics
             .sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
         for &id in &before.purges {
-            if let Some(local) = image.topic_by_id(id).filter(|_| doubts.has(id, TIERED)) {
+            if let Some(local) = image
+                .topic_by_id(id)
+                .filter(|_| suspect_marks.has(id, TIERED))
+            {
                 let name = &local.name;
                 differences.push(format!(
                     "topic {name} had been deleted: `highwater topic delete {name}` repeats that, and {}",
@@ -257,7 +260,7 @@ impl CatalogTopic {
         before: &Catalog,
         stored: &Self,
         local: &TopicImage,
-        doubts: &Doubts,
+        suspect_marks: &SuspectMarks,
     ) -> Vec<String> {
         let (name, mut differences) = (&local.name, Vec::new());
         if !local.is_tiered() {
@@ -277,7 +280,7 @@ impl CatalogTopic {
         for key in RETENTION {
             if let Some(value) = before
                 .in_force(stored, key)
-                .filter(|_| doubts.has(local.id, key))
+                .filter(|_| suspect_marks.has(local.id, key))
             {
                 self.set(key, value);
                 differences.push(format!(
@@ -285,7 +288,7 @@ impl CatalogTopic {
                 ));
             }
         }
-        differences.extend(self.carry_pointers(stored, doubts));
+        differences.extend(self.carry_pointers(stored, suspect_marks));
         let (known, count) = (self.partitions.len(), stored.partitions.len());
         if known < count {
             self.partitions
@@ -297,7 +300,7 @@ impl CatalogTopic {
         differences
     }
 
-    fn carry_pointers(&mut self, stored: &Self, doubts: &Doubts) -> Vec<String> {
+    fn carry_pointers(&mut self, stored: &Self, suspect_marks: &SuspectMarks) -> Vec<String> {
         let (name, mut differences) = (&self.name, Vec::new());
         for (next, ((id, partition), stored)) in self.partitions.iter_mut().zip(stored.keyed()) {
             let Some(then) = &stored.pointer else {
@@ -305,10 +308,12 @@ impl CatalogTopic {
             };
             let mut now = next.pointer.clone().unwrap_or_default();
             let is_trimmed = !then.is_copy && !now.is_copy && then.start > now.start;
-            if then.round > now.round && doubts.proven_round((id, partition)) == Some(then.round) {
+            if then.round > now.round
+                && suspect_marks.proven_round((id, partition)) == Some(then.round)
+            {
                 // The leader's audit adopts that round, or reports a conflict.
                 next.pointer = Some(then.clone());
-            } else if is_trimmed && doubts.has(id, TIERED) {
+            } else if is_trimmed && suspect_marks.has(id, TIERED) {
                 let start = then.start;
                 differences.push(format!(
                     "{name}/{partition} had been trimmed: `highwater topic trim {name} -p {partition} --before {start}` repeats that, and {}",

@@ -22,7 +22,7 @@ pub(super) const TIERED: &str = "tiered";
 
 /// The doubts of one broker. They only ever end. The default has none.
 #[derive(Debug, Clone, Default)]
-pub struct Doubts {
+pub struct SuspectMarks {
     /// Each with the topic's own value at the start.
     settings: BTreeMap<(TopicId, &'static str), Option<String>>,
     /// Until the first comparison with a catalog: the topics with stored records, whose retention waits for it.
@@ -68,7 +68,7 @@ impl Catalog {
     }
 }
 
-impl Doubts {
+impl SuspectMarks {
     /// Doubts everything in the first image of a broker.
     #[must_use]
     pub fn of(image: &ClusterImage) -> Self {

@@ -44,7 +44,7 @@ pub(crate) async fn get(
 
 /// Whether a new listing has the object, with at least this size.
 async fn is_listed(host: &impl Host, name: &str, bytes: u64) -> Result<bool, StoreError> {
-    mutate!(OneAnswerProvesLoss => return Ok(false));
+    mutate!(OneResponseProvesLoss => return Ok(false));
     let folder = name.trim_end_matches(|letter: char| letter != '/');
     let listed = host.list(folder).await?;
     Ok(listed

@@ -376,7 +376,7 @@ fn run_histories(retention: Retention, first_seed: u64) {
             model.settle();
             model.compare_deletions();
             if !model.is_store_down() {
-                model.compare_answers(step % 20 == 0);
+                model.compare_responses(step % 20 == 0);
                 steps_with_evicted +=
                     usize::from(model.offsets().start.get() < model.tiered.local_start());
             }

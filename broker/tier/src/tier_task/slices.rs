@@ -86,8 +86,8 @@ pub(super) fn take(
         };
         let bound = range.end.min(limits.span_end(&segments, next));
         while next < bound && piece.bytes < limits.bytes {
-            let room = (limits.bytes - piece.bytes) as usize;
-            let (slice, aborted) = log.read_committed(next, bound, room)?;
+            let capacity = (limits.bytes - piece.bytes) as usize;
+            let (slice, aborted) = log.read_committed(next, bound, capacity)?;
             if slice.next <= next {
                 return Err(TierError::overtaken());
             }
@@ -198,9 +198,9 @@ impl Indexed {
             if header.base_offset > next || (last.is_some() && header.base_offset < next) {
                 return Err(damaged(&"it has another offset"));
             }
-            let has_room =
+            let has_capacity =
                 |block: &mut Block| u64::from(block.length + header.batch_bytes) <= block_bytes;
-            let open = self.blocks.pop_if(has_room);
+            let open = self.blocks.pop_if(has_capacity);
             let newest = header.newest_timestamp();
             self.blocks.push(Block {
                 first: open.map_or(header.base_offset, |open| open.first),

@@ -116,10 +116,10 @@ impl<'a> Claim<'a> {
     pub(super) async fn confirm(&mut self) -> Result<(), AdminError> {
         let forgotten = [ErrorCode::UnknownMember, ErrorCode::FencedMemberEpoch].map(Some);
         let epoch = Some(self.epoch);
-        let answer = attend(self.admin, self.queue, &self.member, epoch).await;
-        let result = match answer {
+        let response = attend(self.admin, self.queue, &self.member, epoch).await;
+        let result = match response {
             Err(error) if forgotten.contains(&error.broker_code()) => self.join_again().await,
-            answer => answer.map(drop),
+            response => response.map(drop),
         };
         self.is_lost |= result.is_err();
         result
@@ -240,6 +240,6 @@ async fn attend(
         rack: None,
     };
     let (core, subject) = (admin.core(), Coordinated::group(queue));
-    let answer = core.ask_coordinator(&subject, request, |_| None).await?;
-    Ok(answer.epoch)
+    let response = core.ask_coordinator(&subject, request, |_| None).await?;
+    Ok(response.epoch)
 }

@@ -138,8 +138,8 @@ impl Admin {
             with_handled: true,
         };
         let (core, subject) = (self.core(), Coordinated::group(name));
-        let answer = core.ask_coordinator(&subject, || request.clone(), |_| None);
-        answer.await.map_err(|error| about(name, error))
+        let response = core.ask_coordinator(&subject, || request.clone(), |_| None);
+        response.await.map_err(|error| about(name, error))
     }
 
     pub(super) async fn alter_marks(
@@ -148,9 +148,9 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let name = request.queue.as_str();
         let (core, subject) = (self.core(), Coordinated::group(name));
-        let answer = core.ask_coordinator(&subject, || request.clone(), |_| None);
-        let answer = answer.await.map_err(|error| about(name, error))?;
-        if !answer.stores_handled && !request.handled.is_empty() {
+        let response = core.ask_coordinator(&subject, || request.clone(), |_| None);
+        let response = response.await.map_err(|error| about(name, error))?;
+        if !response.stores_handled && !request.handled.is_empty() {
             return Err(too_old(name));
         }
         Ok(())

@@ -265,18 +265,18 @@ impl Run<'_> {
         at: TopicPartition,
         (topic, source): (&str, TopicPartition),
         mut letters: &[Letter],
-        waits_for_room: bool,
+        waits_for_capacity: bool,
     ) -> Result<usize, AdminError> {
         let (name, subject) = (topic_name(topic)?, format!("{topic}/{}", source.partition));
         let lost = loop {
             let request = redrive_request(self.queue, source, letters);
-            let result = |answer: m::SettleResponse| match only(answer.partitions, &subject)? {
-                one if one.error == ErrorCode::QueueFull && !waits_for_room => Ok(None),
+            let result = |response: m::SettleResponse| match only(response.partitions, &subject)? {
+                one if one.error == ErrorCode::QueueFull && !waits_for_capacity => Ok(None),
                 one => check(&subject, one.error, one.message).map(|()| Some(one.lost)),
             };
             let (core, key) = (self.admin.core(), (source.topic_id, source.partition));
-            let answer = core.ask_leader(&name, key, &request, result).await?;
-            match answer {
+            let response = core.ask_leader(&name, key, &request, result).await?;
+            match response {
                 Some(lost) => break lost,
                 None if letters.len() == 1 => return Ok(0),
                 None => letters = &letters[..letters.len() / 2],

@@ -49,7 +49,7 @@ impl Budget {
 }
 
 /// How long to wait for records, which may be in an object store that is down.
-pub(super) fn patience(admin: &Admin) -> Duration {
+pub(super) fn wait_timeout(admin: &Admin) -> Duration {
     admin.core().request_timeout / 3
 }
 
@@ -73,7 +73,7 @@ pub(super) fn show(job: &mut QueuedJob, record: &RecordRef<'_>) {
 
 /// Gives sorted jobs their keys, values and timestamps. A job whose record cannot be read stays without them.
 pub(super) async fn fill_in(admin: &Admin, jobs: &mut [QueuedJob]) {
-    let budget = Budget::new(patience(admin));
+    let budget = Budget::new(wait_timeout(admin));
     let mut partitions: Vec<_> = jobs
         .chunk_by_mut(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition))
         .collect();

@@ -11,7 +11,7 @@ use highwater_protocol::record::RecordRef;
 use tokio::time::timeout;
 
 use super::partitions::Partition;
-use super::records::{Budget, patience, show, small_reader};
+use super::records::{Budget, show, small_reader, wait_timeout};
 use super::{Peek, Peeked};
 use crate::admin::Admin;
 use crate::admin::reading::{failed, open};
@@ -70,7 +70,7 @@ impl Scan<'_> {
             if budget.is_spent() {
                 return self.give_up(next);
             }
-            let Ok(read) = timeout(patience(admin), reader.next_batch()).await else {
+            let Ok(read) = timeout(wait_timeout(admin), reader.next_batch()).await else {
                 let message =
                     format!("the records from offset {next} on could not be read in time");
                 return Err(failed(&subject, Some(ErrorCode::Busy), &message));

@@ -175,14 +175,14 @@ impl Session {
             let id = producer.transactional_id.as_deref().unwrap_or_default();
             let subject = Coordinated::transaction(id);
             let request = || initialize(&subject, timeout, None);
-            let answer = producer.client.ask_coordinator(&subject, request, |_| None);
+            let response = producer.client.ask_coordinator(&subject, request, |_| None);
             let failed = |source| TransactionError::Coordinator {
                 transactional_id: Arc::clone(subject.id()),
                 source,
             };
-            let answer = answer.await.map_err(failed)?;
+            let response = response.await.map_err(failed)?;
             let idle = Idle {
-                identity: identity(&answer.identity),
+                identity: identity(&response.identity),
                 last: None,
             };
             Ok(Arc::new(Self {
@@ -300,10 +300,10 @@ impl Session {
                 identity: message(present),
                 result,
             };
-            let (answer, attempts) = self.ask(request).await;
-            let source = match answer {
-                Ok(answer) => {
-                    return idle(identity(&answer.identity), result, self.explain(failure));
+            let (response, attempts) = self.ask(request).await;
+            let source = match response {
+                Ok(response) => {
+                    return idle(identity(&response.identity), result, self.explain(failure));
                 }
                 Err(source) => source,
             };
@@ -333,8 +333,8 @@ impl Session {
     ) -> Stage {
         let request = || initialize(&self.subject, self.timeout, Some(present));
         match self.ask(request).await.0 {
-            Ok(answer) => {
-                let next = identity(&answer.identity);
+            Ok(response) => {
+                let next = identity(&response.identity);
                 idle(next, TransactionResult::Abort, failure)
             }
             Err(source) if source.broker_code() == Some(ErrorCode::ProducerFenced) => {
@@ -358,12 +358,12 @@ impl Session {
                 attempts += 1;
                 request()
             };
-            let answer = client.ask_coordinator(&self.subject, request, |_| None);
-            match answer.await {
+            let response = client.ask_coordinator(&self.subject, request, |_| None);
+            match response.await {
                 Err(error) if error.is_retriable() && !self.is_forgotten(begun) => {
                     self.stage.send_replace(Stage::Ending(Some(error)));
                 }
-                answer => return (answer, attempts),
+                response => return (response, attempts),
             }
         }
     }

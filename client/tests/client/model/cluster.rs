@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::plan::Settings;
 use super::receipts::Id;
 use super::timing::pause;
-use crate::support::{FakeBroker, GroupVerdict, Verdict};
+use crate::support::{BrokerAction, CoordinatorAction, FakeBroker};
 
 const BROKERS: u32 = 3;
 
@@ -44,18 +44,18 @@ pub fn ends_of(log: &Log) -> Vec<u64> {
 /// What happens to a batch. An answer never denies an append that has happened.
 #[derive(Debug, Clone, Copy)]
 pub enum BatchFault {
-    AnswerSlowly,
+    RespondSlowly,
     Refuse(ErrorCode),
     AppendAndRefuse(ErrorCode),
     HangUp,
     AppendAndHangUp,
     HangUpAndAppendLate,
-    LoseAnswer,
+    LoseResponse,
 }
 
 const CALM_BATCH_FAULTS: [BatchFault; 6] = [
-    BatchFault::AnswerSlowly,
-    BatchFault::AnswerSlowly,
+    BatchFault::RespondSlowly,
+    BatchFault::RespondSlowly,
     BatchFault::Refuse(ErrorCode::NotEnoughReplicas),
     BatchFault::Refuse(ErrorCode::InvalidTimestamp),
     BatchFault::AppendAndRefuse(ErrorCode::NotLeader),
@@ -66,33 +66,33 @@ const ROUGH_BATCH_FAULTS: [BatchFault; 4] = [
     BatchFault::HangUp,
     BatchFault::AppendAndHangUp,
     BatchFault::HangUpAndAppendLate,
-    BatchFault::LoseAnswer,
+    BatchFault::LoseResponse,
 ];
 
-const GROUP_FAULTS: [GroupVerdict; 4] = [
-    GroupVerdict::Refuse(ErrorCode::CoordinatorLoading),
-    GroupVerdict::Lose,
-    GroupVerdict::AnswerNobody,
-    GroupVerdict::HangUp,
+const GROUP_FAULTS: [CoordinatorAction; 4] = [
+    CoordinatorAction::Refuse(ErrorCode::CoordinatorLoading),
+    CoordinatorAction::Lose,
+    CoordinatorAction::RespondToNobody,
+    CoordinatorAction::HangUp,
 ];
 
 impl BatchFault {
-    fn verdict(self) -> Verdict {
+    fn verdict(self) -> BrokerAction {
         match self {
-            Self::AnswerSlowly => {
+            Self::RespondSlowly => {
                 let (held, released) = oneshot::channel();
                 tokio::spawn(async move {
                     pause(30).await;
                     drop(held);
                 });
-                Verdict::AppendAndHold(released)
+                BrokerAction::AppendAndHold(released)
             }
-            Self::Refuse(code) => Verdict::Refuse(code),
-            Self::AppendAndRefuse(code) => Verdict::AppendAndRefuse(code),
-            Self::HangUp => Verdict::HangUp,
-            Self::AppendAndHangUp => Verdict::AppendAndHangUp,
-            Self::HangUpAndAppendLate => Verdict::HangUpAndAppendLate(LATE_BY),
-            Self::LoseAnswer => Verdict::AppendAndForget,
+            Self::Refuse(code) => BrokerAction::Refuse(code),
+            Self::AppendAndRefuse(code) => BrokerAction::AppendAndRefuse(code),
+            Self::HangUp => BrokerAction::HangUp,
+            Self::AppendAndHangUp => BrokerAction::AppendAndHangUp,
+            Self::HangUpAndAppendLate => BrokerAction::HangUpAndAppendLate(LATE_BY),
+            Self::LoseResponse => BrokerAction::AppendAndForget,
         }
     }
 }
@@ -114,9 +114,9 @@ pub enum Change {
     },
     Coordinate(u32),
     /// The next request of this API meets a fault.
-    GroupRequest(Api, GroupVerdict),
+    GroupRequest(Api, CoordinatorAction),
     /// All requests to the coordinator meet a fault, until the cluster heals.
-    GroupRequests(GroupVerdict),
+    GroupRequests(CoordinatorAction),
     /// The coordinator's clock jumps, so it ends sessions whose members still rely on them.
     SkipSessions,
     /// All brokers run, all partitions have leaders, and no fault is left.
@@ -158,16 +158,16 @@ impl Change {
 #[derive(Debug, Default)]
 struct Faults {
     batches: VecDeque<BatchFault>,
-    group_requests: VecDeque<(Api, GroupVerdict)>,
-    all_group_requests: Option<GroupVerdict>,
+    group_requests: VecDeque<(Api, CoordinatorAction)>,
+    all_group_requests: Option<CoordinatorAction>,
 }
 
 impl Faults {
-    fn of_group_request(&mut self, api: Api) -> GroupVerdict {
+    fn of_group_request(&mut self, api: Api) -> CoordinatorAction {
         let place = self.group_requests.iter().position(|(of, _)| *of == api);
         let own = place.and_then(|place| self.group_requests.remove(place));
         let verdict = own.map(|(_, verdict)| verdict).or(self.all_group_requests);
-        verdict.unwrap_or(GroupVerdict::Answer)
+        verdict.unwrap_or(CoordinatorAction::Respond)
     }
 }
 
@@ -187,10 +187,10 @@ impl Cluster {
         let (of_batches, of_groups) = (Arc::clone(&faults), Arc::clone(&faults));
         brokers[0].on_produce(move |call| {
             if call.bytes > settings.batch_bytes_max {
-                return Verdict::Refuse(ErrorCode::BatchTooLarge);
+                return BrokerAction::Refuse(ErrorCode::BatchTooLarge);
             }
             let fault = of_batches.lock().batches.pop_front();
-            fault.map_or(Verdict::Append, BatchFault::verdict)
+            fault.map_or(BrokerAction::Append, BatchFault::verdict)
         });
         brokers[0].on_group_request(move |call| of_groups.lock().of_group_request(call.api));
         Self {
@@ -220,7 +220,7 @@ impl Cluster {
 
     /// Refuses all further batches for good, so that the requests of producers which have ended change the log no more.
     pub fn seal(&self) {
-        self.brokers[0].on_produce(|_| Verdict::Refuse(ErrorCode::InvalidRequest));
+        self.brokers[0].on_produce(|_| BrokerAction::Refuse(ErrorCode::InvalidRequest));
     }
 
     pub async fn change(&mut self, change: Change) {

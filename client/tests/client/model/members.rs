@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use super::history::{Event, History};
 use super::plan::Through;
 use super::readers::Fetching;
-use super::timing::{Patience, Work, pause};
+use super::timing::{CancelAfter, Work, pause};
 
 pub const GROUP: &str = "g";
 
@@ -152,7 +152,7 @@ impl Membership {
             _ = stop.wait() => {}
             () = member.consume(&mut consumer, &mut tasks) => {}
         }
-        let first = Patience::random(&mut member.random);
+        let first = CancelAfter::random(&mut member.random);
         let closed = first.wait(consumer.close(self.stop_within)).await;
         let closed = match closed {
             Some(closed) => closed,
@@ -221,13 +221,13 @@ impl Member {
     }
 
     async fn build(&mut self) -> Consumer {
-        let mut patience = Patience::random(&mut self.random);
+        let mut wait_timeout = CancelAfter::random(&mut self.random);
         loop {
-            let built = patience.wait(self.builder().build()).await;
+            let built = wait_timeout.wait(self.builder().build()).await;
             if let Some(consumer) = built.and_then(tolerate) {
                 return consumer;
             }
-            patience = Patience::Full;
+            wait_timeout = CancelAfter::Full;
             pause(1).await;
         }
     }
@@ -239,32 +239,32 @@ impl Member {
             panic!("the stream of an open consumer has ended");
         }
         loop {
-            let patience = self.steer(consumer);
+            let wait_timeout = self.steer(consumer);
             if matches!(self.plan.style, Style::Records) {
-                self.take_records(consumer, patience, tasks).await;
+                self.take_records(consumer, wait_timeout, tasks).await;
             } else {
-                self.take_batch(consumer, patience).await;
+                self.take_batch(consumer, wait_timeout).await;
             }
         }
     }
 
     /// Sometimes pauses partitions for one call. Returns the patience for that call.
-    fn steer(&mut self, consumer: &mut Consumer) -> Patience {
+    fn steer(&mut self, consumer: &mut Consumer) -> CancelAfter {
         if !self.paused.is_empty() {
             consumer.resume(&self.paused);
             self.paused.clear();
         }
         if !self.random.one_in(10) {
-            return Patience::random(&mut self.random);
+            return CancelAfter::random(&mut self.random);
         }
         self.paused = consumer.partitions();
         self.paused.retain(|_| self.random.one_in(2));
         consumer.pause(&self.paused);
-        Patience::short(&mut self.random)
+        CancelAfter::short(&mut self.random)
     }
 
-    async fn take_batch(&mut self, consumer: &mut Consumer, patience: Patience) {
-        let taken = patience.wait(consumer.next_batch()).await;
+    async fn take_batch(&mut self, consumer: &mut Consumer, wait_timeout: CancelAfter) {
+        let taken = wait_timeout.wait(consumer.next_batch()).await;
         let Some(batch) = taken.and_then(tolerate) else {
             return pause(1).await;
         };
@@ -273,8 +273,8 @@ impl Member {
         self.work().run().await;
         self.history.finish(&places);
         if self.plan.commit == Commit::Manual && !self.random.one_in(4) {
-            let patience = Patience::random(&mut self.random);
-            let committed = patience.wait(consumer.commit(&batch)).await;
+            let wait_timeout = CancelAfter::random(&mut self.random);
+            let committed = wait_timeout.wait(consumer.commit(&batch)).await;
             if committed.and_then(tolerate).is_some() {
                 let end = (batch.partition().get(), batch.next_offset().get());
                 self.history.note(Event::Committed(end));
@@ -301,16 +301,16 @@ impl Member {
     async fn take_records(
         &mut self,
         consumer: &mut Consumer,
-        patience: Patience,
+        wait_timeout: CancelAfter,
         tasks: &mut JoinSet<()>,
     ) {
         join_down_to(tasks, HELD_MAX).await;
         if self.plan.commit == Commit::Manual && self.random.one_in(3) {
-            let committed = patience.wait(consumer.commit_marks()).await;
+            let committed = wait_timeout.wait(consumer.commit_marks()).await;
             committed.and_then(tolerate);
         }
         let max = *self.random.one_of(&[1, 4, 50]);
-        let taken = patience.wait(consumer.next_records(max)).await;
+        let taken = wait_timeout.wait(consumer.next_records(max)).await;
         if self.has_failed && matches!(taken, Some(Err(ConsumeError::Unmarked { .. }))) {
             join_down_to(tasks, 0).await;
             while tolerate(consumer.rewind().await).is_none() {

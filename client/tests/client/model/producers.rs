@@ -13,7 +13,7 @@ use highwater_protocol::random::Random;
 use super::cluster::LATE_BY;
 use super::plan::Through;
 use super::receipts::{Closed, Fate, Id, Receipt, Receipts};
-use super::timing::{Patience, comes_true, pause};
+use super::timing::{CancelAfter, comes_true, pause};
 
 const CALLS: usize = 14;
 const KEYS: usize = 7;
@@ -24,7 +24,7 @@ const LONG_MS: u64 = 600_000;
 /// What becomes of a pending acknowledgement.
 #[derive(Debug, Clone, Copy)]
 enum Then {
-    Await(Patience),
+    Await(CancelAfter),
     /// It is awaited after the end of the producer.
     Keep,
     Drop,
@@ -32,27 +32,27 @@ enum Then {
 
 #[derive(Debug, Clone, Copy)]
 enum Call {
-    Send(Patience),
+    Send(CancelAfter),
     /// Sends new records until one is acknowledged.
     Insist,
-    Enqueue(Patience, Then),
+    Enqueue(CancelAfter, Then),
     TryEnqueue(Then),
-    EnqueueMany(usize, Patience, Then),
-    Flush(Patience),
+    EnqueueMany(usize, CancelAfter, Then),
+    Flush(CancelAfter),
     PauseMillis(u64),
 }
 
 impl Call {
     fn random(random: &mut Random) -> Self {
-        let patience = Patience::random(random);
-        let awaits = Then::Await(Patience::random(random));
+        let wait_timeout = CancelAfter::random(random);
+        let awaits = Then::Await(CancelAfter::random(random));
         let then = *random.one_of(&[awaits, Then::Keep, Then::Drop]);
         match random.below(12) {
-            0..=1 => Self::Send(patience),
-            2..=3 => Self::Enqueue(patience, then),
+            0..=1 => Self::Send(wait_timeout),
+            2..=3 => Self::Enqueue(wait_timeout, then),
             4..=5 => Self::TryEnqueue(then),
-            6..=8 => Self::EnqueueMany(1 + random.below(40), patience, then),
-            9 => Self::Flush(patience),
+            6..=8 => Self::EnqueueMany(1 + random.below(40), wait_timeout, then),
+            9 => Self::Flush(wait_timeout),
             _ => Self::PauseMillis(*random.one_of(&[1, 10, 40])),
         }
     }
@@ -63,7 +63,7 @@ enum Ending {
     /// If the first call is dropped, a second one follows.
     Close {
         within_ms: u64,
-        first: Patience,
+        first: CancelAfter,
     },
     Drop,
 }
@@ -90,7 +90,7 @@ impl Production {
     pub fn random(random: &mut Random, partitions: u32) -> Self {
         let close = Ending::Close {
             within_ms: *random.one_of(&[0, 20, LONG_MS, LONG_MS]),
-            first: Patience::random(random),
+            first: CancelAfter::random(random),
         };
         Self {
             through: Through::random(random),
@@ -221,15 +221,15 @@ impl Writer {
 
     async fn call(&mut self, producer: &Producer, call: Call) {
         match call {
-            Call::Send(patience) => _ = self.send(producer, patience).await,
+            Call::Send(wait_timeout) => _ = self.send(producer, wait_timeout).await,
             Call::Insist => {
-                while !self.send(producer, Patience::Full).await {
+                while !self.send(producer, CancelAfter::Full).await {
                     pause(5).await;
                 }
             }
-            Call::Enqueue(patience, then) => {
+            Call::Enqueue(wait_timeout, then) => {
                 let (number, record) = self.record();
-                if let Some(Ok(ack)) = patience.wait(producer.enqueue(record)).await {
+                if let Some(Ok(ack)) = wait_timeout.wait(producer.enqueue(record)).await {
                     self.on_taken(Pending::One(number, ack), then).await;
                 }
             }
@@ -239,13 +239,13 @@ impl Writer {
                     self.on_taken(Pending::One(number, ack), then).await;
                 }
             }
-            Call::EnqueueMany(count, patience, then) => {
-                if let Some(pending) = self.enqueue_many(producer, count, patience).await {
+            Call::EnqueueMany(count, wait_timeout, then) => {
+                if let Some(pending) = self.enqueue_many(producer, count, wait_timeout).await {
                     self.on_taken(pending, then).await;
                 }
             }
-            Call::Flush(patience) => {
-                if patience.wait(producer.flush()).await.is_some() {
+            Call::Flush(wait_timeout) => {
+                if wait_timeout.wait(producer.flush()).await.is_some() {
                     buffer_empties(producer).await;
                 }
             }
@@ -254,9 +254,9 @@ impl Writer {
     }
 
     /// Returns whether the record was acknowledged.
-    async fn send(&mut self, producer: &Producer, patience: Patience) -> bool {
+    async fn send(&mut self, producer: &Producer, wait_timeout: CancelAfter) -> bool {
         let (number, record) = self.record();
-        let outcome = patience.wait(producer.send(record)).await;
+        let outcome = wait_timeout.wait(producer.send(record)).await;
         self.receipts.records[number].fate = outcome.as_ref().map_or(Fate::Doubtful, fate_of);
         let is_acknowledged = matches!(outcome, Some(Ok(_)));
         if is_acknowledged {
@@ -271,7 +271,7 @@ impl Writer {
         &mut self,
         producer: &Producer,
         count: usize,
-        patience: Patience,
+        wait_timeout: CancelAfter,
     ) -> Option<Pending> {
         let (first, partition) = (self.receipts.records.len(), self.partition());
         let contents: Vec<_> = (0..count).map(|_| self.contents(partition)).collect();
@@ -283,7 +283,7 @@ impl Writer {
         let partition = partition.map(PartitionId::new);
         // Without the box, the compiler would have to prove `Send` for all lifetimes of the slices.
         let enqueuing = producer.enqueue_many("t", partition, records).boxed();
-        let batch = match patience.wait(enqueuing).await {
+        let batch = match wait_timeout.wait(enqueuing).await {
             Some(Ok(batch)) => {
                 assert_eq!(batch.records(), count as u64);
                 batch
@@ -307,23 +307,23 @@ impl Writer {
         self.receipts.taken += numbers.len() as u64;
         self.note(numbers, Fate::Unseen);
         match then {
-            Then::Await(patience) => self.await_outcome(pending, patience).await,
+            Then::Await(wait_timeout) => self.await_outcome(pending, wait_timeout).await,
             Then::Keep => self.kept.push(pending),
             Then::Drop => {}
         }
     }
 
-    async fn await_outcome(&mut self, pending: Pending, patience: Patience) {
+    async fn await_outcome(&mut self, pending: Pending, wait_timeout: CancelAfter) {
         let settles = self.random.one_in(3);
         match pending {
             Pending::One(number, ack) => {
-                if let Some(outcome) = patience.wait(ack).await {
+                if let Some(outcome) = wait_timeout.wait(ack).await {
                     self.receipts.records[number].fate = fate_of(&outcome);
                     self.receipts.failed += u64::from(outcome.is_err());
                 }
             }
             Pending::Many(numbers, batch) if settles => {
-                if let Some(settled) = patience.wait(batch.settle()).await {
+                if let Some(settled) = wait_timeout.wait(batch.settle()).await {
                     assert_eq!(settled.acknowledged + settled.failed, numbers.len() as u64);
                     self.receipts.failed += settled.failed;
                     let fate = match settled.failed {
@@ -333,7 +333,7 @@ impl Writer {
                     self.note(numbers, fate);
                 }
             }
-            Pending::Many(numbers, batch) => match patience.wait(batch).await {
+            Pending::Many(numbers, batch) => match wait_timeout.wait(batch).await {
                 Some(Ok(ack)) => self.note_ranges(numbers, &ack),
                 // The error does not say which records it concerns.
                 Some(Err(_)) => {
@@ -356,7 +356,7 @@ impl Writer {
         }
     }
 
-    async fn close(&mut self, producer: &Producer, within: Duration, first: Patience) {
+    async fn close(&mut self, producer: &Producer, within: Duration, first: CancelAfter) {
         let outcome = match first.wait(producer.close(within)).await {
             Some(outcome) => outcome,
             None => producer.close(within).await,
@@ -376,7 +376,7 @@ impl Writer {
     async fn await_kept(&mut self) {
         let before = self.receipts.failed;
         for pending in std::mem::take(&mut self.kept) {
-            self.await_outcome(pending, Patience::Full).await;
+            self.await_outcome(pending, CancelAfter::Full).await;
         }
         if let Some(closed) = &self.receipts.closed {
             let (failed, reported) = (self.receipts.failed - before, closed.undelivered);

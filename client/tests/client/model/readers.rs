@@ -11,7 +11,7 @@ use tokio::sync::SetOnce;
 use super::cluster::{Log, Place, record_at};
 use super::plan::Through;
 use super::receipts::Id;
-use super::timing::{Patience, pause};
+use super::timing::{CancelAfter, pause};
 
 /// The settings that readers and consumers share.
 #[derive(Debug, Clone, Copy)]
@@ -79,7 +79,7 @@ impl Reading {
         last_ends: Arc<SetOnce<Vec<u64>>>,
     ) -> Seen {
         let mut random = Random::new(self.seed);
-        let reader = self.build(&client, Patience::random(&mut random)).await;
+        let reader = self.build(&client, CancelAfter::random(&mut random)).await;
         let partitions = reader.positions().len();
         assert!(
             partitions >= first_ends.len(),
@@ -112,7 +112,7 @@ impl Reading {
             Extent::Growing => last_ends.wait().await.clone(),
         };
         while !walk.has_ended && (self.extent == Extent::ToEnd || !walk.has_reached(&ends)) {
-            walk.read(Patience::Full).await;
+            walk.read(CancelAfter::Full).await;
         }
         assert!(
             walk.has_reached(&ends) && walk.has_ended == (self.extent == Extent::ToEnd),
@@ -122,7 +122,7 @@ impl Reading {
         walk.seen
     }
 
-    async fn build(self, client: &Client, mut patience: Patience) -> Reader {
+    async fn build(self, client: &Client, mut wait_timeout: CancelAfter) -> Reader {
         let until = match self.extent {
             Extent::ToEnd => Until::End,
             Extent::Endless | Extent::Growing => Until::Never,
@@ -136,11 +136,11 @@ impl Reading {
             .fetch_wait(self.fetching.wait)
             .retry_timeout(self.retry_timeout);
         loop {
-            let built = patience.wait(builder.clone().build()).await;
+            let built = wait_timeout.wait(builder.clone().build()).await;
             if let Some(reader) = built.and_then(tolerate) {
                 return reader;
             }
-            patience = Patience::Full;
+            wait_timeout = CancelAfter::Full;
             pause(1).await;
         }
     }
@@ -180,12 +180,12 @@ impl Walk {
         while !self.has_ended {
             self.steer();
             // With all partitions paused, a call would never end.
-            let patience = if self.paused.is_empty() {
-                Patience::random(&mut self.random)
+            let wait_timeout = if self.paused.is_empty() {
+                CancelAfter::random(&mut self.random)
             } else {
-                Patience::short(&mut self.random)
+                CancelAfter::short(&mut self.random)
             };
-            self.read(patience).await;
+            self.read(wait_timeout).await;
         }
     }
 
@@ -214,8 +214,8 @@ impl Walk {
         }
     }
 
-    async fn read(&mut self, patience: Patience) {
-        let read = patience.wait(self.call()).await;
+    async fn read(&mut self, wait_timeout: CancelAfter) {
+        let read = wait_timeout.wait(self.call()).await;
         let is_served = read.and_then(tolerate).is_some();
         for (name, position) in self.reader.positions() {
             let next = self.next_of(name.partition);

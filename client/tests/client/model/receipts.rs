@@ -93,7 +93,9 @@ impl Receipts {
                 continue;
             };
             assert!(
-                receipt.partition.is_none_or(|asked| asked == partition),
+                receipt
+                    .partition
+                    .is_none_or(|requested| requested == partition),
                 "{what}"
             );
             // A record that was given up may still be appended after later ones.

@@ -14,14 +14,14 @@ use crate::support::DEADLINE;
 
 /// When a future is dropped.
 #[derive(Debug, Clone, Copy)]
-pub enum Patience {
+pub enum CancelAfter {
     /// Never. The deadline is that of [`join`].
     Full,
     Polls(usize),
     Millis(u64),
 }
 
-impl Patience {
+impl CancelAfter {
     pub fn random(random: &mut Random) -> Self {
         if random.one_in(3) {
             Self::short(random)

@@ -5,8 +5,8 @@ use highwater_protocol::api::Api;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::support::{
-    DEADLINE, FakeBroker, GroupVerdict, Verdict, assert_matches, eventually, fails, quick, record,
-    send, send_error, succeeds,
+    BrokerAction, CoordinatorAction, DEADLINE, FakeBroker, assert_matches, eventually, fails,
+    quick, record, send, send_error, succeeds,
 };
 
 /// A broker with the topic `t`, on a runtime that lasts.
@@ -30,7 +30,7 @@ async fn connect(broker: &FakeBroker, has_own_thread: bool) -> Client {
 #[test]
 fn a_producer_goes_on_after_its_runtime_has_ended() {
     let (_lasting, broker) = lasting_broker();
-    broker.on_first_produces(vec![Verdict::AppendAndForget]);
+    broker.on_first_produces(vec![BrokerAction::AppendAndForget]);
     let (producer, ack) = briefly(async {
         let producer = connect(&broker, true).await.producer().build();
         let ack = succeeds(producer.enqueue(record("a"))).await;
@@ -57,7 +57,7 @@ fn a_producer_can_be_built_after_the_runtime_of_its_client_has_ended() {
 #[test]
 fn a_producer_without_handles_ends_with_its_runtime() {
     let (_lasting, broker) = lasting_broker();
-    broker.on_produce(|_| Verdict::Refuse(ErrorCode::Busy));
+    broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::Busy));
     let (client, ack) = briefly(async {
         let client = connect(&broker, true).await;
         let ack = succeeds(client.producer().build().enqueue(record("a"))).await;
@@ -70,7 +70,7 @@ fn a_producer_without_handles_ends_with_its_runtime() {
 #[test]
 fn without_a_thread_every_call_names_the_ended_runtime() {
     let (_lasting, broker) = lasting_broker();
-    broker.on_produce(|_| Verdict::Refuse(ErrorCode::Busy));
+    broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::Busy));
     let (client, early) = briefly(async {
         let client = connect(&broker, false).await;
         let producer = client.producer().build();
@@ -97,14 +97,14 @@ fn a_commit_that_the_end_of_its_runtime_interrupts_is_completed_by_the_clients_t
             let mut producer = succeeds(client.transactional("billing").build()).await;
             let transaction = succeeds(producer.begin()).await;
             succeeds(transaction.send(record("a"))).await;
-            broker.on_group_request(|_| GroupVerdict::Refuse(ErrorCode::CoordinatorLoading));
+            broker.on_group_request(|_| CoordinatorAction::Refuse(ErrorCode::CoordinatorLoading));
             tokio::select! {
                 committed = transaction.commit() => panic!("{committed:?}"),
                 () = broker.more_requests_than(Api::EndTransaction, 0) => {}
             }
             producer
         });
-        broker.on_group_request(|_| GroupVerdict::Answer);
+        broker.on_group_request(|_| CoordinatorAction::Respond);
         if has_own_thread {
             let result = briefly(succeeds(producer.settle()));
             assert_eq!(result, Some(TransactionResult::Commit));

@@ -10,14 +10,14 @@ use tracing::subscriber::NoSubscriber;
 
 use super::SHORT;
 use crate::support::{
-    DEADLINE, FakeBroker, Verdict, enqueue, fails, numbers, record, send, send_error, send_many,
-    soon, start, start_with, succeeds, text,
+    BrokerAction, DEADLINE, FakeBroker, enqueue, fails, numbers, record, send, send_error,
+    send_many, soon, start, start_with, succeeds, text,
 };
 
 /// A producer whose broker refuses every batch for good.
 async fn refused(settings: fn(ProducerBuilder) -> ProducerBuilder) -> (FakeBroker, Producer) {
     let (broker, producer) = start_with(1, settings).await;
-    broker.on_produce(|_| Verdict::Refuse(ErrorCode::KeyRequired));
+    broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::KeyRequired));
     (broker, producer)
 }
 
@@ -33,7 +33,7 @@ fn values(error: &CloseError) -> Vec<String> {
 #[tokio::test]
 async fn close_returns_the_records_whose_delivery_timeout_ends_while_it_waits() {
     let (broker, producer) = start_with(1, |p| p.delivery_timeout(SHORT).batch_records(7)).await;
-    broker.on_produce(|_| Verdict::Refuse(ErrorCode::DiskFull));
+    broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::DiskFull));
     drop(enqueue(&producer, 0..100).await);
     let error = fails(producer.close(Duration::MAX)).await;
     assert_eq!(values(&error), numbers(100));
@@ -56,7 +56,7 @@ async fn close_returns_earlier_failures_that_nobody_has_awaited() {
     drop(enqueue(&producer, 0..10).await);
     drop(succeeds(producer.enqueue_many("t", None, ["10", "11"])).await);
     fails(producer.flush()).await;
-    broker.on_produce(|_| Verdict::Append);
+    broker.on_produce(|_| BrokerAction::Append);
     send(&producer, record("later")).await;
     assert_eq!(values(&fails(producer.close(DEADLINE)).await), numbers(12));
 }
@@ -66,7 +66,7 @@ async fn every_flush_fails_until_acknowledgements_have_returned_all_errors() {
     let (broker, producer) = refused(|p| p).await;
     let acks = enqueue(&producer, 0..10).await;
     assert_eq!(values(&fails(producer.flush()).await), numbers(10));
-    broker.on_produce(|_| Verdict::Append);
+    broker.on_produce(|_| BrokerAction::Append);
     send(&producer, record("later")).await;
     let clone = producer.clone();
     assert_eq!(values(&fails(clone.flush()).await), numbers(10));
@@ -128,9 +128,9 @@ async fn delivered_and_undelivered_records_and_retries_are_counted() {
     let (broker, client) = start(1).await;
     let producer = client.producer().build();
     broker.on_first_produces(vec![
-        Verdict::Refuse(ErrorCode::Busy),
-        Verdict::Append,
-        Verdict::Refuse(ErrorCode::KeyRequired),
+        BrokerAction::Refuse(ErrorCode::Busy),
+        BrokerAction::Append,
+        BrokerAction::Refuse(ErrorCode::KeyRequired),
     ]);
     send_many(&producer, None, ["x"; 5]).await;
     fails(succeeds(producer.enqueue_many("t", None, ["x"; 3])).await).await;

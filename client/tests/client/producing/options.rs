@@ -10,8 +10,8 @@ use highwater_client::{
 
 use super::SHORT;
 use crate::support::{
-    DEADLINE, Verdict, all_good, assert_matches, enqueue, eventually, fails, numbers, record, send,
-    send_error, send_many, soon, start, start_with, succeeds,
+    BrokerAction, DEADLINE, all_good, assert_matches, enqueue, eventually, fails, numbers, record,
+    send, send_error, send_many, soon, start, start_with, succeeds,
 };
 
 const fn pauses(pause: Duration) -> Backoff {
@@ -40,7 +40,10 @@ async fn records_are_delivered_with_the_extreme_values_of_every_option() {
     ];
     for setting in settings {
         let (broker, producer) = start_with(1, *setting).await;
-        broker.on_first_produces(vec![Verdict::Append, Verdict::Refuse(ErrorCode::NotLeader)]);
+        broker.on_first_produces(vec![
+            BrokerAction::Append,
+            BrokerAction::Refuse(ErrorCode::NotLeader),
+        ]);
         drop(enqueue(&producer, 0..20).await);
         let all = numbers(40);
         let rest = all[20..].iter().map(String::as_str);
@@ -59,7 +62,7 @@ async fn a_send_ends_with_an_error_if_the_times_allow_no_delivery() {
     ];
     for setting in settings {
         let (broker, producer) = start_with(1, *setting).await;
-        broker.on_produce(|_| Verdict::Refuse(ErrorCode::NotLeader));
+        broker.on_produce(|_| BrokerAction::Refuse(ErrorCode::NotLeader));
         assert!(send_error(&producer, record("x")).await.is_retriable());
     }
 }

@@ -9,7 +9,7 @@ use highwater_client::{
 };
 
 use crate::support::{
-    CODECS, DEADLINE, FakeBroker, Verdict, all_good, connect, eventually, fails, read_rest,
+    BrokerAction, CODECS, DEADLINE, FakeBroker, all_good, connect, eventually, fails, read_rest,
     reader_to_end, record, send, send_many, soon, start, start_producer, start_with, succeeds,
     text,
 };
@@ -22,16 +22,16 @@ fn values(count: u64) -> Vec<String> {
 
 /// Refuses larger batches. Returns the number of refusals.
 fn limit_batches(broker: &FakeBroker, bytes_max: usize) -> Arc<AtomicUsize> {
-    let refusals = Arc::<AtomicUsize>::default();
-    let counted = Arc::clone(&refusals);
+    let errors = Arc::<AtomicUsize>::default();
+    let counted = Arc::clone(&errors);
     broker.on_produce(move |call| {
         if call.bytes <= bytes_max {
-            return Verdict::Append;
+            return BrokerAction::Append;
         }
         counted.fetch_add(1, Ordering::SeqCst);
-        Verdict::Refuse(ErrorCode::BatchTooLarge)
+        BrokerAction::Refuse(ErrorCode::BatchTooLarge)
     });
-    refusals
+    errors
 }
 
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn the_records_of_a_batch_that_is_too_large_are_delivered_in_order_with_th
     let values = values(1000);
     for codec in CODECS.into_iter().chain([Compression::None]) {
         let (broker, producer) = start_with(1, |p| p.compression(codec).batch_records(400)).await;
-        let refusals = limit_batches(&broker, 2000);
+        let errors = limit_batches(&broker, 2000);
         send(&producer, record(&values[0])).await;
         let mut acks = Vec::new();
         for value in &values[1..] {
@@ -49,7 +49,7 @@ async fn the_records_of_a_batch_that_is_too_large_are_delivered_in_order_with_th
             assert_eq!(succeeds(ack).await.offset.unwrap().get(), offset, "{codec}");
         }
         assert_eq!(broker.values(0), values);
-        assert!(refusals.load(Ordering::SeqCst) > 0, "{codec}");
+        assert!(errors.load(Ordering::SeqCst) > 0, "{codec}");
         assert_eq!(producer.buffered_bytes(), 0);
     }
 }
@@ -60,17 +60,17 @@ async fn after_a_limit_was_lowered_only_the_first_batches_are_refused() {
     let values = values(1000);
     let all = || values.iter().map(String::as_str);
     send_many(&producer, None, all()).await;
-    let refusals = limit_batches(&broker, 10_000);
+    let errors = limit_batches(&broker, 10_000);
     let mut next = 1000;
     for range in send_many(&producer, None, all()).await.ranges {
         assert_eq!(range.first_offset.unwrap().get(), next);
         next += u64::from(range.records);
     }
     assert_eq!(next, 2000);
-    let first = refusals.load(Ordering::SeqCst);
+    let first = errors.load(Ordering::SeqCst);
     assert!((1..=5).contains(&first), "{first}");
     send_many(&producer, None, all()).await;
-    assert_eq!(refusals.load(Ordering::SeqCst), first);
+    assert_eq!(errors.load(Ordering::SeqCst), first);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::groups::{self, find_coordinator};
 use super::log::Topics;
-use super::server::{ProduceCall, Shared, Verdict};
+use super::server::{BrokerAction, ProduceCall, Shared};
 use super::transactions::verify;
 use super::world::Late;
 
@@ -94,8 +94,8 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: &Reply) {
     }
     let node = NodeId::new(shared.node);
     let frame_limit = shared.frame_limit.lock().unwrap_or(64 << 20);
-    let answer = responses::hello(cluster_id, node, &shared.apis.lock(), frame_limit);
-    reply.send(&answer);
+    let response = responses::hello(cluster_id, node, &shared.apis.lock(), frame_limit);
+    reply.send(&response);
 }
 
 /// Creates nothing, because tests add their topics themselves.
@@ -178,7 +178,7 @@ fn produce(shared: &Arc<Shared>, request: m::ProduceRequest, reply: &Reply) -> O
     let mut holds = Vec::new();
     let mut forget = false;
     let mut hang_up = false;
-    let mut answer = m::ProduceResponse {
+    let mut response = m::ProduceResponse {
         throttle_ms: 0,
         topics: Vec::new(),
     };
@@ -191,12 +191,12 @@ fn produce(shared: &Arc<Shared>, request: m::ProduceRequest, reply: &Reply) -> O
             world.append_late(number);
             let mut topics = world.topics.lock();
             let Some(found) = topics.values_mut().find(|t| t.id == topic.topic_id) else {
-                results.push(refusal(id, ErrorCode::UnknownTopicId));
+                results.push(rejection(id, ErrorCode::UnknownTopicId));
                 continue;
             };
             let led = &mut found.partitions[id.get() as usize];
             if led.leader != Some(shared.node) {
-                results.push(refusal(id, ErrorCode::NotLeader));
+                results.push(rejection(id, ErrorCode::NotLeader));
                 continue;
             }
             let call = ProduceCall {
@@ -206,16 +206,16 @@ fn produce(shared: &Arc<Shared>, request: m::ProduceRequest, reply: &Reply) -> O
             };
             let verdict = world.script.lock().as_mut().map(|script| script(&call));
             let mut refused = None;
-            match verdict.unwrap_or(Verdict::Append) {
-                Verdict::Append => {}
-                Verdict::Refuse(code) => {
-                    results.push(refusal(id, code));
+            match verdict.unwrap_or(BrokerAction::Append) {
+                BrokerAction::Append => {}
+                BrokerAction::Refuse(code) => {
+                    results.push(rejection(id, code));
                     continue;
                 }
-                Verdict::AppendAndRefuse(code) => refused = Some(code),
-                Verdict::AppendAndHangUp => hang_up = true,
-                Verdict::HangUp => return None,
-                Verdict::HangUpAndAppendLate(calls) => {
+                BrokerAction::AppendAndRefuse(code) => refused = Some(code),
+                BrokerAction::AppendAndHangUp => hang_up = true,
+                BrokerAction::HangUp => return None,
+                BrokerAction::HangUpAndAppendLate(calls) => {
                     world.late.lock().push(Late {
                         due: number + calls,
                         topic_id: topic.topic_id,
@@ -224,21 +224,21 @@ fn produce(shared: &Arc<Shared>, request: m::ProduceRequest, reply: &Reply) -> O
                     });
                     return None;
                 }
-                Verdict::AppendAndHold(told) => holds.push(told),
-                Verdict::AppendAndForget => forget = true,
+                BrokerAction::AppendAndHold(told) => holds.push(told),
+                BrokerAction::AppendAndForget => forget = true,
             }
             let transactional_id = request.transactional_id.as_deref();
             let (at, records) = ((topic.topic_id, id), &partition.records);
             if let Err(code) = verify(world, transactional_id, at, &led.log, records) {
-                results.push(refusal(id, code));
+                results.push(rejection(id, code));
                 continue;
             }
             results.push(match (led.append(records), refused) {
-                (Ok(Some(_)), Some(code)) => refusal(id, code),
+                (Ok(Some(_)), Some(code)) => rejection(id, code),
                 (appended, _) => responses::produced(id, appended, led.log.start),
             });
         }
-        answer.topics.push(m::ProduceTopicResult {
+        response.topics.push(m::ProduceTopicResult {
             topic_id: topic.topic_id,
             partitions: results,
         });
@@ -252,19 +252,19 @@ fn produce(shared: &Arc<Shared>, request: m::ProduceRequest, reply: &Reply) -> O
     }
     let reply = reply.clone();
     if holds.is_empty() {
-        reply.send(&answer);
+        reply.send(&response);
     } else {
         tokio::spawn(async move {
             for hold in holds {
                 let _ = hold.await;
             }
-            reply.send(&answer);
+            reply.send(&response);
         });
     }
     Some(())
 }
 
-fn refusal(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResult {
+fn rejection(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResult {
     let refused = Refused::new(error, format!("refused with {error} by the script"));
     responses::produced(partition, Err(refused), Offset::ZERO)
 }
@@ -327,11 +327,11 @@ fn led_log<'a>(
 fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
     let topics = shared.world.topics.lock();
     let as_follower = shared.as_follower.lock().filter(|_| request.rack.is_some());
-    let mut reading = responses::fetch(request, |id, asked| match as_follower {
-        None => led_log(shared, &topics, id, asked.partition),
+    let mut reading = responses::fetch(request, |id, requested| match as_follower {
+        None => led_log(shared, &topics, id, requested.partition),
         Some(ErrorCode::None) => {
             let topic = topics.values().find(|topic| topic.id == id).unwrap();
-            Ok(&topic.partitions[asked.partition.get() as usize].log)
+            Ok(&topic.partitions[requested.partition.get() as usize].log)
         }
         Some(code) => Err(Refused::new(code, "refused by the script")),
     });
@@ -352,13 +352,13 @@ fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
 fn list_offsets(shared: &Shared, request: &m::ListOffsetsRequest) -> m::ListOffsetsResponse {
     let topics = shared.world.topics.lock();
     let unheard = shared.unheard.lock();
-    responses::list_offsets(request, |id, asked| {
+    responses::list_offsets(request, |id, requested| {
         let mut hidden = unheard.iter().filter_map(|name| topics.get(name));
         if hidden.any(|topic| topic.id == id) {
             return Err(Refused::new(ErrorCode::UnknownTopicId, "unknown topic id"));
         }
-        let log = led_log(shared, &topics, id, asked.partition)?;
-        let offset = match asked.spec {
+        let log = led_log(shared, &topics, id, requested.partition)?;
+        let offset = match requested.spec {
             OffsetSpec::Earliest => log.start,
             OffsetSpec::LastStable => log.stable(),
             OffsetSpec::FromOffset(from) => from,

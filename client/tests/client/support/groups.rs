@@ -26,20 +26,20 @@ pub struct GroupCall {
 
 /// The action of the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupVerdict {
+pub enum CoordinatorAction {
     /// Carries the request out and responds.
-    Answer,
+    Respond,
     /// Responds with an error and does nothing.
     Refuse(ErrorCode),
     /// Neither carries the request out nor responds.
     Lose,
     /// Carries the request out and never responds.
-    AnswerNobody,
+    RespondToNobody,
     /// Carries the request out, and closes the connection without a response.
     HangUp,
 }
 
-pub(super) type GroupScript = Box<dyn FnMut(GroupCall) -> GroupVerdict + Send>;
+pub(super) type GroupScript = Box<dyn FnMut(GroupCall) -> CoordinatorAction + Send>;
 
 /// Time between two looks of a held request at its answer.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
@@ -68,17 +68,19 @@ pub(super) fn handle(shared: &Arc<Shared>, api: Api, frame: Decoder, reply: &Rep
     let number = world.group_calls.fetch_add(1, Ordering::SeqCst);
     let verdict = match &mut *world.group_script.lock() {
         Some(script) => script(GroupCall { number, api }),
-        None => GroupVerdict::Answer,
+        None => CoordinatorAction::Respond,
     };
     match verdict {
-        GroupVerdict::Refuse(code) => return refuse(code),
-        GroupVerdict::Lose => return Some(()),
-        GroupVerdict::Answer | GroupVerdict::AnswerNobody | GroupVerdict::HangUp => {}
+        CoordinatorAction::Refuse(code) => return refuse(code),
+        CoordinatorAction::Lose => return Some(()),
+        CoordinatorAction::Respond
+        | CoordinatorAction::RespondToNobody
+        | CoordinatorAction::HangUp => {}
     }
     if matches!(api, Api::InitTransactions | Api::EndTransaction) {
-        let is_answered = verdict == GroupVerdict::Answer;
+        let is_answered = verdict == CoordinatorAction::Respond;
         transactions::handle(shared, api, frame, reply, is_answered);
-        return (verdict != GroupVerdict::HangUp).then_some(());
+        return (verdict != CoordinatorAction::HangUp).then_some(());
     }
     let request = match api {
         Api::GroupHeartbeat => GroupRequest::Heartbeat {
@@ -119,31 +121,31 @@ pub(super) fn handle(shared: &Arc<Shared>, api: Api, frame: Decoder, reply: &Rep
         shard.tick(world.now_ms());
         (shard.epoch(), shard.ask(request, world.now_ms()))
     };
-    if verdict == GroupVerdict::HangUp {
+    if verdict == CoordinatorAction::HangUp {
         return None;
     }
     let (shared, reply) = (Arc::clone(shared), reply.clone());
     tokio::spawn(async move {
         let world = &shared.world;
-        let answer = loop {
+        let response = loop {
             {
                 let mut shard = world.shard.lock();
                 if shard.epoch() != epoch {
                     return reply.refuse(ErrorCode::NotCoordinator, "it has moved");
                 }
-                if let Some(answer) = shard.answer(ticket) {
-                    break answer;
+                if let Some(response) = shard.respond(ticket) {
+                    break response;
                 }
                 shard.tick(world.now_ms());
             }
             tokio::time::sleep(LOOK_EVERY).await;
         };
-        if verdict == GroupVerdict::AnswerNobody {
+        if verdict == CoordinatorAction::RespondToNobody {
             return;
         }
-        match answer {
-            GroupReply::Heartbeat(answer) => reply.send(&answer),
-            GroupReply::Commit(answer) => reply.send(&answer),
+        match response {
+            GroupReply::Heartbeat(response) => reply.send(&response),
+            GroupReply::Commit(response) => reply.send(&response),
             GroupReply::Fetch(group) => {
                 let groups = vec![group];
                 reply.send(&m::OffsetFetchResponse { groups });
@@ -152,7 +154,7 @@ pub(super) fn handle(shared: &Arc<Shared>, api: Api, frame: Decoder, reply: &Rep
                 let groups = vec![group];
                 reply.send(&m::DescribeGroupsResponse { groups });
             }
-            GroupReply::Refused(refusal) => reply.refuse(refusal.code, &refusal.message),
+            GroupReply::Refused(error) => reply.refuse(error.code, &error.message),
             other => panic!("{other:?}"),
         }
     });

@@ -16,8 +16,8 @@ pub use calls::{
     all_good, build_reader, connect, enqueue, fails, next, next_offset, next_record, read_rest,
     reader_to_end, send, send_error, send_many, send_many_to, sorted_values, succeeds,
 };
-pub use groups::GroupVerdict;
-pub use server::{FakeBroker, Held, Verdict};
+pub use groups::CoordinatorAction;
+pub use server::{BrokerAction, FakeBroker, Held};
 pub use traces::Traces;
 
 use std::time::Duration;

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use super::answers::handle;
 use super::compacted::{as_control, with_first_records};
 use super::eventually;
-use super::groups::{GroupCall, GroupVerdict};
+use super::groups::{CoordinatorAction, GroupCall};
 use super::log::{Appended, Partition, Topic, records};
 use super::shard::topic_created;
 use super::transactions::write_markers;
@@ -38,7 +38,7 @@ pub struct ProduceCall {
 
 /// The action of the broker.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum BrokerAction {
     /// Appends and acknowledges.
     Append,
     /// Responds with an error and appends nothing.
@@ -61,7 +61,7 @@ pub enum Verdict {
 /// Releases a held response when it is used or dropped.
 pub type Held = oneshot::Sender<()>;
 
-pub(super) type Script = Box<dyn FnMut(&ProduceCall) -> Verdict + Send>;
+pub(super) type Script = Box<dyn FnMut(&ProduceCall) -> BrokerAction + Send>;
 
 #[derive(Default)]
 pub(super) struct Shared {
@@ -185,7 +185,10 @@ impl FakeBroker {
     }
 
     /// Sets the script that decides about every request to the coordinators from now on.
-    pub fn on_group_request(&self, script: impl FnMut(GroupCall) -> GroupVerdict + Send + 'static) {
+    pub fn on_group_request(
+        &self,
+        script: impl FnMut(GroupCall) -> CoordinatorAction + Send + 'static,
+    ) {
         *self.shared.world.group_script.lock() = Some(Box::new(script));
     }
 
@@ -238,20 +241,20 @@ impl FakeBroker {
     }
 
     /// Sets the script that decides about every partition of every produce request from now on.
-    pub fn on_produce(&self, script: impl FnMut(&ProduceCall) -> Verdict + Send + 'static) {
+    pub fn on_produce(&self, script: impl FnMut(&ProduceCall) -> BrokerAction + Send + 'static) {
         *self.shared.world.script.lock() = Some(Box::new(script));
     }
 
     /// Applies these verdicts to the first produce requests. Later ones are appended.
-    pub fn on_first_produces(&self, verdicts: Vec<Verdict>) {
+    pub fn on_first_produces(&self, verdicts: Vec<BrokerAction>) {
         let mut verdicts = verdicts.into_iter();
-        self.on_produce(move |_| verdicts.next().unwrap_or(Verdict::Append));
+        self.on_produce(move |_| verdicts.next().unwrap_or(BrokerAction::Append));
     }
 
     /// Holds the response to the first produce request.
     pub fn hold_first_produce(&self) -> Held {
         let (held, told) = oneshot::channel();
-        self.on_first_produces(vec![Verdict::AppendAndHold(told)]);
+        self.on_first_produces(vec![BrokerAction::AppendAndHold(told)]);
         held
     }
 
@@ -335,7 +338,7 @@ impl FakeBroker {
     }
 
     /// Answers readers with a rack as a follower: with records, or with this error.
-    pub fn answer_as_follower(&self, code: ErrorCode) {
+    pub fn respond_as_follower(&self, code: ErrorCode) {
         *self.shared.as_follower.lock() = Some(code);
     }
 
@@ -423,9 +426,9 @@ async fn serve(shared: Arc<Shared>, socket: TcpStream) {
     hang_up.borrow_and_update();
     socket.set_nodelay(true).unwrap();
     let (mut read, mut write) = socket.into_split();
-    let (outbox, mut answers) = mpsc::unbounded_channel::<Vec<Bytes>>();
+    let (outbox, mut responses) = mpsc::unbounded_channel::<Vec<Bytes>>();
     let writing = tokio::spawn(async move {
-        while let Some(parts) = answers.recv().await {
+        while let Some(parts) = responses.recv().await {
             for part in parts {
                 if write.write_all(&part).await.is_err() {
                     return;

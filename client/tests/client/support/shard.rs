@@ -25,7 +25,7 @@ pub fn topic_created(id: TopicId, name: &str, partitions: u32) -> MetadataRecord
 pub struct Shard<M: Machine> {
     machine: M,
     log: Vec<(bytes::Bytes, Option<bytes::Bytes>)>,
-    answers: BTreeMap<Ticket, M::Reply>,
+    responses: BTreeMap<Ticket, M::Reply>,
     cluster: ClusterImage,
     cluster_index: u64,
     epoch: u32,
@@ -39,7 +39,7 @@ impl<M: Machine<Settings: Default>> Default for Shard<M> {
         Self {
             machine: M::new(&M::Settings::default()),
             log: Vec::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             cluster: ClusterImage::default(),
             cluster_index: 0,
             epoch: 1,
@@ -92,18 +92,18 @@ impl<M: Machine<Settings: Default>> Shard<M> {
             self.log.push((record.key(), record.value()));
             self.machine.apply(record);
         }
-        self.answers.extend(decision.replies);
+        self.responses.extend(decision.replies);
     }
 
     /// The answer to a request, once.
-    pub fn answer(&mut self, ticket: Ticket) -> Option<M::Reply> {
-        self.answers.remove(&ticket)
+    pub fn respond(&mut self, ticket: Ticket) -> Option<M::Reply> {
+        self.responses.remove(&ticket)
     }
 
     /// Another coordinator reads the log. Nobody gets an answer from the old one.
     pub fn fail_over(&mut self, now_ms: u64) {
         self.epoch += 1;
-        self.answers.clear();
+        self.responses.clear();
         self.machine = M::new(&M::Settings::default());
         for (key, value) in &self.log {
             let record = ShardRecord::decode(key, value.as_ref()).unwrap();

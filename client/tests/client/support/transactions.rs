@@ -5,7 +5,7 @@ use highwater_client::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
 use highwater_conformance::log::Log;
 use highwater_coordinator::groups::{GroupRequest, TransactionEnd};
 use highwater_coordinator::transactions::{
-    Identity, Markers, MarkersWritten, ProducerRequest, Reply as Answer, Request, TopicPartition,
+    Identity, Markers, MarkersWritten, ProducerRequest, Reply as Respond, Request, TopicPartition,
 };
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
@@ -25,21 +25,21 @@ pub(super) const OFFSETS: TopicPartition = (TopicId::from_bytes([0xff; 16]), Par
 pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, is_answered: bool) {
     let (transactional_id, request) = match api {
         Api::InitTransactions => {
-            let asked: m::InitTransactionsRequest = body(frame, reply);
+            let requested: m::InitTransactionsRequest = body(frame, reply);
             let request = ProducerRequest::Initialize {
-                timeout_ms: asked.timeout_ms,
-                present: asked.present.as_ref().map(identity),
+                timeout_ms: requested.timeout_ms,
+                present: requested.present.as_ref().map(identity),
             };
-            (asked.transactional_id, request)
+            (requested.transactional_id, request)
         }
         Api::EndTransaction => {
-            let asked: m::EndTransactionRequest = body(frame, reply);
+            let requested: m::EndTransactionRequest = body(frame, reply);
             let request = ProducerRequest::End {
-                identity: identity(&asked.identity),
+                identity: identity(&requested.identity),
                 version: TransactionVersion::Two,
-                result: asked.result,
+                result: requested.result,
             };
-            (asked.transactional_id, request)
+            (requested.transactional_id, request)
         }
         other => panic!("the fake coordinator does not do {other:?}"),
     };
@@ -49,12 +49,12 @@ pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, i
     let ticket = shard.ask(of(transactional_id, request), world.now_ms());
     drop(shard);
     write_markers(world);
-    let answer = world.transactions.lock().answer(ticket);
+    let response = world.transactions.lock().respond(ticket);
     if !is_answered {
         return;
     }
-    match answer.expect("all markers are written, so nothing is held") {
-        Answer::Identity(next) => {
+    match response.expect("all markers are written, so nothing is held") {
+        Respond::Identity(next) => {
             let identity = m::ProducerIdentity {
                 producer_id: next.producer_id,
                 producer_epoch: next.epoch,
@@ -65,7 +65,7 @@ pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, i
                 reply.send(&m::EndTransactionResponse { identity });
             }
         }
-        Answer::Refused(refusal) => reply.refuse(refusal.code, &refusal.message),
+        Respond::Refused(error) => reply.refuse(error.code, &error.message),
         other => panic!("{other:?}"),
     }
 }
@@ -101,9 +101,9 @@ pub(super) fn add(
     let ticket = shard.ask(request, world.now_ms());
     // The transaction has a deadline from now on.
     shard.tick(world.now_ms());
-    match shard.answer(ticket) {
-        Some(Answer::Done) => Ok(()),
-        Some(Answer::Refused(refusal)) => Err(refusal.code),
+    match shard.respond(ticket) {
+        Some(Respond::Done) => Ok(()),
+        Some(Respond::Refused(error)) => Err(error.code),
         None => Err(ErrorCode::ConcurrentTransactions),
         other => panic!("{other:?}"),
     }
@@ -136,8 +136,8 @@ pub(super) fn write_markers(world: &World) {
             let mut shard = world.transactions.lock();
             // The request of the last time may have been answered meanwhile.
             let ticket = shard.ask(Request::Markers { again: true }, world.now_ms());
-            match shard.answer(ticket) {
-                Some(Answer::Markers(markers)) => markers,
+            match shard.respond(ticket) {
+                Some(Respond::Markers(markers)) => markers,
                 _ => break,
             }
         };

@@ -11,7 +11,7 @@ use super::messages::{check_in, text, topic_id};
 #[test]
 fn a_fetch_with_a_rack_and_its_redirect_match_their_vectors() {
     let (topic_id, partition) = (topic_id(), PartitionId::ZERO);
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         partition,
         leader_epoch: None,
         offset: Offset::new(102),
@@ -29,7 +29,7 @@ fn a_fetch_with_a_rack_and_its_redirect_match_their_vectors() {
         isolation: Isolation::ReadUncommitted,
         topics: vec![FetchTopic {
             topic_id,
-            partitions: vec![asked],
+            partitions: vec![requested],
         }],
         rack: Some(text("west")),
         with_readers: vec![PartitionsOfTopic {

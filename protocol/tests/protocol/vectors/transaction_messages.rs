@@ -219,7 +219,7 @@ fn produce_request(transactional_id: Option<String>) -> ProduceRequest {
     }
 }
 
-fn produce_refusal(error: ErrorCode, rejected: &[u32]) -> ProduceResponse {
+fn produce_error(error: ErrorCode, rejected: &[u32]) -> ProduceResponse {
     ProduceResponse {
         throttle_ms: 0,
         topics: vec![ProduceTopicResult {
@@ -239,13 +239,13 @@ fn produce_refusal(error: ErrorCode, rejected: &[u32]) -> ProduceResponse {
 #[test]
 fn transactional_produce_request_and_response_match_their_vectors() {
     let request = produce_request(message("billing-7"));
-    let response = produce_refusal(ErrorCode::InvalidBatch, &[]);
+    let response = produce_error(ErrorCode::InvalidBatch, &[]);
     check_in(ApiVersion(2), 99, &request, &response);
 }
 
 #[test]
 fn produce_messages_with_a_key_required_error_match_their_vectors() {
     let request = produce_request(None);
-    let response = produce_refusal(ErrorCode::KeyRequired, &[0, 2]);
+    let response = produce_error(ErrorCode::KeyRequired, &[0, 2]);
     check_in(ApiVersion(3), 99, &request, &response);
 }

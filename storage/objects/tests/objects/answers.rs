@@ -7,10 +7,10 @@ use highwater_security::pki::{Holder, Pki};
 use highwater_security::tls::{self, ServerTls};
 
 use super::assert_says;
-use super::mock::{Mock, Reply, answer, ok};
+use super::mock::{Mock, Reply, ok, respond};
 use highwater_objects::{Error, Store};
 
-async fn answering(script: &[Reply]) -> Store {
+async fn responding(script: &[Reply]) -> Store {
     Mock::start(script, None).await.store(|_| {})
 }
 
@@ -21,12 +21,12 @@ async fn impatient(millis: u64, script: &[Reply]) -> Store {
 
 /// An answer that lacks the end of its body.
 fn unfinished() -> String {
-    answer(200, "", "hello").replace("hello", "he")
+    respond(200, "", "hello").replace("hello", "he")
 }
 
-pub(super) fn refusal(status: u16, code: &str) -> Reply {
+pub(super) fn rejection(status: u16, code: &str) -> Reply {
     let body = format!("<Error><Code>{code}</Code><Token>s3cret-token</Token></Error>");
-    Reply::Send(answer(status, "", &body))
+    Reply::Send(respond(status, "", &body))
 }
 
 pub(super) fn page(keys: &[&str], next: &str) -> Reply {
@@ -60,9 +60,9 @@ async fn put_fails_if_the_object_never_reads_back_as_written() {
         ok("hellO"),
         ok("hell"),
         ok("hello!"),
-        refusal(404, "NoSuchKey"),
+        rejection(404, "NoSuchKey"),
     ] {
-        let store = answering(&[ok(""), stored]).await;
+        let store = responding(&[ok(""), stored]).await;
         assert_eq!(store.put("x", "hello".into()).await, Err(Error::Differs));
     }
 }
@@ -72,7 +72,7 @@ async fn dropped_connections_503_responses_and_stalls_are_retried() {
     let script = [
         Reply::Cut(String::new()),
         Reply::Cut(unfinished()),
-        refusal(503, "SlowDown"),
+        rejection(503, "SlowDown"),
         Reply::Send(unfinished()),
         ok("hello"),
     ];
@@ -86,7 +86,7 @@ async fn a_stalled_request_times_out_but_a_slow_one_succeeds() {
         let store = impatient(200, &[Reply::Send(sent)]).await;
         assert_says(&store.get("x", 5).await.unwrap_err(), "no progress");
     }
-    let store = impatient(700, &[Reply::Drip(answer(200, "", "hello"))]).await;
+    let store = impatient(700, &[Reply::Drip(respond(200, "", "hello"))]).await;
     assert_eq!(store.get("x", 5).await.unwrap(), "hello");
 }
 
@@ -94,11 +94,11 @@ async fn a_stalled_request_times_out_but_a_slow_one_succeeds() {
 async fn oversized_and_endless_responses_are_refused() {
     let announced = format!("HTTP/1.1 200 X\r\ncontent-length: {}\r\n\r\n", 1_u64 << 60);
     for reply in [Reply::Send(announced), Reply::Endless(200)] {
-        let store = answering(&[reply]).await;
+        let store = responding(&[reply]).await;
         assert_eq!(store.get("x", 5).await, Err(Error::TooLarge));
         assert_says(&store.list(5).await.unwrap_err(), "no valid answer");
     }
-    let store = answering(&[Reply::Endless(403)]).await;
+    let store = responding(&[Reply::Endless(403)]).await;
     assert_says(&store.get("x", 5).await.unwrap_err(), "no valid answer");
 }
 
@@ -106,18 +106,18 @@ async fn oversized_and_endless_responses_are_refused() {
 async fn get_range_refuses_a_response_with_the_wrong_byte_range() {
     let part = |range: &str, body: &str| {
         let header = format!("content-range: bytes {range}\r\n");
-        Reply::Send(answer(206, &header, body))
+        Reply::Send(respond(206, &header, body))
     };
     for (reply, expected) in [
         (part("1-2/5", "el"), Some("el")),
         (part("1-1/2", "e"), Some("e")),
-        (refusal(416, "InvalidRange"), Some("")),
+        (rejection(416, "InvalidRange"), Some("")),
         (part("0-1/5", "he"), None),
         (part("1-2/5", "e"), None),
         (part("1-18446744073709551615/5", "el"), None),
         (ok("he"), None),
     ] {
-        let read = answering(&[reply]).await.get_range("x", 1..3).await;
+        let read = responding(&[reply]).await.get_range("x", 1..3).await;
         assert_eq!(read.ok().as_deref(), expected.map(str::as_bytes));
     }
 }
@@ -129,12 +129,12 @@ async fn listing_objects_merges_pages_into_sorted_keys_and_fails_on_invalid_page
         page(&[], "u"),
         page(&["p/a", "p/c"], ""),
     ];
-    let store = answering(&pages).await;
+    let store = responding(&pages).await;
     assert_eq!(store.list(9).await.unwrap(), ["a", "c"]);
     assert_eq!(store.list(1).await.unwrap(), ["c"]);
-    let store = answering(&[page(&["p/../a", "p/a//b", "p/c"], "")]).await;
+    let store = responding(&[page(&["p/../a", "p/a//b", "p/c"], "")]).await;
     assert_eq!(store.list(9).await.unwrap(), ["%2E%2E%2Fa", "a/%2Fb", "c"]);
-    let store = answering(&[page(&["p/a&#9;b"], "")]).await;
+    let store = responding(&[page(&["p/a&#9;b"], "")]).await;
     assert_says(&store.list(9).await.unwrap_err(), "remove that object");
     let long = "x".repeat(100_000);
     for reply in [
@@ -143,7 +143,7 @@ async fn listing_objects_merges_pages_into_sorted_keys_and_fails_on_invalid_page
         page(&[], &long),
         ok("<"),
     ] {
-        let store = answering(&[reply]).await;
+        let store = responding(&[reply]).await;
         assert_says(&store.list(9).await.unwrap_err(), "no valid answer");
     }
 }
@@ -151,13 +151,13 @@ async fn listing_objects_merges_pages_into_sorted_keys_and_fails_on_invalid_page
 #[tokio::test]
 async fn an_error_gives_the_reason_without_echoing_secrets_from_the_response() {
     for (reply, reason) in [
-        (refusal(403, "ExpiredToken"), "403 (ExpiredToken)"),
-        (refusal(400, "s3cret-token"), "400 (Bad Request)"),
-        (refusal(404, "NoSuchBucket"), "NoSuchBucket"),
-        (refusal(404, "NoSuchKey"), "does not exist"),
-        (refusal(301, "PermanentRedirect"), "check the region"),
+        (rejection(403, "ExpiredToken"), "403 (ExpiredToken)"),
+        (rejection(400, "s3cret-token"), "400 (Bad Request)"),
+        (rejection(404, "NoSuchBucket"), "NoSuchBucket"),
+        (rejection(404, "NoSuchKey"), "does not exist"),
+        (rejection(301, "PermanentRedirect"), "check the region"),
     ] {
-        let store = answering(&[reply]).await;
+        let store = responding(&[reply]).await;
         assert_says(&store.get("x", 5).await.unwrap_err(), reason);
     }
 }
@@ -188,7 +188,7 @@ async fn an_https_server_with_a_private_ca_is_accepted_only_if_the_trust_file_ha
 #[tokio::test]
 async fn upload_listing_and_download_succeed_on_valid_object_store_responses() {
     let large = "x".repeat(300_000);
-    let store = answering(&[
+    let store = responding(&[
         ok(""),
         ok("hello"),
         page(&["p/a/1", "p/ab"], ""),

@@ -33,13 +33,13 @@ pub(super) enum Reply {
 }
 
 /// `headers` has a line end after each.
-pub(super) fn answer(status: u16, headers: &str, body: &str) -> String {
+pub(super) fn respond(status: u16, headers: &str, body: &str) -> String {
     let length = body.len();
     format!("HTTP/1.1 {status} X\r\netag: \"e\"\r\ncontent-length: {length}\r\n{headers}\r\n{body}")
 }
 
 pub(super) fn ok(body: &str) -> Reply {
-    Reply::Send(answer(200, "", body))
+    Reply::Send(respond(200, "", body))
 }
 
 pub(super) struct Mock {

@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use ring::hmac;
 use ring::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 
-use super::mock::{Mock, Reply, answer};
+use super::mock::{Mock, Reply, respond};
 use super::{assert_says, options};
 
 const DATE: &str = "Thu, 01 Jan 2026 00:00:00 GMT";
@@ -77,7 +77,7 @@ fn value<'a>(texts: &'a Texts, name: &str) -> &'a str {
 }
 
 fn error(status: u16, code: &str) -> String {
-    answer(
+    respond(
         status,
         "",
         &format!("{PROLOG}<Error><Code>{code}</Code><Message>s3cret</Message></Error>"),
@@ -87,7 +87,7 @@ fn error(status: u16, code: &str) -> String {
 fn download(request: &Request, object: &str) -> String {
     let modified = format!("last-modified: {DATE}\r\n");
     let Some(range) = value(&request.headers, "range").strip_prefix("bytes=") else {
-        return answer(200, &modified, object);
+        return respond(200, &modified, object);
     };
     let (first, last) = range.split_once('-').unwrap();
     let [first, last] = [first, last].map(|text| text.parse::<usize>().unwrap());
@@ -99,7 +99,7 @@ fn download(request: &Request, object: &str) -> String {
         "{modified}content-range: bytes {first}-{last}/{}\r\n",
         object.len()
     );
-    answer(206, &headers, &object[first..=last])
+    respond(206, &headers, &object[first..=last])
 }
 
 /// The key and size of the one object of a page. Its key is the token for the next page.
@@ -134,7 +134,7 @@ fn google(request: &Request, public_key: &[u8], objects: &mut Texts) -> String {
     match request.method.as_str() {
         "PUT" => {
             objects.insert(key, request.body.clone());
-            answer(200, "x-goog-generation: 1\r\n", "")
+            respond(200, "x-goog-generation: 1\r\n", "")
         }
         "GET" if value(&request.query, "list-type") == "2" => {
             let content = match next_object(request, "continuation-token", objects) {
@@ -145,7 +145,7 @@ fn google(request: &Request, public_key: &[u8], objects: &mut Texts) -> String {
                 None => "<IsTruncated>false</IsTruncated>".to_owned(),
             };
             let root = "<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>";
-            answer(
+            respond(
                 200,
                 "",
                 &format!("{PROLOG}{root}<Name>b</Name>{content}</ListBucketResult>"),
@@ -155,7 +155,7 @@ fn google(request: &Request, public_key: &[u8], objects: &mut Texts) -> String {
         "GET" => download(request, &objects[&key]),
         "DELETE" => {
             objects.remove(&key);
-            answer(204, "", "")
+            respond(204, "", "")
         }
         _ => error(405, "MethodNotAllowed"),
     }
@@ -189,7 +189,7 @@ fn batch(number: u32, inner: &str) -> String {
     let body = format!(
         "--batchresponse\r\nContent-Type: application/http\r\nContent-ID: {number}\r\n\r\n{inner}\r\n--batchresponse--"
     );
-    answer(
+    respond(
         202,
         "content-type: multipart/mixed; boundary=batchresponse\r\n",
         &body,
@@ -207,7 +207,7 @@ fn azure(request: &Request, objects: &mut Texts) -> String {
     match (request.method.as_str(), value(&request.query, "comp")) {
         ("PUT", "") if value(&request.headers, "x-ms-blob-type") == "BlockBlob" => {
             objects.insert(key, request.body.clone());
-            answer(201, "", "")
+            respond(201, "", "")
         }
         ("POST", "batch") => {
             let (_, inner) = request.body.split_once("\r\n\r\n").unwrap();
@@ -230,7 +230,7 @@ fn azure(request: &Request, objects: &mut Texts) -> String {
                 None => "<Blobs /><NextMarker />".to_owned(),
             };
             let root = "<EnumerationResults ContainerName=\"b\">";
-            answer(
+            respond(
                 200,
                 "",
                 &format!("\u{feff}{PROLOG}{root}{content}</EnumerationResults>"),
@@ -240,7 +240,7 @@ fn azure(request: &Request, objects: &mut Texts) -> String {
         ("GET", "") => download(request, &objects[&key]),
         ("DELETE", "") => {
             objects.remove(&key);
-            answer(202, "x-ms-delete-type-permanent: true\r\n", "")
+            respond(202, "x-ms-delete-type-permanent: true\r\n", "")
         }
         _ => error(405, "UnsupportedHttpVerb"),
     }
@@ -325,7 +325,7 @@ async fn every_operation_works_with_a_mock_of_azure() {
 }
 
 #[tokio::test]
-async fn a_deletion_on_azure_is_judged_by_the_answer_inside_its_batch() {
+async fn a_deletion_on_azure_is_judged_by_the_response_inside_its_batch() {
     for (reply, reason) in [
         (
             batch(0, &error(404, "ContainerNotFound")),
@@ -335,8 +335,8 @@ async fn a_deletion_on_azure_is_judged_by_the_answer_inside_its_batch() {
             batch(7, &error(409, "BlobImmutableDueToPolicy")),
             "Immutable",
         ),
-        (batch(0, &answer(404, "", "")), "no proof"),
-        (answer(202, "", ""), "does not confirm"),
+        (batch(0, &respond(404, "", "")), "no proof"),
+        (respond(202, "", ""), "does not confirm"),
     ] {
         let mock = Mock::start(&[Reply::Send(reply)], None).await;
         let store = open(&mock, "az://b", &azure_credentials(AZURE_KEY));

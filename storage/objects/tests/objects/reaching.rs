@@ -12,8 +12,8 @@ use highwater_security::pki::{Holder, Pki};
 use highwater_security::tls::{self, ServerTls};
 use parking_lot::Mutex;
 
-use super::answers::refusal;
-use super::mock::{Mock, Reply, answer, ok};
+use super::answers::rejection;
+use super::mock::{Mock, Reply, ok, respond};
 use super::{KEYS, assert_says, options};
 
 /// `me:s3cret@` in Base64.
@@ -52,7 +52,7 @@ async fn https_server(dir: &Path) -> (Arc<Mock>, PathBuf) {
 
 fn encrypted_with(kind: &str) -> Reply {
     let header = format!("x-amz-server-side-encryption: {kind}\r\n");
-    Reply::Send(answer(200, &header, ""))
+    Reply::Send(respond(200, &header, ""))
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn an_upload_fails_if_the_server_ignores_the_kms_key() {
 async fn a_proxy_that_answers_401_is_taken_to_refuse_the_password() {
     let dir = tempfile::tempdir().unwrap();
     let (server, trust) = https_server(&dir.path().join("pki")).await;
-    let proxy = Mock::start(&[refusal(401, "")], None).await;
+    let proxy = Mock::start(&[rejection(401, "")], None).await;
     let store = server.store(|options| {
         options.trust_file = Some(trust);
         options.proxy = Some(through(&proxy, ""));
@@ -80,10 +80,10 @@ async fn a_proxy_that_answers_401_is_taken_to_refuse_the_password() {
 #[tokio::test]
 async fn uploads_have_a_checksum_unless_the_server_refuses_it_and_always_name_the_kms_key() {
     let script = [
-        refusal(501, "NotImplemented"),
+        rejection(501, "NotImplemented"),
         encrypted_with("aws:kms"),
         ok("a"),
-        refusal(400, "InvalidRequest"),
+        rejection(400, "InvalidRequest"),
         encrypted_with("aws:kms"),
         ok("a"),
     ];
@@ -103,7 +103,7 @@ async fn uploads_have_a_checksum_unless_the_server_refuses_it_and_always_name_th
 
 #[tokio::test]
 async fn a_bucket_in_the_default_region_is_found_from_a_machine_in_another() {
-    let moved = refusal(301, "PermanentRedirect");
+    let moved = rejection(301, "PermanentRedirect");
     let mock = Mock::start(&[moved.clone(), moved, ok(""), ok("")], None).await;
     let store = mock.store(|options| options.likely_region = Some("eu-west-1".to_owned()));
     for _ in 0..2 {
@@ -158,8 +158,8 @@ async fn https_goes_through_one_tunnel_and_the_server_never_sees_the_proxys_pass
     let dir = tempfile::tempdir().unwrap();
     let (server, trust) = https_server(&dir.path().join("pki")).await;
     let script = [
-        refusal(407, ""),
-        refusal(503, ""),
+        rejection(407, ""),
+        rejection(503, ""),
         Reply::Tunnel(server.address().to_owned()),
     ];
     let proxy = Mock::start(&script, None).await;

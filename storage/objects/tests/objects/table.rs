@@ -5,9 +5,9 @@ use std::time::Duration;
 use highwater_objects::{Error, Store};
 use tokio::task::JoinSet;
 
-use super::answers::{page, refusal};
+use super::answers::{page, rejection};
 use super::assert_says;
-use super::mock::{Mock, Reply, answer, ok};
+use super::mock::{Mock, Reply, ok, respond};
 
 #[derive(Debug, Clone, Copy)]
 enum Request {
@@ -42,16 +42,16 @@ impl Request {
 }
 
 fn with(status: u16, headers: &str, body: &str) -> Reply {
-    Reply::Send(answer(status, headers, body))
+    Reply::Send(respond(status, headers, body))
 }
 
-async fn answering(script: &[Reply]) -> Store {
+async fn responding(script: &[Reply]) -> Store {
     let mock = Mock::start(script, None).await;
     mock.store(|options| options.time_limit = Duration::from_secs(2))
 }
 
 async fn fails(request: Request, reply: Reply, reason: &'static str) {
-    let error = request.send(&answering(&[reply]).await).await.unwrap_err();
+    let error = request.send(&responding(&[reply]).await).await.unwrap_err();
     assert!(
         matches!(error, Error::Refused { .. } | Error::Failed(_)),
         "{request:?}: {error}"
@@ -60,12 +60,12 @@ async fn fails(request: Request, reply: Reply, reason: &'static str) {
 }
 
 async fn outlasts(request: Request, reply: Reply) {
-    let store = answering(&[reply, request.success(), request.success()]).await;
+    let store = responding(&[reply, request.success(), request.success()]).await;
     assert_eq!(request.send(&store).await, Ok(()), "{request:?}");
 }
 
 #[tokio::test]
-async fn the_answer_of_a_gateway_is_retried_and_proves_nothing() {
+async fn the_response_of_a_gateway_is_retried_and_proves_nothing() {
     let bare = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nOK";
     let mut rows = JoinSet::new();
     for (reply, reason) in [
@@ -74,13 +74,13 @@ async fn the_answer_of_a_gateway_is_retried_and_proves_nothing() {
         (ok("<!DOCTYPE html><html>s3cret</html>"), "web page"),
         (ok("<?xml version=\"1.0\"?>\n<html></html>"), "web page"),
         (Reply::Send(bare.to_owned()), "no valid answer"),
-        (refusal(200, "NoSuchKey"), "200 (NoSuchKey)"),
-        (refusal(400, "RequestTimeout"), "RequestTimeout"),
-        (refusal(409, "OperationAborted"), "OperationAborted"),
+        (rejection(200, "NoSuchKey"), "200 (NoSuchKey)"),
+        (rejection(400, "RequestTimeout"), "RequestTimeout"),
+        (rejection(409, "OperationAborted"), "OperationAborted"),
         (with(408, "", ""), "408"),
         (with(429, "", ""), "429"),
         (with(502, "", "<html></html>"), "502"),
-        (refusal(503, "SlowDown"), "SlowDown"),
+        (rejection(503, "SlowDown"), "SlowDown"),
         (Reply::Cut(bare.replace(": 2", ": 3")), "127.0.0.1"),
     ] {
         for request in Request::ALL {
@@ -92,7 +92,7 @@ async fn the_answer_of_a_gateway_is_retried_and_proves_nothing() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_its_cause_and_is_not_taken_for_a_missing_object() {
+async fn an_error_names_its_cause_and_is_not_taken_for_a_missing_object() {
     for (status, code, reason) in [
         (302, "", "redirects"),
         (400, "AuthorizationHeaderMalformed", "check the region"),
@@ -120,7 +120,7 @@ async fn a_refusal_names_its_cause_and_is_not_taken_for_a_missing_object() {
         (501, "NotImplemented", "NotImplemented"),
     ] {
         for request in Request::ALL {
-            fails(request, refusal(status, code), reason).await;
+            fails(request, rejection(status, code), reason).await;
         }
     }
 }
@@ -128,8 +128,8 @@ async fn a_refusal_names_its_cause_and_is_not_taken_for_a_missing_object() {
 #[tokio::test]
 async fn the_providers_own_code_proves_that_an_object_is_missing() {
     for reply in [
-        refusal(404, "NoSuchKey"),
-        refusal(404, "BlobNotFound"),
+        rejection(404, "NoSuchKey"),
+        rejection(404, "BlobNotFound"),
         with(404, "x-ms-error-code: BlobNotFound\r\n", ""),
     ] {
         fails(Request::List, reply.clone(), "404").await;
@@ -152,11 +152,11 @@ async fn the_providers_own_code_proves_that_an_object_is_missing() {
 #[tokio::test]
 async fn a_refused_range_is_empty_if_the_object_is_proven_to_end_before_it() {
     for reply in [
-        refusal(416, "RequestedRangeNotSatisfiable"),
+        rejection(416, "RequestedRangeNotSatisfiable"),
         with(416, "content-range: bytes */1\r\n", ""),
     ] {
         assert_eq!(
-            answering(&[reply])
+            responding(&[reply])
                 .await
                 .get_range("x", 1..3)
                 .await
@@ -167,7 +167,7 @@ async fn a_refused_range_is_empty_if_the_object_is_proven_to_end_before_it() {
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_fit_its_request_is_a_failure() {
+async fn a_response_that_does_not_fit_its_request_is_a_failure() {
     let of_page =
         |range: &str| format!("content-type: text/html\r\ncontent-range: bytes {range}\r\n");
     let truncated = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
@@ -218,11 +218,11 @@ async fn empty_pages_are_followed_as_long_as_their_tokens_are_new() {
         .map(|token| page(&[], &format!("t{token}")))
         .collect();
     assert_says(
-        &answering(&pages[..3]).await.list(9).await.unwrap_err(),
+        &responding(&pages[..3]).await.list(9).await.unwrap_err(),
         "repeated",
     );
     pages.push(page(&["p/a"], ""));
-    assert_eq!(answering(&pages).await.list(9).await.unwrap(), ["a"]);
+    assert_eq!(responding(&pages).await.list(9).await.unwrap(), ["a"]);
 }
 
 #[tokio::test]
@@ -232,7 +232,7 @@ async fn a_listing_has_the_objects_of_every_storage_class() {
             "<ListBucketResult><Contents><Key>p/a&amp;b</Key><Size>1</Size><StorageClass>{class}</StorageClass>\
              <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>"
         );
-        let listed = answering(&[ok(&listing)]).await.list(9).await.unwrap();
+        let listed = responding(&[ok(&listing)]).await.list(9).await.unwrap();
         assert_eq!(listed, ["a&b"]);
     }
 }

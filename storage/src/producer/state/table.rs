@@ -8,8 +8,8 @@ use highwater_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::record_batch::BatchHeader;
 
 use super::Producer;
+use super::sequence_check::{BatchesCheck, SequenceCheck, SequenceError, one};
 use super::steady_clock::SteadyClock;
-use super::verdict::{SequenceCheck, SequenceError, UnitVerdict, one};
 use crate::producer::budget::{
     Pressure, ProducerBudget, ProducerShare, SILENT_MS_MIN, with_reserve,
 };
@@ -88,9 +88,9 @@ pub struct Producers {
     max: usize,
     clock: SteadyClock,
     /// Until this time of `clock`, an unknown producer may be one that was forgotten early and still retries.
-    doubts_until_ms: i64,
+    uncertain_until_ms: i64,
     /// The same time by the broker's clock, in a copy or a snapshot, until `clock` takes it over.
-    pub(crate) saved_doubts_until: Option<Timestamp>,
+    pub(crate) saved_uncertain_until: Option<Timestamp>,
     /// The producers that were added since the last snapshot.
     pub(crate) unsaved: usize,
     /// The part of the broker's budget that this table uses; copies and tables in tests use none.
@@ -118,7 +118,7 @@ impl Clone for Producers {
         Self {
             known: self.known.clone(),
             open: self.open.clone(),
-            saved_doubts_until: self.doubts_until(),
+            saved_uncertain_until: self.uncertain_until(),
             ..Self::with_max(self.max)
         }
     }
@@ -142,8 +142,8 @@ impl Producers {
             open: BTreeMap::new(),
             max: max.max(1),
             clock: SteadyClock::default(),
-            doubts_until_ms: 0,
-            saved_doubts_until: None,
+            uncertain_until_ms: 0,
+            saved_uncertain_until: None,
             unsaved: 0,
             share: None,
             looked: None,
@@ -176,11 +176,11 @@ impl Producers {
     /// Replaces the state with that of another table, and keeps counting against the same budget.
     pub(crate) fn replace(&mut self, mut with: Self) {
         // The snapshot from which the other table was built may lack the same producers.
-        let doubts_left_ms = self.doubts_until_ms - self.clock.elapsed_ms;
-        with.doubts_until_ms = with
-            .doubts_until_ms
-            .max(with.clock.elapsed_ms + doubts_left_ms);
-        with.saved_doubts_until = with.saved_doubts_until.max(self.saved_doubts_until);
+        let uncertain_left_ms = self.uncertain_until_ms - self.clock.elapsed_ms;
+        with.uncertain_until_ms = with
+            .uncertain_until_ms
+            .max(with.clock.elapsed_ms + uncertain_left_ms);
+        with.saved_uncertain_until = with.saved_uncertain_until.max(self.saved_uncertain_until);
         *self = match self.share.take() {
             Some(share) => with.with_share(share),
             None => with,
@@ -188,20 +188,20 @@ impl Producers {
     }
 
     /// Until when unknown producers must wait, by the broker's clock. The end of time if the table has not seen that clock yet.
-    pub(crate) fn doubts_until(&self) -> Option<Timestamp> {
-        let left_ms = self.doubts_until_ms - self.clock.elapsed_ms;
+    pub(crate) fn uncertain_until(&self) -> Option<Timestamp> {
+        let left_ms = self.uncertain_until_ms - self.clock.elapsed_ms;
         let now_ms = self.clock.reading.map_or(i64::MAX, Timestamp::millis);
         let own = (left_ms > 0).then(|| Timestamp::from_millis(now_ms.saturating_add(left_ms)));
-        own.max(self.saved_doubts_until)
+        own.max(self.saved_uncertain_until)
     }
 
     /// Advances the clock, and continues a saved wait on it. A clock that is behind does not make that wait longer than a new one.
     fn advance(&mut self, now: Timestamp) {
         self.clock.advance(now);
-        if let Some(until) = self.saved_doubts_until.take() {
+        if let Some(until) = self.saved_uncertain_until.take() {
             let left_ms = until.millis().saturating_sub(now.millis());
             let until_ms = self.clock.elapsed_ms + left_ms.clamp(0, SILENT_MS_MIN);
-            self.doubts_until_ms = self.doubts_until_ms.max(until_ms);
+            self.uncertain_until_ms = self.uncertain_until_ms.max(until_ms);
         }
     }
 
@@ -266,7 +266,7 @@ impl Producers {
     pub fn check_all<'a>(
         &self,
         headers: impl Iterator<Item = &'a BatchHeader>,
-    ) -> Result<UnitVerdict, SequenceError> {
+    ) -> Result<BatchesCheck, SequenceError> {
         // Producer states after the preceding batches. Not needed for the usual single batch.
         let mut ahead: HashMap<ProducerId, Producer> = HashMap::new();
         let mut previous: Option<&BatchHeader> = None;
@@ -285,10 +285,10 @@ impl Producers {
             let so_far = one(header, Producer::check(known, header))?;
             match (&mut unit, so_far) {
                 (None, first) => unit = Some(first),
-                (Some(UnitVerdict::Append | UnitVerdict::Begins(_)), UnitVerdict::Append) => {}
+                (Some(BatchesCheck::Append | BatchesCheck::Begins(_)), BatchesCheck::Append) => {}
                 (
-                    Some(UnitVerdict::Duplicate { last_offset, .. }),
-                    UnitVerdict::Duplicate {
+                    Some(BatchesCheck::Duplicate { last_offset, .. }),
+                    BatchesCheck::Duplicate {
                         last_offset: last, ..
                     },
                 ) => {
@@ -297,11 +297,11 @@ impl Producers {
                 }
                 _ => return Err(SequenceError::PartlyDuplicate),
             }
-            if !matches!(so_far, UnitVerdict::Duplicate { .. }) {
+            if !matches!(so_far, BatchesCheck::Duplicate { .. }) {
                 previous = Some(header);
             }
         }
-        Ok(unit.unwrap_or(UnitVerdict::Append))
+        Ok(unit.unwrap_or(BatchesCheck::Append))
     }
 
     /// Whether a leader can record these batches without forgetting an active producer, and without missing the retry of one that
@@ -320,9 +320,9 @@ impl Producers {
         }
         let new = ids.collect::<HashSet<_>>().len();
         self.advance(now);
-        let has_room = self.pressure(new) < Pressure::Full
+        let has_capacity = self.pressure(new) < Pressure::Full
             || (new == 1 && self.first_to_forget(Pressure::Full).is_some());
-        let is_admitted = has_room && self.clock.elapsed_ms >= self.doubts_until_ms;
+        let is_admitted = has_capacity && self.clock.elapsed_ms >= self.uncertain_until_ms;
         if !is_admitted && let Some(share) = &self.share {
             share.on_refused();
         }
@@ -463,7 +463,7 @@ impl Producers {
             .is_none_or(|share| share.was_allocated(id))
         {
             let silent_from_ms = entry.heard_steady_ms + SILENT_MS_MIN;
-            self.doubts_until_ms = self.doubts_until_ms.max(silent_from_ms);
+            self.uncertain_until_ms = self.uncertain_until_ms.max(silent_from_ms);
         }
         if let (Some(share), Some(now)) = (&self.share, self.clock.reading) {
             share.on_active_removed(id, now);

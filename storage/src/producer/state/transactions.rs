@@ -73,7 +73,7 @@ pub struct EndedTransaction {
 
 /// The verdict on a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MarkerVerdict {
+pub enum MarkerCheck {
     /// Append the marker.
     Append,
     /// Nothing is left to end: the transaction has ended before this offset, or has not begun here.
@@ -124,11 +124,11 @@ impl Producer {
         let Some(stamp) = &header.producer else {
             return SequenceCheck::Append;
         };
-        let verdict = known.map_or(SequenceCheck::Append, |known| {
+        let check = known.map_or(SequenceCheck::Append, |known| {
             known.check_sequence(stamp, header)
         });
         let open = known.filter(|known| known.transaction.is_some());
-        match verdict {
+        match check {
             SequenceCheck::InvalidEpoch { .. } if header.is_transactional && open.is_none() => {
                 SequenceCheck::Begins
             }
@@ -145,7 +145,7 @@ impl Producer {
                 }
             }
             SequenceCheck::Append if open.is_some() => SequenceCheck::InTransaction,
-            verdict => verdict,
+            check => check,
         }
     }
 }
@@ -200,9 +200,9 @@ impl Producers {
         &self,
         marker: &Marker,
         version: TransactionVersion,
-    ) -> Result<MarkerVerdict, MarkerError> {
+    ) -> Result<MarkerCheck, MarkerError> {
         let Some(known) = self.get(marker.producer) else {
-            return Ok(MarkerVerdict::Append);
+            return Ok(MarkerCheck::Append);
         };
         if marker.coordinator_epoch < known.coordinator_epoch {
             return Err(MarkerError::CoordinatorFenced {
@@ -216,7 +216,7 @@ impl Producers {
             && mutate!(version == TransactionVersion::One, MarkerNotRepeated => false);
         if marker.epoch <= known.epoch && known.transaction.is_none() && !may_be_of_later {
             let end_offset = known.last_offset.next();
-            return Ok(MarkerVerdict::Duplicate { end_offset });
+            return Ok(MarkerCheck::Duplicate { end_offset });
         }
         let is_of_transaction_before =
             marker.epoch == known.epoch && version == TransactionVersion::Two;
@@ -227,7 +227,7 @@ impl Producers {
                 found: marker.epoch,
             });
         }
-        Ok(MarkerVerdict::Append)
+        Ok(MarkerCheck::Append)
     }
 
     /// Records a marker that is in the log. Returns the transaction that it ends; `None` if the producer wrote nothing.

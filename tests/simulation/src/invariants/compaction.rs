@@ -150,8 +150,8 @@ impl Oracle {
         });
         for (offset, value) in values {
             let mut newer = records.range(offset + 1..shadow.high_watermark.max(offset + 1));
-            if let Some((witness, _)) = newer.find(|(_, record)| record.key == value.key) {
-                shadow.witness_end = shadow.witness_end.max(witness + 1);
+            if let Some((peer_leases, _)) = newer.find(|(_, record)| record.key == value.key) {
+                shadow.evidence_end = shadow.evidence_end.max(peer_leases + 1);
             }
         }
         let is_replaced = |offset: u64, tombstone: &Keyed| {
@@ -174,14 +174,14 @@ impl Oracle {
 
     /// A log lost its end. Checks that it still has the records because of which it has removed others, unless it is empty
     /// and will be filled anew.
-    pub(super) fn check_witnesses(&mut self, node: usize, key: Key) {
+    pub(super) fn check_evidence(&mut self, node: usize, key: Key) {
         let Some(shadow) = self.shadows.get_mut(&(node, key)) else {
             return;
         };
         if shadow.batches.is_empty() {
-            shadow.witness_end = 0;
+            shadow.evidence_end = 0;
         }
-        let (end, needed) = (shadow.end(), shadow.witness_end);
+        let (end, needed) = (shadow.end(), shadow.evidence_end);
         if end < needed {
             let what = format!(
                 "broker {node} has {} up to {end}, and has removed records because of newer ones up to {needed}",

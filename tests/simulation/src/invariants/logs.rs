@@ -76,7 +76,7 @@ impl Oracle {
         }
         self.check_epochs(node, key, log);
         if !is_unsure {
-            self.check_witnesses(node, key);
+            self.check_evidence(node, key);
         }
         self.check_keys(node, key);
     }
@@ -92,7 +92,7 @@ impl Oracle {
             shadow.empty_end = start;
             shadow.start = start;
             shadow.high_watermark = 0;
-            shadow.witness_end = 0;
+            shadow.evidence_end = 0;
         }
         if start > shadow.start {
             let gone = shadow.batches.partition_point(|fact| fact.next <= start);
@@ -112,7 +112,7 @@ impl Oracle {
                     format!("broker {node} cut {log:?} below its high watermark {high_watermark}");
                 self.broken("R13", what);
             }
-            self.check_witnesses(node, key);
+            self.check_evidence(node, key);
             self.check_epochs(node, key, log);
             return;
         }
@@ -172,7 +172,7 @@ impl Oracle {
             shadow.start = first;
             // The restart is durable, and nothing after it is.
             shadow.durable = first;
-            shadow.witness_end = 0;
+            shadow.evidence_end = 0;
         }
         let end = shadow.end();
         facts.retain(|fact| fact.base >= end);

@@ -22,7 +22,7 @@ use crate::node::Waiting;
 
 /// The correct verdict on a batch, according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ExpectedCheck {
     Append,
     Duplicate(u64),
     OldDuplicate,
@@ -100,12 +100,12 @@ impl Oracle {
     }
 
     /// The correct verdict on a batch, according to the log of a replica. `None` if it is unknown.
-    pub(crate) fn verdict(&self, node: usize, key: Key, batch: &[u8]) -> Option<Verdict> {
+    pub(crate) fn verdict(&self, node: usize, key: Key, batch: &[u8]) -> Option<ExpectedCheck> {
         let from = self.producers_known_from(key)?;
         let ((id, epoch), sequence, count) =
             Fact::of(&BatchHeader::parse(batch).ok()?, batch).producer?;
         let Some(shadow) = self.shadows.get(&(node, key)) else {
-            return Some(Verdict::Append);
+            return Some(ExpectedCheck::Append);
         };
         let batches = self.both_tiers(key, shadow);
         let own = batches
@@ -122,9 +122,9 @@ impl Oracle {
         if epoch != known {
             let begins = epoch > known && sequence == 0;
             return Some(if begins {
-                Verdict::Append
+                ExpectedCheck::Append
             } else {
-                Verdict::Refuse
+                ExpectedCheck::Refuse
             });
         }
         let own = own.into_iter().filter(|(of, _)| *of == epoch);
@@ -132,20 +132,20 @@ impl Oracle {
         let (Some((first, last_count, _)), Some((oldest, ..))) =
             (own.first().copied(), own.last().copied())
         else {
-            return Some(Verdict::Append);
+            return Some(ExpectedCheck::Append);
         };
         let mut remembered = own.iter().take(REMEMBERED);
         if let Some((.., base)) = remembered.find(|one| (one.0, one.1) == (sequence, count)) {
-            return Some(Verdict::Duplicate(*base));
+            return Some(ExpectedCheck::Duplicate(*base));
         }
         let next = first + last_count;
         if self.is_compacted(key) && sequence < next {
             return None;
         }
         Some(match sequence {
-            _ if sequence == next => Verdict::Append,
-            _ if sequence >= oldest && sequence + count <= next => Verdict::OldDuplicate,
-            _ => Verdict::Refuse,
+            _ if sequence == next => ExpectedCheck::Append,
+            _ if sequence >= oldest && sequence + count <= next => ExpectedCheck::OldDuplicate,
+            _ => ExpectedCheck::Refuse,
         })
     }
 
@@ -154,7 +154,7 @@ impl Oracle {
         &mut self,
         key: Key,
         batch: &[u8],
-        known: Option<Verdict>,
+        known: Option<ExpectedCheck>,
         found: Result<Appended, ErrorCode>,
     ) {
         let Some(known) = known else { return };
@@ -167,12 +167,12 @@ impl Oracle {
             )
         };
         let fits = match (known, found) {
-            (Verdict::Refuse, Err(code)) if is_about_sequence(code) => true,
-            (Verdict::Append, Ok(appended)) => !appended.is_duplicate,
-            (Verdict::Duplicate(base), Ok(appended)) => {
+            (ExpectedCheck::Refuse, Err(code)) if is_about_sequence(code) => true,
+            (ExpectedCheck::Append, Ok(appended)) => !appended.is_duplicate,
+            (ExpectedCheck::Duplicate(base), Ok(appended)) => {
                 appended.is_duplicate && appended.base_offset == Some(Offset::new(base))
             }
-            (Verdict::OldDuplicate, Ok(appended)) => appended.is_duplicate,
+            (ExpectedCheck::OldDuplicate, Ok(appended)) => appended.is_duplicate,
             (_, Err(code)) => !is_about_sequence(code),
             _ => false,
         };

@@ -95,7 +95,7 @@ impl Promise {
         }
         self.check_changes(cluster)?;
         if self.plan.trial.is_harmless() {
-            check_no_verdict(cluster)?;
+            check_no_condition(cluster)?;
         }
         let Some(since) = self.holds_since else {
             return Ok(());
@@ -106,7 +106,7 @@ impl Promise {
         // Without a time to recover, a broker may not have measured its links and its disk before they became slow.
         let has_measured = self.plan.trial != Trial::CoreAtOnce;
         if has_measured && !self.plan.trial.is_harmless() && cluster.now >= since + NOTICE_MS {
-            self.check_verdicts(cluster)?;
+            self.check_conditions(cluster)?;
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl Promise {
     }
 
     /// A single fault must be named exactly. Of several, one may hide another, and any verdict about the broker will do.
-    fn check_verdicts(&self, cluster: &Cluster) -> Result<(), Breach> {
+    fn check_conditions(&self, cluster: &Cluster) -> Result<(), Breach> {
         let is_single = self.spells.len() == 1;
         let staying = self.spells.iter().filter(|spell| spell.rhythm.is_none());
         for spell in staying {
@@ -183,7 +183,7 @@ impl Promise {
                     Ailment::Disk(_, sync_ms) => is_single || sync_ms == HUNG_MS,
                 };
                 let is_named = views(cluster).any(|(_, view)| match is_single {
-                    true => verdict_about(view, *ailment) >= Condition::Slow,
+                    true => condition_for(view, *ailment) >= Condition::Slow,
                     false => accuses(view, spell.node),
                 });
                 if is_due && !is_named && cluster.ailments.present.contains(ailment) {
@@ -225,7 +225,7 @@ impl Promise {
     }
 }
 
-fn check_no_verdict(cluster: &Cluster) -> Result<(), Breach> {
+fn check_no_condition(cluster: &Cluster) -> Result<(), Breach> {
     match views(cluster).find(|(_, view)| view.troubled_nodes().next().is_some()) {
         Some((node, _)) => Err((
             "R36",
@@ -241,7 +241,7 @@ fn views(cluster: &Cluster) -> impl Iterator<Item = (usize, &HealthView)> {
     nodes.filter_map(move |node| Some((node, &cluster.health(node)?.outlook.view)))
 }
 
-fn verdict_about(view: &HealthView, ailment: Ailment) -> Condition {
+fn condition_for(view: &HealthView, ailment: Ailment) -> Condition {
     match ailment {
         Ailment::Disk(node, _) => view.disk(node_id(node)),
         Ailment::Link(from, to, Harm::NoCalls) => view.calls(node_id(from), node_id(to)),

@@ -339,10 +339,12 @@ impl Oracle {
     }
 
     /// A worker sends verdicts.
-    pub(crate) fn on_verdicts(&mut self, asked: &SettlePartition) {
-        for one in &asked.settlements {
+    pub(crate) fn on_verdicts(&mut self, requested: &SettlePartition) {
+        for one in &requested.settlements {
             for id in ids(&one.lease) {
-                let fate = self.queue.fate((asked.at.topic_id, asked.at.partition), id);
+                let fate = self
+                    .queue
+                    .fate((requested.at.topic_id, requested.at.partition), id);
                 fate.is_accepted |= one.verdict == Verdict::Accept;
                 fate.may_be_dead |= one.verdict == Verdict::Reject;
             }
@@ -350,9 +352,14 @@ impl Oracle {
     }
 
     /// A leader acknowledges them.
-    pub(crate) fn on_settled(&mut self, when: When, asked: &SettlePartition, lost: &[LostRange]) {
-        let key = (asked.at.topic_id, asked.at.partition);
-        for one in &asked.settlements {
+    pub(crate) fn on_settled(
+        &mut self,
+        when: When,
+        requested: &SettlePartition,
+        lost: &[LostRange],
+    ) {
+        let key = (requested.at.topic_id, requested.at.partition);
+        for one in &requested.settlements {
             for id in ids(&one.lease) {
                 let may_be_gone = self.may_be_gone(key, id, &self.queue.jobs[&key][&id]);
                 let fate = self.queue.fate(key, id);

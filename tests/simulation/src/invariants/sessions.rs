@@ -11,7 +11,7 @@ use highwater_cluster::replication::follower::Ask;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse};
-use highwater_replica::fetch::Answer;
+use highwater_replica::fetch::FetchOutput;
 use highwater_replica::key::Key;
 
 use super::Oracle;
@@ -110,13 +110,16 @@ impl Oracle {
         node: usize,
         leader: usize,
         report: &FetchRequest,
-        answer: &FetchResponse,
+        response: &FetchResponse,
     ) {
         let Some(session) = self.sessions.get_mut(&(node, leader)) else {
             return;
         };
         for (key, partition) in partitions(report) {
-            let results = answer.topics.iter().filter(|topic| topic.topic_id == key.0);
+            let results = response
+                .topics
+                .iter()
+                .filter(|topic| topic.topic_id == key.0);
             let mut results = results.flat_map(|topic| &topic.partitions);
             let is_accepted =
                 results.any(|one| one.partition == key.1 && one.error == ErrorCode::None);
@@ -132,24 +135,27 @@ impl Oracle {
         node: usize,
         leader: usize,
         request: &FetchRequest,
-        answer: &Answer,
+        response: &FetchOutput,
         leads: impl Fn(Key) -> Option<(LeaderEpoch, Offset)>,
     ) {
         let session = self.sessions.get(&(node, leader));
         // A late copy of an earlier round knows nothing of the partitions that were added since, and nobody reads its answer.
-        let is_asked =
+        let is_requested =
             |session: &&Session| Some((session.id, session.round)) == session_of(request);
-        let Some(session) = session.filter(is_asked) else {
+        let Some(session) = session.filter(is_requested) else {
             return;
         };
-        if answer.bytes >= request.bytes_max as usize {
+        if response.bytes >= request.bytes_max as usize {
             return;
         }
         let omitted = session.reported.iter().find(|(key, reported)| {
             let lacks_records = leads(**key).is_some_and(|(epoch, end)| {
                 Some(epoch) == reported.leader_epoch && end > reported.offset
             });
-            let topics = answer.topics.iter().filter(|topic| topic.topic_id == key.0);
+            let topics = response
+                .topics
+                .iter()
+                .filter(|topic| topic.topic_id == key.0);
             let mut results = topics.flat_map(|topic| &topic.partitions);
             let has_news = results.any(|one| {
                 one.partition == key.1

@@ -100,7 +100,7 @@ impl Oracle {
     }
 
     /// Checks a broker that answers clients from a log with this end.
-    pub(crate) fn check_answering(&mut self, node: usize, key: Key, end: u64) {
+    pub(crate) fn check_responding(&mut self, node: usize, key: Key, end: u64) {
         let committed = self.truth(key).high_watermark;
         if end < committed && !self.is_unclean(key) {
             let name = Name(key);

@@ -151,9 +151,9 @@ impl Oracle {
         &mut self,
         leader: &Partition,
         offset: Offset,
-        answer: Result<&Bytes, ErrorCode>,
+        response: Result<&Bytes, ErrorCode>,
     ) {
-        let is_right = match answer.map(|records| Batches::new(records).flatten().next()) {
+        let is_right = match response.map(|records| Batches::new(records).flatten().next()) {
             Ok(Some((first, _))) => {
                 self.tier_use.cold_reads += usize::from(offset < leader.log().log_start());
                 (first.base_offset..first.next_offset()).contains(&offset)
@@ -165,7 +165,7 @@ impl Oracle {
             let what = format!(
                 "a reader of {} misses offset {offset}: {:?}",
                 Name(leader.key()),
-                answer.err()
+                response.err()
             );
             self.broken("Y4", what);
         }

@@ -15,7 +15,7 @@ pub struct HealthPlan {
     /// which would outlast nearly all faults of a plan with short sessions.
     pub speed: u64,
     /// Whether brokers get verdicts without any reason while the faults last.
-    pub has_wrong_verdicts: bool,
+    pub has_wrong_conditions: bool,
 }
 
 /// What follows the usual faults in a run with the product's default timings.
@@ -141,7 +141,7 @@ impl Plan {
         let mut dice = Dice::new(seed.wrapping_mul(0xA076_1D64_78BD_642F).wrapping_add(31));
         let health = HealthPlan {
             speed: 8,
-            has_wrong_verdicts: !dice.one_in(3),
+            has_wrong_conditions: !dice.one_in(3),
         };
         self.health = dice.one_in(2).then_some(health);
     }
@@ -182,7 +182,7 @@ impl Plan {
         };
         plan.health = Some(HealthPlan {
             speed: 1,
-            has_wrong_verdicts: false,
+            has_wrong_conditions: false,
         });
         plan.liveness = Some(LivenessPlan {
             trial,

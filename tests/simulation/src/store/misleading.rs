@@ -2,7 +2,7 @@
 
 use highwater_storage::io::sim_disk::Dice;
 
-use super::{Answer, Request, Store};
+use super::{Request, Store, StoreResponse};
 
 /// One in this many requests begins a spell of misleading answers.
 const SPELL_EVERY: u64 = 60;
@@ -70,10 +70,10 @@ impl Store {
         request: Request,
         now: u64,
         listed_from: u64,
-    ) -> Answer {
+    ) -> StoreResponse {
         let fault = self.spells.get_or_insert_with(|| Spells::new(seed)).draw();
         if matches!(fault, Some(Fault::Refuses)) {
-            return Answer::Refused;
+            return StoreResponse::Refused;
         }
         let is_always_listed = match &request {
             Request::Get(name, _) => {
@@ -91,16 +91,16 @@ impl Store {
             _ => listed_from,
         };
         match (fault, self.apply(request, now, listed_from)) {
-            (Some(Fault::FailsAfterwards), _) => Answer::Refused,
-            (Some(Fault::Denies), _) if is_always_listed => Answer::NotFound,
-            (Some(Fault::CutsOff), Answer::Bytes(bytes)) if is_always_listed => {
-                Answer::Bytes(bytes.slice(..bytes.len() / 2))
+            (Some(Fault::FailsAfterwards), _) => StoreResponse::Refused,
+            (Some(Fault::Denies), _) if is_always_listed => StoreResponse::NotFound,
+            (Some(Fault::CutsOff), StoreResponse::Bytes(bytes)) if is_always_listed => {
+                StoreResponse::Bytes(bytes.slice(..bytes.len() / 2))
             }
-            (Some(Fault::OmitsFromListings), Answer::Names(mut names)) => {
+            (Some(Fault::OmitsFromListings), StoreResponse::Names(mut names)) => {
                 names.retain(|(name, _)| !may_be_omitted(name));
-                Answer::Names(names)
+                StoreResponse::Names(names)
             }
-            (_, answer) => answer,
+            (_, response) => response,
         }
     }
 }

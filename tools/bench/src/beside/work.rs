@@ -30,7 +30,7 @@ const SEGMENTS: u64 = 4;
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 const SEGMENT_BYTES_MAX: u64 = 256 << 20;
 /// The time limit of the work. It allows for the slowest volumes.
-const PATIENCE: Duration = Duration::from_secs(1800);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// For the waits of the preparation, during which no producer runs.
 const NO_PRODUCER: HasFailed<'static> = &|| false;
@@ -414,8 +414,8 @@ fn ensure_worth_waiting(
         ensure!(memory.is_some(), "broker {node} has ended before {what}");
     }
     ensure!(
-        began.elapsed() < PATIENCE,
-        "not within {PATIENCE:?}: {what}"
+        began.elapsed() < WAIT_TIMEOUT,
+        "not within {WAIT_TIMEOUT:?}: {what}"
     );
     Ok(())
 }

@@ -206,8 +206,8 @@ async fn repeat(request: Request<Bytes>, extent: Extent) -> Result<()> {
     let http = Http::with_tls(None, TIMEOUT);
     let mut sent = 0;
     while extent.goes_on(sent) {
-        let answer = http.send(request.clone()).await;
-        let (status, text) = answer.map_err(|error| anyhow!("producing over HTTP: {error}"))?;
+        let response = http.send(request.clone()).await;
+        let (status, text) = response.map_err(|error| anyhow!("producing over HTTP: {error}"))?;
         ensure!(
             status == 200,
             "the broker answers {status}: {}",

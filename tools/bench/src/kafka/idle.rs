@@ -21,7 +21,7 @@ use crate::own_brokers::process;
 /// The default of `fetch.max.wait.ms`.
 const WAIT_MS: i32 = 500;
 /// Time for the broker to begin leading the new partitions.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One JSON object of `bench kafka --idle`: the broker's CPU time, in ms per second. Every figure is the median of the runs.
 #[derive(Debug, Clone, Serialize)]
@@ -60,7 +60,7 @@ impl Consumer {
                 ..FetchRequest::default()
             },
         };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let session_id = loop {
             let response = consumer.ask()?;
             let code = first_error(&response);

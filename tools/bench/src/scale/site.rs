@@ -50,7 +50,7 @@ pub(super) struct Site {
     pub(super) holder: Option<&'static str>,
     pub(super) idle: Duration,
     pub(super) options: ClusterArgs,
-    patience: Duration,
+    wait_timeout: Duration,
     /// The records that the steps have written so far.
     pub(super) records: u64,
     pub(super) shares: Arc<Shares>,
@@ -85,7 +85,7 @@ impl Site {
             holder: dimension.holder,
             idle: args.idle,
             options,
-            patience: args.patience,
+            wait_timeout: args.patience,
             records: 0,
             shares: Arc::default(),
             lasting: Vec::new(),
@@ -100,10 +100,10 @@ impl Site {
     /// Does a part of a step within the time limit.
     pub(super) fn run<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let work = Box::pin(work);
-        let limited = async { timeout(self.patience, work).await };
+        let limited = async { timeout(self.wait_timeout, work).await };
         let done = self.cluster.runtime.block_on(limited);
         self.check_lasting()?;
-        done.with_context(|| format!("it is not done after {:?}", self.patience))?
+        done.with_context(|| format!("it is not done after {:?}", self.wait_timeout))?
     }
 
     fn check_lasting(&self) -> Result<()> {

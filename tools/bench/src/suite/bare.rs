@@ -112,8 +112,8 @@ impl Server {
     /// A client has one request in flight, and that fits into the buffer. So one read empties the socket.
     fn receive(&mut self, client: usize, buffer: &mut [u8]) -> Result<()> {
         let unfinished = &mut self.unfinished[client];
-        let (earlier, room) = buffer.split_at_mut(unfinished.len());
-        let length = match recv(&self.sockets[client], room, RecvFlags::DONTWAIT) {
+        let (earlier, capacity) = buffer.split_at_mut(unfinished.len());
+        let length = match recv(&self.sockets[client], capacity, RecvFlags::DONTWAIT) {
             Ok((length, _)) => earlier.len() + length,
             Err(Errno::AGAIN | Errno::CONNRESET | Errno::PIPE) => return Ok(()),
             Err(error) => return Err(error.into()),
@@ -122,7 +122,7 @@ impl Server {
         unfinished.clear();
         match buffer[..length].split_first_chunk::<4>() {
             Some((size, request)) if u32::from_be_bytes(*size) as usize == request.len() => {
-                self.answer(client, request)
+                self.respond(client, request)
             }
             _ => {
                 unfinished.extend_from_slice(&buffer[..length]);
@@ -131,7 +131,7 @@ impl Server {
         }
     }
 
-    fn answer(&mut self, client: usize, mut request: &[u8]) -> Result<()> {
+    fn respond(&mut self, client: usize, mut request: &[u8]) -> Result<()> {
         let (input, socket) = (&mut request, &self.sockets[client]);
         let (api, _version) = (input.try_get_i16()?, input.try_get_i16()?);
         let id = input.try_get_i32()?;

@@ -17,7 +17,7 @@ use crate::load::{LoadOutcome, LoadPlan, run_load};
 
 const RECORD_BYTES: u16 = 1024;
 const PAUSE: Duration = Duration::from_millis(10);
-const PATIENCE: Duration = Duration::from_secs(600);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Topic<'a> {
     cluster: &'a Cluster,
@@ -106,7 +106,7 @@ impl<'a> Topic<'a> {
                 return Ok(());
             }
             ensure!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < WAIT_TIMEOUT,
                 "the tier does not catch up: {status:?}"
             );
             std::thread::sleep(PAUSE);
@@ -173,7 +173,7 @@ async fn read_share(seeds: Vec<String>, topic: &str, mut next: u64, end: u64) ->
         .build()
         .await?;
     while next < end {
-        let batch = timeout(PATIENCE, reader.next_batch()).await??;
+        let batch = timeout(WAIT_TIMEOUT, reader.next_batch()).await??;
         for record in &batch.context("the reader ended early")? {
             let offset = record?.offset;
             ensure!(

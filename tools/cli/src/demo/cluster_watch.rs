@@ -17,7 +17,7 @@ const PLACEMENT_EVERY: Duration = Duration::from_millis(50);
 const BROKERS_EVERY: Duration = Duration::from_millis(100);
 const OFFSETS_EVERY: Duration = Duration::from_millis(250);
 /// Time limit for a response; after that, another broker is asked.
-const PATIENCE: Duration = Duration::from_millis(1000);
+const WAIT_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Keeps the board up to date, in tasks of this set.
 ///
@@ -31,8 +31,8 @@ pub(crate) async fn watch(
     let client = Client::builder()
         .seeds(seeds)
         .client_name("highwater-demo-watch")
-        .connect_timeout(PATIENCE)
-        .request_timeout(PATIENCE)
+        .connect_timeout(WAIT_TIMEOUT)
+        .request_timeout(WAIT_TIMEOUT)
         .connect()
         .await
         .context("watching the cluster")?;
@@ -100,7 +100,7 @@ async fn watch_offsets(board: Arc<Board>, admin: Admin, partition: u32) {
 
 async fn offset(admin: &Admin, partition: u32, spec: OffsetSpec) -> Option<u64> {
     let wanted = [(PartitionId::new(partition), spec)];
-    let found = timeout(PATIENCE, admin.list_partition_offsets(TOPIC, &wanted)).await;
+    let found = timeout(WAIT_TIMEOUT, admin.list_partition_offsets(TOPIC, &wanted)).await;
     Some(found.ok()?.ok()?.first()?.offset?.get())
 }
 

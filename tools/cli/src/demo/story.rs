@@ -112,7 +112,7 @@ pub(super) async fn tell(
     let stopped = load.stop().await?;
     phase.set("reading everything once more, and judging it");
     let moved = Moved::ask(&seeds).await?;
-    let judged = stopped.check(&seeds).await?;
+    let evaluated = stopped.check(&seeds).await?;
     watching.shutdown().await;
     kill.at = kill.killed.saturating_duration_since(start);
     let consumer = board.consumer_kill().context("a consumer was killed")?;
@@ -125,7 +125,7 @@ pub(super) async fn tell(
         kill,
         consumer,
         moved,
-        judged,
+        evaluated,
     })
 }
 

@@ -41,21 +41,21 @@ pub(crate) struct DemoReport {
     pub(crate) kill: Kill,
     pub(crate) consumer: KilledConsumer,
     pub(crate) moved: Moved,
-    pub(crate) judged: highwater_verify::Verdict,
+    pub(crate) evaluated: highwater_verify::Verdict,
 }
 
 impl DemoReport {
     /// Whether every acknowledged record was read once, in order and unchanged, and no other
     /// guarantee was violated.
     pub(crate) fn passed(&self) -> bool {
-        self.judged.outcome == Outcome::Valid
+        self.evaluated.outcome == Outcome::Valid
     }
 
     /// The longest times without an acknowledgement around the kill: on partitions that the killed
     /// broker led, and on the others.
     fn silences(&self) -> (f64, f64) {
         let (mut led, mut others) = (0.0, 0.0);
-        let windows = self.judged.fault_windows.iter();
+        let windows = self.evaluated.fault_windows.iter();
         let silences = windows.flat_map(|window| (0..PARTITIONS).zip(&window.by_partition_ms));
         for (partition, ms) in silences {
             let is_led = self.kill.led.contains(&partition);
@@ -67,7 +67,7 @@ impl DemoReport {
 
     /// Number of findings of the checks with these ids.
     fn found(&self, ids: &[&str]) -> u64 {
-        let checks = self.judged.checks.iter();
+        let checks = self.evaluated.checks.iter();
         let of = checks.filter(|check| ids.contains(&check.id));
         of.map(|check| check.found).sum()
     }
@@ -143,7 +143,7 @@ impl fmt::Display for DemoReport {
         }
         self.write_consumers(f)?;
         write!(f, "{}", self.moved)?;
-        let word = match self.judged.outcome {
+        let word = match self.evaluated.outcome {
             Outcome::Valid => "PASSED",
             Outcome::Invalid => "FAILED",
             Outcome::Insufficient => "INCONCLUSIVE",
@@ -155,7 +155,7 @@ impl fmt::Display for DemoReport {
              The consumers skipped {}; {} had two of them at once.\n\
              {} written in transactions, one for each order:\n\
              {} missing, repeated or misplaced.",
-            count(self.judged.acked, "record"),
+            count(self.evaluated.acked, "record"),
             self.elapsed.as_secs_f64(),
             count(self.nodes.into(), "broker"),
             self.found(&["H3"]),
@@ -164,13 +164,13 @@ impl fmt::Display for DemoReport {
             self.found(&["H1", "H4"]),
             count(self.found(&["H16"]), "record"),
             count(self.found(&["H12"]), "partition"),
-            count(self.judged.copied, "invoice"),
+            count(self.evaluated.copied, "invoice"),
             self.found(&["H13"]),
         )?;
         if self.passed() {
             return Ok(());
         }
-        writeln!(f, "{}", self.judged)
+        writeln!(f, "{}", self.evaluated)
     }
 }
 

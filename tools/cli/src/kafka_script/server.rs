@@ -76,12 +76,12 @@ impl Server {
         loop {
             for address in &self.bootstrap_server {
                 let time_left = self.timeout.saturating_sub(began.elapsed()).max(PAUSE);
-                let answer = connect(address, time_left).and_then(|mut connection| {
+                let reply = connect(address, time_left).and_then(|mut connection| {
                     connection.send(request, version, "highwater")?;
                     connection.receive::<R>(version)
                 });
                 let is_over = began.elapsed() >= self.timeout;
-                match answer {
+                match reply {
                     Ok(response) if is_over || is_final(&response) => return Ok(response),
                     Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                         return Err(Failure::usage(format!("{address:?} is not HOST:PORT")));

@@ -112,8 +112,8 @@ impl<R: Read> Read for Decoded<R> {
             }
             let (decoder, mut bytes) = (&mut self.decoder, Vec::new());
             let is_last = read_more(&mut self.input, &mut bytes)? == 0;
-            let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
-            let mut text = String::with_capacity(room.expect("a read is small"));
+            let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+            let mut text = String::with_capacity(capacity.expect("a read is small"));
             let (result, _) =
                 decoder.decode_to_string_without_replacement(&bytes, &mut text, is_last);
             self.end = (is_last || result != DecoderResult::InputEmpty).then_some(result);

@@ -12,14 +12,14 @@ use highwater_protocol::units::format_duration;
 use tokio::time::timeout;
 
 use super::{stored, suggest};
-use crate::lost_jobs::PATIENCE;
+use crate::lost_jobs::WAIT_TIMEOUT;
 use crate::output::{count, note};
 
 /// How long a worker relies on the retention that it has looked up.
 const RETENTION_VALID: Duration = Duration::from_secs(300);
 
 async fn state(admin: &Admin, name: &str) -> Option<DescribeQueueResponse> {
-    timeout(PATIENCE, stored(admin, name)).await.ok()?.ok()
+    timeout(WAIT_TIMEOUT, stored(admin, name)).await.ok()?.ok()
 }
 
 pub(super) async fn note_pause(admin: &Admin, name: &str) {
@@ -59,7 +59,7 @@ pub(crate) async fn hidden_letters(admin: &Admin, change: &AlterQueueRequest) ->
         return None;
     }
     let counting = admin.dead_letters(name, LetterSelection::default(), 0);
-    let letters = match timeout(PATIENCE, counting).await {
+    let letters = match timeout(WAIT_TIMEOUT, counting).await {
         Ok(Ok(found)) if found.total == 0 => return None,
         Ok(Ok(found)) => count(found.total, "pending dead letter"),
         Ok(Err(error)) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -90,7 +90,7 @@ pub(crate) async fn warn_of_inherited_letters(admin: &Admin, new_queues: &[&str]
             }
         }
     };
-    if timeout(PATIENCE, checks).await.is_err() {
+    if timeout(WAIT_TIMEOUT, checks).await.is_err() {
         note("note: the search for dead letters of earlier queues took too long");
     }
 }
@@ -99,7 +99,7 @@ pub(crate) async fn warn_of_inherited_letters(admin: &Admin, new_queues: &[&str]
 #[derive(Debug, Default)]
 pub(super) struct PauseCheck {
     limits: TopicLimits,
-    asked_at: BTreeMap<String, Instant>,
+    requested_at: BTreeMap<String, Instant>,
     has_warned: bool,
 }
 
@@ -108,12 +108,12 @@ impl PauseCheck {
         if self.has_warned {
             return;
         }
-        let asked_at = self.asked_at.get(topic);
-        if asked_at.is_none_or(|time| time.elapsed() >= RETENTION_VALID) {
-            self.asked_at.insert(topic.to_owned(), Instant::now());
+        let requested_at = self.requested_at.get(topic);
+        if requested_at.is_none_or(|time| time.elapsed() >= RETENTION_VALID) {
+            self.requested_at.insert(topic.to_owned(), Instant::now());
             let reading = self.limits.read(admin, BTreeSet::from([topic.to_owned()]));
             // A failed look-up is not repeated any sooner, because the worker starts no job meanwhile.
-            let _ = timeout(PATIENCE, Box::pin(reading)).await;
+            let _ = timeout(WAIT_TIMEOUT, Box::pin(reading)).await;
         }
         if let Some(kept) = self.limits.retention(topic).filter(|kept| *kept <= pause) {
             self.has_warned = true;

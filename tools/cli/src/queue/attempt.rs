@@ -49,7 +49,7 @@ pub(super) async fn run(job: Job, program: Arc<Program>, stdout: Arc<Hangup>) ->
         true => stdout.has_happened().await || is_stdout_full(),
         false => stdout.is_pipe_or_socket() && stdout.has_happened().await,
     };
-    let verdict = judge(&ended, is_stdout_broken);
+    let verdict = evaluate(&ended, is_stdout_broken);
     let mut end = describe(&ended.end);
     let pause = parse_duration(&ended.retry_after).ok();
     let pause = pause.filter(|pause| *pause <= PAUSE_MAX);
@@ -83,9 +83,9 @@ pub(super) async fn run(job: Job, program: Arc<Program>, stdout: Arc<Hangup>) ->
     }
 }
 
-fn judge(ended: &Ended, is_stdout_broken: bool) -> Verdict {
+fn evaluate(ended: &Ended, is_stdout_broken: bool) -> Verdict {
     let is_stop = |signal| {
-        ended.is_asked_to_stop
+        ended.is_stop_requested
             && [Signal::TERM, Signal::INT]
                 .map(Signal::as_raw)
                 .contains(&signal)
@@ -141,10 +141,10 @@ mod tests {
             (End::NotStarted(String::new()), [GiveBack; 3]),
         ] {
             let mut ended = Ended::from(end);
-            let (normally, without_stdout) = (judge(&ended, false), judge(&ended, true));
-            ended.is_asked_to_stop = true;
+            let (normally, without_stdout) = (evaluate(&ended, false), evaluate(&ended, true));
+            ended.is_stop_requested = true;
             assert_eq!(
-                [normally, without_stdout, judge(&ended, false)],
+                [normally, without_stdout, evaluate(&ended, false)],
                 verdicts,
                 "{ended:?}"
             );

@@ -209,15 +209,16 @@ async fn confirm_discard(
     session: &Session,
 ) -> Result<(), Failure> {
     let admin = session.admin();
-    let asked = admin.dead_letters(name, selection.clone(), 0).await?.total;
-    let letters = count(asked, "dead letter");
+    let requested = admin.dead_letters(name, selection.clone(), 0).await?.total;
+    let letters = count(requested, "dead letter");
     let question = format!("Discard {letters} of {name} permanently?");
-    confirm(&question, asked == 0)?;
+    confirm(&question, requested == 0)?;
     let present = admin.dead_letters(name, selection.clone(), 0).await?.total;
-    if present <= asked {
+    if present <= requested {
         return Ok(());
     }
-    let message = format!("the selection has grown from {asked} to {present}; nothing was changed");
+    let message =
+        format!("the selection has grown from {requested} to {present}; nothing was changed");
     Err(Failure::new(Exit::Error, "not_confirmed", message)
         .hint("--until -1m leaves out jobs that die meanwhile, and -y includes them"))
 }

@@ -14,19 +14,19 @@ const CELL_CHARS: usize = 40;
 /// The same for a key. A binary UUID fits even if all of its bytes are escaped.
 const KEY_CHARS: usize = 64;
 
-/// Shows parts with a schema as JSON. Unless that `is_asked` for, keys stay as `--key` takes them, and scripts get the bytes.
-pub(super) async fn decode(rows: Vec<Listed<'_>>, is_asked: bool, session: &Session) {
-    if session.json && !is_asked {
+/// Shows parts with a schema as JSON. Unless that `is_requested` for, keys stay as `--key` takes them, and scripts get the bytes.
+pub(super) async fn decode(rows: Vec<Listed<'_>>, is_requested: bool, session: &Session) {
+    if session.json && !is_requested {
         return;
     }
-    let parts: &[Part] = if is_asked {
+    let parts: &[Part] = if is_requested {
         &[Part::Key, Part::Value]
     } else {
         &[Part::Value]
     };
     let mut decoder = Decoder::new(Registry::of(session.client()));
     let failure = decoder.decode_listed(session.client(), rows, parts).await;
-    if let Some(why) = failure.filter(|_| is_asked) {
+    if let Some(why) = failure.filter(|_| is_requested) {
         note(format_args!(
             "warning: some keys or values are not decoded: {why}"
         ));

@@ -159,9 +159,9 @@ impl Contents {
 
 async fn within<T>(
     timeout: Duration,
-    asked: impl Future<Output = Result<T, AdminError>>,
+    requested: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, String> {
-    match tokio::time::timeout(timeout, asked).await {
+    match tokio::time::timeout(timeout, requested).await {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {timeout:?}")),
     }

@@ -159,7 +159,7 @@ fn missing(snapshot: &ClusterSnapshot) -> Vec<String> {
     fn gap<T>(part: &Part<T>) -> Option<&Gap> {
         part.as_ref()
             .err()
-            .filter(|gap| !matches!(gap, Gap::NotAsked))
+            .filter(|gap| !matches!(gap, Gap::NotRequested))
     }
     let parts = [
         ("brokers", gap(&snapshot.cluster)),

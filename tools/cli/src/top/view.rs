@@ -100,9 +100,9 @@ impl View {
         }
         let sections = sections(frame, self.page);
         // Each section has a blank line and a heading; the last line has the keys.
-        let room = height.saturating_sub(lines.len() + 2 * sections.len() + 1);
+        let capacity = height.saturating_sub(lines.len() + 2 * sections.len() + 1);
         let wanted: Vec<_> = sections.iter().map(|section| section.rows).collect();
-        for (section, rows) in sections.iter().zip(shares(&wanted, room)) {
+        for (section, rows) in sections.iter().zip(shares(&wanted, capacity)) {
             lines.extend(section.show(frame, width, rows));
         }
         lines.resize(height.saturating_sub(1), Line::blank());
@@ -164,12 +164,12 @@ impl Section {
 }
 
 /// Divides rows among sections in turn, so that a long section does not displace a short one.
-fn shares(wanted: &[usize], mut room: usize) -> Vec<usize> {
+fn shares(wanted: &[usize], mut capacity: usize) -> Vec<usize> {
     let mut shares = vec![0; wanted.len()];
-    while room > 0 && shares != wanted {
+    while capacity > 0 && shares != wanted {
         for (share, wanted) in shares.iter_mut().zip(wanted) {
-            if room > 0 && *share < *wanted {
-                (*share, room) = (*share + 1, room - 1);
+            if capacity > 0 && *share < *wanted {
+                (*share, capacity) = (*share + 1, capacity - 1);
             }
         }
     }

@@ -90,11 +90,11 @@ async fn named(admin: &Admin, names: &[String]) -> Result<Queues, AdminError> {
     let hidden = [ErrorCode::GroupNotFound, ErrorCode::NotAuthorized].map(Some);
     let mut queues = Queues::new();
     for names in names.chunks(AT_ONCE) {
-        let answers = join_all(names.iter().map(|name| queue::stored(admin, name))).await;
-        for (name, answer) in names.iter().zip(answers) {
-            let found = match answer {
+        let responses = join_all(names.iter().map(|name| queue::stored(admin, name))).await;
+        for (name, response) in names.iter().zip(responses) {
+            let found = match response {
                 Err(error) if hidden.contains(&error.broker_code()) => continue,
-                answer => answer?,
+                response => response?,
             };
             let (definition, topics) = (found.definition, found.topics);
             if definition.kind != QueueKind::Reserved {
@@ -139,7 +139,7 @@ impl Changes {
         let mut all = 0_u64;
         for (topic, changes) in &self.topics {
             let counting = Box::pin(Expiry::of(admin, topic, changes));
-            let expiry = match tokio::time::timeout(lost_jobs::PATIENCE, counting).await {
+            let expiry = match tokio::time::timeout(lost_jobs::WAIT_TIMEOUT, counting).await {
                 Ok(Ok(Some(expiry))) if expiry.records > 0 => expiry,
                 Ok(Ok(_)) => continue,
                 Ok(Err(_)) | Err(_) => {

@@ -94,7 +94,7 @@ pub(crate) async fn wait(
     admin: &Admin,
     name: &str,
     replicas: u16,
-    patience: Duration,
+    wait_timeout: Duration,
     is_quiet: bool,
 ) -> Result<(), Failure> {
     let mut seen = Seen::default();
@@ -131,14 +131,14 @@ pub(crate) async fn wait(
                 seen = now;
             }
             // Brokers may come and go meanwhile.
-            Err(error) if error.is_retriable() && moved_at.elapsed() < patience => {}
+            Err(error) if error.is_retriable() && moved_at.elapsed() < wait_timeout => {}
             Err(error) => return Err(error.into()),
         }
-        if moved_at.elapsed() >= patience {
+        if moved_at.elapsed() >= wait_timeout {
             let message = format!(
                 "topic {name} does not have {} yet, and nothing has moved for {}: {}",
                 output::count(replicas.into(), "replica"),
-                highwater_config::units::format_duration(patience),
+                highwater_config::units::format_duration(wait_timeout),
                 seen.text()
             );
             let hint = "the change stays in force; `highwater balance status` and `highwater doctor` show what delays it";

@@ -8,8 +8,8 @@ use highwater_client::Acks;
 use highwater_rig::Cleanup;
 use highwater_verify::event::{AckLevel, Rules};
 use highwater_verify::{
-    AccountsPlan, CopyPlan, GroupPlan, Outcome as Judged, Plan, TablePlan, Verdict, Workload,
-    WorkloadError,
+    AccountsPlan, CopyPlan, GroupPlan, Outcome as HeartbeatDecision, Plan, TablePlan, Verdict,
+    Workload, WorkloadError,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -282,7 +282,7 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
     let topics = topic::create(&client.admin(), args, seed).await?;
     output::note(format_args!("topic {}, seed {seed}", topics.stream));
     let seeds = &config.bootstrap;
-    let verdict = judge(
+    let verdict = evaluate(
         args,
         seeds,
         &topics,
@@ -292,7 +292,8 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
         interrupt,
     )
     .await;
-    let is_evidence = !matches!(&verdict, Ok(verdict) if verdict.outcome != Judged::Invalid);
+    let is_evidence =
+        !matches!(&verdict, Ok(verdict) if verdict.outcome != HeartbeatDecision::Invalid);
     if is_evidence || args.keep {
         output::note(format_args!(
             "topic {} is kept, and so are the other topics, groups and queues that begin with its name",
@@ -308,7 +309,7 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
     report::print(&verdict?, json)
 }
 
-async fn judge(
+async fn evaluate(
     args: &RunArgs,
     seeds: &[String],
     topics: &Topics,

@@ -12,7 +12,7 @@ use crate::exit::{Exit, Failure};
 use crate::output;
 
 /// Time for a new cluster to be able to place the replicas.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -183,7 +183,7 @@ async fn create_one(admin: &Admin, args: &RunArgs, topic: NewTopic) -> Result<()
         match admin.create_topic(topic.clone()).await {
             Ok(_) => return Ok(()),
             // The started brokers are not registered yet.
-            Err(_) if args.spawn.is_some() && began.elapsed() < PATIENCE => {
+            Err(_) if args.spawn.is_some() && began.elapsed() < WAIT_TIMEOUT => {
                 tokio::time::sleep(PAUSE).await;
             }
             Err(error) => return Err(not_created(error)),

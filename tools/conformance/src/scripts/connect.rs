@@ -4,7 +4,7 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 
-use crate::judge::Findings;
+use crate::evaluation::Findings;
 use crate::log::Refused;
 use crate::script::Script;
 use crate::stage::Stage;
@@ -22,7 +22,7 @@ impl Script for WrongCluster {
         (api == Api::Hello).then(|| Refused::new(ErrorCode::WrongCluster, message))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
         let attempts = stage.journal.connections.len();
         if attempts > ATTEMPTS_MAX {
             findings.fault(format!(

@@ -11,7 +11,7 @@ use highwater_protocol::record_batch::{
 };
 use highwater_protocol::transaction_record::TransactionResult;
 
-use crate::judge::Findings;
+use crate::evaluation::Findings;
 use crate::log::NOW;
 use crate::script::Script;
 use crate::stage::Stage;
@@ -75,8 +75,8 @@ impl Script for Gaps {
         log.put(batch(16, &["16", "17", END]));
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_reading(stage, &["2", "3", "4", "6", "8", "16", "17", END]);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_reading(stage, &["2", "3", "4", "6", "8", "16", "17", END]);
     }
 }
 
@@ -96,8 +96,8 @@ impl Script for Damaged {
         log.put(batch(7, &["7", END]));
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_reading(stage, &["2", "3", "4", ERROR]);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_reading(stage, &["2", "3", "4", ERROR]);
     }
 }
 
@@ -137,8 +137,8 @@ impl Script for RecreatedWhileRead {
         }
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_reading(stage, &["2", "3", "4", ERROR]);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_reading(stage, &["2", "3", "4", ERROR]);
         let mut fetched = stage.journal.fetched.iter();
         if fetched.any(|fetch| fetch.topic_id == stage.numbers.id && fetch.offset > Offset::ZERO) {
             findings.fault("it went on in the new topic at its position in the old one, which means nothing there");
@@ -200,7 +200,7 @@ impl Script for AbortedRecords {
         }
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_reading(stage, &["3", "5", "10", END]);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_reading(stage, &["3", "5", "10", END]);
     }
 }

@@ -9,8 +9,8 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset};
 
+use crate::evaluation::Findings;
 use crate::group::stale;
-use crate::judge::Findings;
 use crate::log::Refused;
 use crate::script::Script;
 use crate::stage::{COORDINATOR, Stage};
@@ -21,7 +21,7 @@ use super::handover::Handover;
 /// The end of the records with which most scenarios begin.
 const FIRST_END: Offset = Offset::new(5);
 /// Time after which the group no longer waits for a client that does not react.
-const PATIENCE: Duration = Duration::from_secs(7);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 
 fn first_records(stage: &mut Stage) {
     stage.numbers.log.put(batch(0, &["0", "1", "2", "3", "4"]));
@@ -33,9 +33,9 @@ fn has_handled_first(stage: &Stage) -> bool {
 }
 
 /// Judges a member that has returned `expected`, without the last value.
-fn judge_member(stage: &Stage, findings: &mut Findings, expected: &[&str]) {
+fn evaluate_member(stage: &Stage, findings: &mut Findings, expected: &[&str]) {
     let expected: Vec<&str> = expected.iter().copied().chain([END]).collect();
-    findings.judge_reading(stage, &expected);
+    findings.evaluate_reading(stage, &expected);
     let group = &stage.group;
     if group.went_back {
         findings.fault(
@@ -117,8 +117,8 @@ impl Script for FirstPosition {
         }
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_member(stage, findings, &["5", "6"]);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_member(stage, findings, &["5", "6"]);
     }
 }
 
@@ -144,7 +144,7 @@ impl Script for Revoked {
             stage.group.assign(false);
         }
         let Some(since) = self.since else { return };
-        if now - since > PATIENCE && self.given_up.is_none() {
+        if now - since > WAIT_TIMEOUT && self.given_up.is_none() {
             stage.group.take_away();
         }
         if !stage.group.is_owned() && self.given_up.is_none() {
@@ -155,7 +155,7 @@ impl Script for Revoked {
         self.absence.advance(stage);
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
         let (handled, committed) = self.given_up.unwrap_or_default();
         if committed.get() != handled as u64 {
             findings.fault(format!(
@@ -165,7 +165,7 @@ impl Script for Revoked {
         }
         let kept = handled.min(FIRST_END.get() as usize);
         let (first, last) = AROUND_ABSENCE.split_at(FIRST_END.get() as usize);
-        judge_member(stage, findings, &[&first[..kept], last].concat());
+        evaluate_member(stage, findings, &[&first[..kept], last].concat());
     }
 }
 
@@ -187,14 +187,14 @@ impl Script for Fenced {
             stage.group.assign(false);
             stage.group.remove_member(ErrorCode::FencedMemberEpoch);
         }
-        if stage.group.joins > 1 || stage.has_passed(PATIENCE, self.since) {
+        if stage.group.joins > 1 || stage.has_passed(WAIT_TIMEOUT, self.since) {
             self.absence.begin(stage);
         }
         self.absence.advance(stage);
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_member(stage, findings, &AROUND_ABSENCE);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_member(stage, findings, &AROUND_ABSENCE);
     }
 }
 
@@ -240,7 +240,7 @@ impl Script for RefusedCommit {
 
     fn advance(&mut self, stage: &mut Stage) {
         let Some(since) = self.since else { return };
-        let is_ignored = stage.journal.elapsed() - since > PATIENCE;
+        let is_ignored = stage.journal.elapsed() - since > WAIT_TIMEOUT;
         if is_ignored && self.absence.since.is_none() {
             stage.group.take_away();
         }
@@ -251,8 +251,8 @@ impl Script for RefusedCommit {
         self.absence.advance(stage);
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_member(stage, findings, &AROUND_ABSENCE);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_member(stage, findings, &AROUND_ABSENCE);
     }
 }
 
@@ -290,14 +290,14 @@ impl Script for ExpiredSession {
         self.absence.advance(stage);
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_member(stage, findings, &AROUND_ABSENCE);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_member(stage, findings, &AROUND_ABSENCE);
     }
 }
 
 /// Judges a member that has kept its membership and its partition.
-fn judge_undisturbed(stage: &Stage, findings: &mut Findings) {
-    judge_member(stage, findings, &["0", "1", "2", "3", "4", "5", "6"]);
+fn evaluate_undisturbed(stage: &Stage, findings: &mut Findings) {
+    evaluate_member(stage, findings, &["0", "1", "2", "3", "4", "5", "6"]);
     let joins = stage.group.joins;
     if joins > 1 {
         findings.fault(format!(
@@ -350,9 +350,9 @@ impl Script for MovedCoordinator {
         is_refused.then(|| Refused::new(ErrorCode::NotCoordinator, message))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_undisturbed(stage, findings);
-        self.handover.judge(findings);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_undisturbed(stage, findings);
+        self.handover.evaluate(findings);
         if self.has_returned {
             findings.fault(
                 "it returned to the old coordinator after it had found the new one: of two responses to \
@@ -386,7 +386,7 @@ impl Script for LoadingCoordinator {
             .then(|| Refused::new(ErrorCode::CoordinatorLoading, message))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_undisturbed(stage, findings);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        evaluate_undisturbed(stage, findings);
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
 
-use crate::judge::Findings;
+use crate::evaluation::Findings;
 use crate::stage::Leadership;
 
 /// The old and the new leader do not know of the change for a while. Both refuse requests, and name the old leader.
@@ -40,7 +40,7 @@ impl Handover {
         let (Some((begun, _)), Some(behind)) = (self.begun, &lead.behind) else {
             return;
         };
-        self.is_tempted |= self.is_found && behind.answers > 0;
+        self.is_tempted |= self.is_found && behind.responses > 0;
         let elapsed = now - begun;
         if elapsed > Self::BEHIND_MAX || (self.is_tempted && elapsed > Self::BEHIND_MIN) {
             lead.behind = None;
@@ -55,7 +55,7 @@ impl Handover {
         };
         if !self.is_found {
             self.is_found = true;
-            behind.answers = 0;
+            behind.responses = 0;
         }
         true
     }
@@ -65,7 +65,7 @@ impl Handover {
         self.is_tempted
     }
 
-    pub(super) fn judge(&self, findings: &mut Findings) {
+    pub(super) fn evaluate(&self, findings: &mut Findings) {
         if !self.is_tempted {
             findings.note(
                 "it was never told the old leader after it had found the new one, so it was not tested whether it \

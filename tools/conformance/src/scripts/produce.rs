@@ -7,8 +7,8 @@ use highwater_protocol::api::Api;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
 
+use crate::evaluation::Findings;
 use crate::journal::Sent;
-use crate::judge::Findings;
 use crate::log::Refused;
 use crate::script::{Act, Script};
 use crate::stage::Stage;
@@ -44,8 +44,8 @@ impl Script for Busy {
             .then(|| Refused::new(ErrorCode::Busy, "the broker has too much to do"))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
     }
 }
 
@@ -80,8 +80,8 @@ impl Script for SlowStart {
             .then(|| Refused::new(ErrorCode::Busy, "the broker is starting"))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
     }
 }
 
@@ -114,9 +114,9 @@ impl Script for MovedLeader {
         }
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
-        self.handover.judge(findings);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
+        self.handover.evaluate(findings);
         let mut found = false;
         let mut highest = LeaderEpoch::ZERO;
         for sent in &stage.journal.sent {
@@ -136,11 +136,11 @@ impl Script for MovedLeader {
 
 /// A batch is appended, and the connection is closed without a response.
 #[derive(Debug, Default)]
-pub(crate) struct LostAnswer {
+pub(crate) struct LostResponse {
     done: bool,
 }
 
-impl Script for LostAnswer {
+impl Script for LostResponse {
     fn on_batches(&mut self, _: &mut Stage, sent: &Sent) -> Act {
         if !self.done && sent.reaches(TROUBLE_FROM) {
             self.done = true;
@@ -149,8 +149,8 @@ impl Script for LostAnswer {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
     }
 }
 
@@ -176,11 +176,11 @@ impl Script for Duplicate {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
         // The client cannot know that they are stored. The same holds for the following batches in
         // flight: this broker has not read them, but the client cannot know that.
         let first = self.lost.first().copied();
-        findings.judge_delivery(stage, |number| first.is_some_and(|first| number >= first));
+        findings.evaluate_delivery(stage, |number| first.is_some_and(|first| number >= first));
         if self.again {
             findings.fault(
                 "it sent records again after `DuplicateSequence`: they may be stored, and would be there twice",
@@ -211,8 +211,8 @@ impl Script for LostBatch {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
         if !self.had_company {
             findings.note(
                 "nothing was in flight after the refused batch, so the order was not put to the test: let \
@@ -237,8 +237,8 @@ impl Script for LostFirstBatch {
         }
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
     }
 }
 
@@ -261,8 +261,8 @@ impl Script for RefusedForGood {
         refuse(ErrorCode::from_code(999))
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |number| self.refused.contains(&number));
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |number| self.refused.contains(&number));
         if self.again {
             findings.fault(
                 "it sent a batch again that was refused with a code that it cannot know: such a code is not \
@@ -300,8 +300,8 @@ impl Script for HungLeader {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_delivery(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_delivery(stage, |_| false);
         if let Some(after) = self.went_on {
             findings.note(format!(
                 "it found the new leader {:.1} s after the old one stood still; there was one after 1 s",
@@ -329,10 +329,10 @@ impl Script for Recreated {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
         // More batches were in flight when the connection was closed, and the client cannot rule
         // out that they are stored.
-        findings.judge_delivery(stage, |_| true);
+        findings.evaluate_delivery(stage, |_| true);
         let values = stage.numbers.log.values();
         if values.is_empty() {
             findings.note("nothing was left for the new topic: let batches be small");
@@ -356,9 +356,9 @@ impl Script for SmallFrames {
         stage.frame_bytes_max = 150;
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
         // A client that cannot split a batch reports that.
-        findings.judge_delivery(stage, |_| true);
+        findings.evaluate_delivery(stage, |_| true);
         if stage.numbers.log.values().is_empty() {
             findings.note(
                 "nothing was delivered, although single records fit into a frame: the client does not split batches",

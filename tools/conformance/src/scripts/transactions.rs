@@ -9,8 +9,8 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{EndTransactionRequest, ProducerIdentity};
 use highwater_protocol::transaction_record::TransactionResult;
 
+use crate::evaluation::{Findings, NUMBERS_COUNT};
 use crate::journal::Sent;
-use crate::judge::{Findings, NUMBERS_COUNT};
 use crate::log::Refused;
 use crate::script::{Act, Script};
 use crate::stage::Stage;
@@ -70,8 +70,8 @@ impl Script for LateMarkers {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |_| false);
     }
 }
 
@@ -104,8 +104,8 @@ impl Script for RefusedRecords {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |number| TROUBLED.contains(&number));
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |number| TROUBLED.contains(&number));
         if self.is_committed {
             findings.fault(
                 "it asked to commit a transaction whose records were refused permanently: abort it",
@@ -141,8 +141,8 @@ impl Script for TimedOutBatches {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |_| false);
     }
 }
 
@@ -161,8 +161,8 @@ impl Script for LostCommit {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |_| false);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |_| false);
     }
 }
 
@@ -202,9 +202,9 @@ impl Script for MovedDuringCommit {
         Act::AcceptAndReport(not_coordinator())
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |_| false);
-        self.handover.judge(findings);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |_| false);
+        self.handover.evaluate(findings);
     }
 }
 
@@ -223,8 +223,8 @@ impl Script for Expired {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |number| TROUBLED.contains(&number));
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |number| TROUBLED.contains(&number));
     }
 }
 
@@ -245,8 +245,8 @@ impl Script for Replaced {
         Act::Accept
     }
 
-    fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        findings.judge_transactions(stage, |number| number >= TROUBLE_FROM);
+    fn evaluate(&self, stage: &Stage, findings: &mut Findings) {
+        findings.evaluate_transactions(stage, |number| number >= TROUBLE_FROM);
         if stage.transactions.starts > 1 {
             findings.fault(
                 "it started again after another producer had taken over the transactional id: that stops the other \

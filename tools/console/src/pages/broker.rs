@@ -15,7 +15,7 @@ use maud::{Html, html};
 use super::{brokers, load, topic};
 use crate::address;
 use crate::look::{self, Listing, Page, Section};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 fn find<'a>(
     visit: &Visit,
@@ -26,7 +26,7 @@ fn find<'a>(
     found.ok_or_else(|| Problem::not_found(format!("The cluster has no broker {node}.")))
 }
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot_loads().await;
     let cluster = match &snapshot.cluster {
         Ok(cluster) => cluster.clone(),

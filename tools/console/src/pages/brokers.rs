@@ -9,12 +9,12 @@ use maud::{Html, html};
 use super::load;
 use crate::address;
 use crate::look::{self, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
 /// A fuller disk gets the colour of a warning.
 const DISK_PERCENT_HIGH: u8 = 85;
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot_loads().await;
     let buttons = html! {
         (look::button(&visit, "/changes/elect", "Elect preferred leaders"))

@@ -11,9 +11,9 @@ use maud::{Html, html};
 use super::brokers;
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let mut scope = Scope::BASIC;
     scope.controller = true;
     let snapshot = visit.snapshot(scope).await;

@@ -12,13 +12,13 @@ use maud::{Html, html};
 
 use super::groups;
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 use crate::{Allow, address};
 
 const MEMBERS_SHOWN: usize = 200;
 const TOPICS_SHOWN: usize = 10;
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let (name, admin) = (visit.part("group"), visit.admin());
     let scope = GroupScope::Named(vec![name.to_owned()]);
     let (group, snapshot) = tokio::join!(admin.describe_group(name), visit.snapshot_groups(scope));

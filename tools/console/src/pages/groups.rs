@@ -9,11 +9,11 @@ use maud::{Html, html};
 
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
 const TOPICS_SHOWN: usize = 3;
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let listing = Listing::new(&visit);
     // Sorting by lag needs that of all groups; otherwise that of the rows is enough.
     let groups = match listing.sorted_by() {
@@ -100,7 +100,7 @@ pub(super) fn gaps(snapshot: &ClusterSnapshot) -> Html {
 
 /// Says how many groups may be missing among the readers of a topic.
 pub(super) fn unexamined(snapshot: &ClusterSnapshot) -> Html {
-    let is_unasked = |group: &&Group| matches!(group.positions, Err(Gap::NotAsked));
+    let is_unasked = |group: &&Group| matches!(group.positions, Err(Gap::NotRequested));
     let others = snapshot.all_groups().filter(is_unasked).count();
     let what = format!("the topics of {}", look::count(others, "group"));
     html! { @if others > 0 { (look::missing(&what, "there are too many groups")) } }

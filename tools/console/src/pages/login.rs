@@ -10,11 +10,11 @@ use crate::address;
 use crate::dispatch::Peer;
 use crate::look::{Header, Page, Section};
 use crate::problem::wants_page;
-use crate::viewers::{LoginError, Refusal, Viewers};
-use crate::visit::{Answer, Fields, Problem, see_other};
+use crate::viewers::{LoginError, ViewerError, Viewers};
+use crate::visit::{Fields, PageResult, Problem, see_other};
 
 /// The response to a stranger who asks for `target`.
-pub(crate) fn demand(request: &Parts, target: &str) -> Answer {
+pub(crate) fn demand(request: &Parts, target: &str) -> PageResult {
     if !wants_page(request) {
         return Err(Problem::new(StatusCode::UNAUTHORIZED, "Log in first."));
     }
@@ -23,12 +23,12 @@ pub(crate) fn demand(request: &Parts, target: &str) -> Answer {
     Ok(see_other(&address::with("/login", fields)))
 }
 
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     viewers: &Viewers,
     peer: Peer,
     request: &Parts,
     fields: &Fields,
-) -> Answer {
+) -> PageResult {
     let next = fields.get("next").filter(|next| is_own(next));
     let next = next.unwrap_or("/");
     let with_cookie =
@@ -49,8 +49,8 @@ pub(crate) async fn answer(
     // An open cluster accepts passwords but enforces no rules, so a login there must not raise the level.
     match viewers.admit_stranger().await {
         Ok(_) => return Ok(see_other(next)),
-        Err(Refusal::Unreachable(error)) => return Err(Problem::unreachable(&error)),
-        Err(Refusal::NeedsLogin) => {}
+        Err(ViewerError::Unreachable(error)) => return Err(Problem::unreachable(&error)),
+        Err(ViewerError::NeedsLogin) => {}
     }
     if !is_post {
         return Ok(form(next, "", None));

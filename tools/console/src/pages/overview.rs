@@ -15,18 +15,18 @@ use tokio::time::timeout;
 use super::{brokers, first_record, load, topics};
 use crate::address;
 use crate::look::{self, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
 /// The brokers audit the question for hidden topics as a refusal, so it is not repeated with every update.
-const RIGHTS_LIFETIME: Duration = Duration::from_secs(30);
+const PERMISSIONS_LIFETIME: Duration = Duration::from_secs(30);
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let mut scope = Scope::OVERVIEW;
     scope.safety = true;
     let snapshot = visit.snapshot(scope).await;
     if matches!(snapshot.cluster, Err(Gap::Refused(_))) {
         return Ok(
-            Page::new(Section::Overview, "Overview").render(&visit, without_rights(&snapshot))
+            Page::new(Section::Overview, "Overview").render(&visit, without_permissions(&snapshot))
         );
     }
     let findings = findings(&snapshot);
@@ -76,14 +76,14 @@ async fn has_hidden_topics(visit: &Visit) -> bool {
     let admin = visit.admin();
     let asking = async {
         match timeout(Scope::OVERVIEW.deadline, may_miss_topics(&admin)).await {
-            Ok(Ok(is_so)) => (is_so, RIGHTS_LIFETIME),
+            Ok(Ok(is_so)) => (is_so, PERMISSIONS_LIFETIME),
             _ => (false, Duration::ZERO),
         }
     };
     visit.viewer.session.until.is_some() && *visit.cached("hidden topics", asking.boxed()).await
 }
 
-fn without_rights(snapshot: &ClusterSnapshot) -> Html {
+fn without_permissions(snapshot: &ClusterSnapshot) -> Html {
     html! {
         section.empty {
             h1 { "Welcome" }

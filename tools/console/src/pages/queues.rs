@@ -14,7 +14,7 @@ use highwater_protocol::views::{QueueCounts, QueueView};
 use maud::{Html, html};
 
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 use crate::{Allow, address};
 
 const WORKERS_SHOWN: usize = 200;
@@ -84,7 +84,7 @@ pub(super) fn gaps(snapshot: &ClusterSnapshot) -> Html {
     html! { @if let Some(gap) = gap { (look::missing("some queues", gap)) } (unexamined(snapshot)) }
 }
 
-pub(super) async fn list(visit: Visit) -> Answer {
+pub(super) async fn list(visit: Visit) -> PageResult {
     let (listing, mut scope) = (Listing::new(&visit), Scope::BASIC);
     scope.queues = GroupScope::Names;
     let listed = visit.snapshot(scope.clone()).await;
@@ -167,7 +167,7 @@ fn head(visit: &Visit, queue: &QueueView, current: Tab) -> Html {
     }
 }
 
-pub(super) async fn one(visit: Visit) -> Answer {
+pub(super) async fn one(visit: Visit) -> PageResult {
     let name = visit.part("queue");
     let queue = visit.admin().describe_queue(name).await?;
     let (shown, pager) = Listing::new(&visit).page(&queue.partitions);

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::address;
 use crate::look::{self, Listing, Page, Section};
 use crate::records::apart::apart;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 const LINES_SHOWN: usize = 20_000;
 
@@ -27,7 +27,7 @@ impl From<Failure> for Problem {
     }
 }
 
-pub(super) async fn list(visit: Visit) -> Answer {
+pub(super) async fn list(visit: Visit) -> PageResult {
     let listing = Listing::new(&visit);
     let subjects = visit.registry().get::<Vec<String>>("/subjects").await;
     let names = subjects.iter().flatten();
@@ -50,7 +50,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
     Ok(Page::new(Section::Schemas, "Schemas").render(&visit, body))
 }
 
-pub(super) async fn subject(visit: Visit) -> Answer {
+pub(super) async fn subject(visit: Visit) -> PageResult {
     let (registry, name) = (visit.registry(), visit.part("subject"));
     let wanted = escape(visit.fields.get("version").unwrap_or("latest"));
     let entry: Entry = registry.get(&version_path(name, wanted)).await?;
@@ -72,7 +72,7 @@ pub(super) async fn subject(visit: Visit) -> Answer {
 }
 
 /// The schema that a record names, by id or by GUID. It need not belong to a subject any more.
-pub(super) async fn by_id(visit: Visit) -> Answer {
+pub(super) async fn by_id(visit: Visit) -> PageResult {
     let (registry, id) = (visit.registry(), escape(visit.part("id")));
     let kind = id.parse().map_or("guids", |_: u32| "ids");
     let target = format!("/schemas/{kind}/{id}");
@@ -120,7 +120,13 @@ fn changes(old: &str, new: &str) -> Html {
     }
 }
 
-async fn show(visit: &Visit, title: &str, facts: Html, new: Entry, old: Option<Entry>) -> Answer {
+async fn show(
+    visit: &Visit,
+    title: &str,
+    facts: Html,
+    new: Entry,
+    old: Option<Entry>,
+) -> PageResult {
     let button = match visit.part("subject") {
         "" => Html::default(),
         subject => register_button(visit, subject, "Register a version"),

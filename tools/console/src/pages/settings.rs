@@ -10,7 +10,7 @@ use maud::{Html, html};
 
 use crate::action::checkbox;
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, PART_TIMEOUT, Visit};
+use crate::visit::{PART_TIMEOUT, PageResult, Visit};
 
 /// Settings change only with a restart.
 const LIFETIME: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ pub(super) async fn of_all_brokers(
     visit.cached("settings", fetch.boxed()).await
 }
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot(Scope::BASIC).await;
     let listing = Listing::new(&visit);
     let content = match &snapshot.cluster {

@@ -13,7 +13,7 @@ use maud::{Html, html};
 
 use super::{groups, topics};
 use crate::look::{self, Page, Section, Tone};
-use crate::visit::{Answer, Problem, Visit, see_other};
+use crate::visit::{PageResult, Problem, Visit, see_other};
 use crate::{Allow, address};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(crate) enum Tab {
     Http,
 }
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let may_read = visit.allows(Allow::Records);
     let tab = if may_read { "/browse" } else { "/partitions" };
     let address = address::topic(visit.part("topic")) + tab;
@@ -88,7 +88,7 @@ fn readers<'a>(snapshot: &'a ClusterSnapshot, topic: &TopicDescription) -> Vec<(
     readers.collect()
 }
 
-pub(super) async fn groups(visit: Visit) -> Answer {
+pub(super) async fn groups(visit: Visit) -> PageResult {
     let snapshot = visit
         .snapshot_readers(GroupScope::Lag, GroupScope::Lag)
         .await;

@@ -14,7 +14,7 @@ use super::{first_record, groups, load, queues, topic};
 use crate::action::checkbox;
 use crate::address;
 use crate::look::{self, Listing, Page, Section};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
 /// It takes a request for each group and queue to find the readers of topics, and they rarely change.
 const READERS_LIFETIME: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ pub(super) fn own(snapshot: &ClusterSnapshot) -> Option<usize> {
     Some(topics.filter(|topic| !is_internal(&topic.name)).count())
 }
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot(Scope::BASIC).await;
     let listing = Listing::new(&visit);
     let filters = html! {

@@ -16,14 +16,14 @@ use super::groups::{ago, since};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
-use crate::visit::{Answer, PART_TIMEOUT, Problem, Visit};
+use crate::visit::{PART_TIMEOUT, PageResult, Problem, Visit};
 
 /// Asking every partition is costly, and a transaction that matters here is open for longer.
 const HELD_LIFETIME: Duration = Duration::from_secs(5);
 const PARTITIONS_SHOWN: usize = 4;
 const HANGING_SHOWN: usize = 100;
 
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let mut scope = Scope::BASIC;
     scope.transactions = true;
     let (snapshot, held) = tokio::join!(visit.snapshot(scope), held(&visit));
@@ -130,7 +130,7 @@ fn state(state: TransactionState) -> Html {
     }
 }
 
-pub(super) async fn abort(visit: Visit) -> Answer {
+pub(super) async fn abort(visit: Visit) -> PageResult {
     let plan = match visit.fields.get("id") {
         Some(id) => by_id(&visit, id).await,
         None => in_partition(&visit).await,

@@ -5,7 +5,7 @@ use maud::{Html, html};
 use super::cursor::PARTITIONS_MAX;
 use crate::look::{Page, Section};
 use crate::pages::topic::{self, Tab};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 use crate::{address, assets};
 
 /// Examples of filters, and their meaning.
@@ -52,7 +52,7 @@ pub(super) fn frame(title: &str) -> Page {
 }
 
 /// `GET /topics/T/browse`.
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     let partitions = visit.admin().describe_topic(name).await?.partitions.len();
     let body = html! {

@@ -14,7 +14,7 @@ const ROUND_BYTES: u64 = 1 << 20;
 /// A compressed batch that is larger after decompression is an error.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// Time after which a partition that does not answer is reported. An election takes less.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a partition cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub(super) fn reader(client: &Client, topic: &str) -> ReaderBuilder {
     client
         .reader(topic)
         .decompressed_bytes_max(DECOMPRESSED_BYTES_MAX)
-        .retry_timeout(PATIENCE)
+        .retry_timeout(WAIT_TIMEOUT)
 }
 
 /// A reader of some offsets of one partition.
@@ -61,7 +61,7 @@ pub(super) async fn batch_at(
     offset: u64,
 ) -> Result<Option<ReadBatch>, Failure> {
     let mut reader = reader_of(client, topic, partition, &(offset..offset + 1)).await?;
-    match timeout(2 * PATIENCE, reader.next_batch()).await {
+    match timeout(2 * WAIT_TIMEOUT, reader.next_batch()).await {
         Ok(Err(ReadError::OffsetOutOfRange { .. })) => Ok(None),
         Ok(result) => Ok(result?),
         Err(_) => Err(Failure::Silent(offset)),

@@ -16,7 +16,7 @@ use super::views::{self, Shown, TEXT_BYTES_MAX, View};
 use crate::look::{self, Tone};
 use crate::pages::topic::{self, Tab};
 use crate::shares::Permit;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 use crate::{Allow, address, body};
 
 const HEADERS_SHOWN_MAX: usize = 200;
@@ -92,7 +92,7 @@ fn place(visit: &Visit) -> Result<(PartitionId, u64), Problem> {
 }
 
 /// `GET /topics/T/P/O/value`. The type never depends on the content, so no browser renders or runs it.
-pub(super) async fn value(visit: Visit) -> Answer {
+pub(super) async fn value(visit: Visit) -> PageResult {
     let (partition, offset) = place(&visit)?;
     let found = find(&visit, partition, offset).await?;
     let Some(value) = found.record.value else {
@@ -111,7 +111,7 @@ pub(super) async fn value(visit: Visit) -> Answer {
 }
 
 /// `GET /topics/T/P/O`.
-pub(super) async fn page(visit: Visit) -> Answer {
+pub(super) async fn page(visit: Visit) -> PageResult {
     let (partition, offset) = place(&visit)?;
     let found = find(&visit, partition, offset).await?;
     let record = found.record;

@@ -21,7 +21,7 @@ use super::decoding::{TIME_MAX, replaced};
 use super::lines::{End, Note, Output, Progress, write_record};
 use super::plan::Plan;
 use super::query::{Order, Query};
-use super::reading::{Failure, PATIENCE, Pace, Round, batch_at, reader_of};
+use super::reading::{Failure, Pace, Round, WAIT_TIMEOUT, batch_at, reader_of};
 use super::window::Window;
 use crate::shares::Share;
 
@@ -266,8 +266,8 @@ impl Search {
         let offsets = partition_search.next_window(order);
         let share = (HITS_WAITING_MAX / self.partition_searches.len()).min(WINDOW_HITS_MAX);
         let hits_max = self.hits_left().min(share);
-        let room = self.budget.line_bytes - self.line_bytes;
-        let mut window = Window::new(offsets.clone(), hits_max, room);
+        let capacity = self.budget.line_bytes - self.line_bytes;
+        let mut window = Window::new(offsets.clone(), hits_max, capacity);
         let mut reader = reader_of(&self.client, &self.query.topic, partition, &offsets).await?;
         let (mut position, mut moved) = (offsets.start, Instant::now());
         while window.reached < window.offsets.end {
@@ -299,7 +299,7 @@ impl Search {
             let now_at = positions.values().next().map_or(position, |at| at.get());
             if now_at != position {
                 (position, moved) = (now_at, Instant::now());
-            } else if moved.elapsed() > 2 * PATIENCE {
+            } else if moved.elapsed() > 2 * WAIT_TIMEOUT {
                 return Err(Failure::Silent(position));
             }
             self.report_if_due().await;

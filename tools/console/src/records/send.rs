@@ -18,7 +18,7 @@ use super::record::find;
 use super::views::{TEXT_BYTES_MAX, as_text};
 use crate::look::{self, Tone};
 use crate::pages::topic::{self, Tab};
-use crate::visit::{Answer, Fields, Problem, Visit};
+use crate::visit::{Fields, PageResult, Problem, Visit};
 use crate::{address, body};
 
 /// Long enough for an election.
@@ -270,7 +270,7 @@ fn problem(error: &SendError) -> Problem {
 }
 
 /// `GET /topics/T/send`, with `like=P/O` for a copy of that record.
-pub(super) async fn form(visit: Visit) -> Answer {
+pub(super) async fn form(visit: Visit) -> PageResult {
     let offers = Offers::of_topic(&visit).await;
     let Some(place) = visit.fields.get("like") else {
         visit.admin().describe_topic(visit.part("topic")).await?;
@@ -306,7 +306,7 @@ pub(super) async fn form(visit: Visit) -> Answer {
 }
 
 /// `POST /topics/T/send`.
-pub(super) async fn submit(visit: Visit) -> Answer {
+pub(super) async fn submit(visit: Visit) -> PageResult {
     let mut draft = Draft::from_fields(&visit.fields)?;
     // A browser sends each line feed as CR LF.
     draft.value = draft.value.replace("\r\n", "\n");
@@ -331,7 +331,7 @@ pub(super) async fn submit(visit: Visit) -> Answer {
 }
 
 /// `POST /topics/T/records`.
-pub(super) async fn post(visit: Visit) -> Answer {
+pub(super) async fn post(visit: Visit) -> PageResult {
     let ack = Draft::from_fields(&visit.fields)?.send(&visit).await?;
     let place = serde_json::json!({
         "partition": ack.partition.get(),

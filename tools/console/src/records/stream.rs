@@ -9,10 +9,10 @@ use super::plan::Plan;
 use super::query::Query;
 use super::search::Search;
 use crate::body;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 /// Streams the records. Errors of the request have a status; later ones are lines.
-pub(super) async fn stream(visit: Visit) -> Answer {
+pub(super) async fn stream(visit: Visit) -> PageResult {
     let query = Query::parse(visit.part("topic"), &visit.fields)?;
     let mut decoder = visit.decoder();
     decoder.has_iso_times = match visit.fields.text("times") {

@@ -30,7 +30,7 @@ pub(super) struct Window {
     hits: VecDeque<Hit>,
     hits_max: usize,
     /// Bytes that further lines may take.
-    room: usize,
+    capacity: usize,
     /// The values of [`Hit::not_json`] at both ends of `offsets`.
     not_json: Range<u64>,
     /// The timestamps of the records at both ends of `offsets`.
@@ -45,12 +45,12 @@ pub(super) struct Window {
 
 impl Window {
     /// A window that keeps at most `hits_max` hits, with lines of at most `room` bytes in all.
-    pub(super) fn new(offsets: Range<u64>, hits_max: usize, room: usize) -> Self {
+    pub(super) fn new(offsets: Range<u64>, hits_max: usize, capacity: usize) -> Self {
         Self {
             reached: offsets.start,
             offsets,
             hits_max,
-            room,
+            capacity,
             ..Self::default()
         }
     }
@@ -92,15 +92,15 @@ impl Window {
                 && let Some(oldest) = self.hits.pop_front()
             {
                 self.times = Some((oldest.time, time));
-                self.room += oldest.line.map_or(0, |line| line.len());
+                self.capacity += oldest.line.map_or(0, |line| line.len());
                 (self.offsets.start, self.not_json.start) = (oldest.offset + 1, oldest.not_json);
             }
             let mut line = Vec::new();
-            if self.room > 0 {
+            if self.capacity > 0 {
                 write_record(query, batch.partition(), &record, &mut line);
             }
-            let line = Some(line).filter(|line| (1..=self.room).contains(&line.len()));
-            self.room = line.as_ref().map_or(0, |line| self.room - line.len());
+            let line = Some(line).filter(|line| (1..=self.capacity).contains(&line.len()));
+            self.capacity = line.as_ref().map_or(0, |line| self.capacity - line.len());
             self.hits.push_back(Hit {
                 offset,
                 time,

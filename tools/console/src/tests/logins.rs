@@ -107,12 +107,12 @@ async fn a_console_session_has_only_the_permissions_of_the_logged_in_user() {
     let check = |user: &str, operation: &str| {
         format!("/access/check?user={user}&operation={operation}&name=orders")
     };
-    for (user, operation, answer) in [
+    for (user, operation, response) in [
         ("alice", "describe", "Yes. A rule allows"),
         ("alice", "delete", "No. No rule"),
         ("admin", "delete", "is an administrator"),
     ] {
-        admin.sees(&check(user, operation), answer).await;
+        admin.sees(&check(user, operation), response).await;
     }
 
     let alice = logged_in(&console, "alice", &password).await;
@@ -222,7 +222,7 @@ async fn the_cookie_of_a_session_is_useless_to_other_users_of_the_machine() {
         };
         let request = Request::get("/topics").header("cookie", cookie.as_str());
         let request = request.body(Body::empty()).unwrap();
-        let reply = dispatch::answer(Arc::clone(&console.state), peer, request).await;
+        let reply = dispatch::respond(Arc::clone(&console.state), peer, request).await;
         assert_eq!(reply.status(), status, "{owner:?}");
     }
 }
@@ -241,7 +241,7 @@ async fn remote_login(
     };
     let request = Request::post("/login").header("host", "10.0.0.100:7170");
     let request = request.body(Body::from(form.to_owned())).unwrap();
-    dispatch::answer(Arc::clone(&console.state), peer, request).await
+    dispatch::respond(Arc::clone(&console.state), peer, request).await
 }
 
 #[tokio::test]
@@ -252,10 +252,10 @@ async fn password_guessing_is_throttled_without_locking_out_other_addresses() {
     closed.admin.admin().create_user(bob).await.unwrap();
     let guesses = (0..50).map(|_| remote_login(&console, 1, true, "user=bob&password=wrong"));
     let guesses = futures_util::future::join_all(guesses).await;
-    let judged = guesses.iter().filter(|reply| reply.status() == 401).count();
-    assert!((5..10).contains(&judged), "{judged}");
+    let evaluated = guesses.iter().filter(|reply| reply.status() == 401).count();
+    assert!((5..10).contains(&evaluated), "{evaluated}");
     let deferred = guesses.iter().filter(|reply| reply.status() == 429).count();
-    assert_eq!(deferred, 50 - judged);
+    assert_eq!(deferred, 50 - evaluated);
 
     // Each of these hangs up while its password is being checked.
     for _ in 0..5 {

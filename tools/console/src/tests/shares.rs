@@ -46,15 +46,15 @@ async fn unread(
         .header("host", "localhost")
         .header("cookie", browser.cookie.lock().clone().unwrap());
     let request = request.body(Body::from(form)).unwrap();
-    dispatch::answer(Arc::clone(&console.state), peer, request).await
+    dispatch::respond(Arc::clone(&console.state), peer, request).await
 }
 
-fn has_room(pool: &Pool, user: &str, amount: usize) -> bool {
+fn has_capacity(pool: &Pool, user: &str, amount: usize) -> bool {
     pool.share(Some(user)).try_take(amount).is_ok()
 }
 
-async fn gets_room(pool: &Pool, user: &str, amount: usize) {
-    until(async || has_room(pool, user, amount)).await;
+async fn gets_capacity(pool: &Pool, user: &str, amount: usize) {
+    until(async || has_capacity(pool, user, amount)).await;
 }
 
 #[tokio::test]
@@ -81,18 +81,18 @@ async fn the_console_limits_concurrent_record_downloads_per_user() {
     admin.get("/topics/t/0/1/value").await.says(200, "small");
     drop(all);
 
-    gets_room(&pools.streams, "admin", 6).await;
+    gets_capacity(&pools.streams, "admin", 6).await;
     let mut downloads = Vec::new();
     for status in [200, 200, 200, 200, 200, 200, 503] {
         let download = unread(&console, &admin, "GET", large, String::new()).await;
         assert_eq!(download.status(), status);
         downloads.push(download);
     }
-    assert!(has_room(&pools.streams, "bob", 6));
-    assert!(!has_room(&pools.batch_bytes, "admin", 128 << 20));
+    assert!(has_capacity(&pools.streams, "bob", 6));
+    assert!(!has_capacity(&pools.batch_bytes, "admin", 128 << 20));
     admin.post("/logout", &[]).await.says(303, "");
-    gets_room(&pools.streams, "admin", 6).await;
-    gets_room(&pools.batch_bytes, "admin", 128 << 20).await;
+    gets_capacity(&pools.streams, "admin", 6).await;
+    gets_capacity(&pools.batch_bytes, "admin", 128 << 20).await;
 }
 
 #[tokio::test]
@@ -103,10 +103,10 @@ async fn a_large_form_post_counts_against_the_users_limit_while_its_response_is_
     let echo = unread(&console, &admin, "POST", "/topics/t/send", form).await;
     assert_eq!(echo.status(), 400);
     sleep(Duration::from_millis(50)).await;
-    assert!(!has_room(large_forms, "admin", 1));
-    assert!(has_room(large_forms, "bob", 1));
+    assert!(!has_capacity(large_forms, "admin", 1));
+    assert!(has_capacity(large_forms, "bob", 1));
     drop(echo);
-    gets_room(large_forms, "admin", 1).await;
+    gets_capacity(large_forms, "admin", 1).await;
 
     let name = "a".repeat(10_000);
     for path in ["/access/users/delete", "/topics/t/send"] {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_client::{BrokerDescription, Listener, NodeId};
 
-use crate::check::{CRITICAL, Check, Judge, Seen, WARNING, alert, despite};
+use crate::check::{CRITICAL, Check, Evaluator, Seen, WARNING, alert, despite};
 use crate::reading::Reading;
 use crate::report::State;
 use crate::snapshot::addresses::{Step, address, is_for_kafka, is_wildcard};
@@ -25,7 +25,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The look-up of a broker's name fails or takes over a second, on a broker or on this machine. Brokers that have met go on with the addresses that they know, but clients and starting brokers may not connect.",
         remedy: "Repair the name servers in `/etc/resolv.conf` of that machine, beginning with the first, or add the missing record. If the name is wrong, correct it in `cluster.seeds` or in the advertised address, and restart the broker.",
         alert: alert("highwater_dns_failing_names > 0", 5),
-        judge: Judge::ClusterSnapshot(dns),
+        evaluator: Evaluator::ClusterSnapshot(dns),
         ..WARNING
     },
     Check {
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach, and restart the broker; or correct a stale DNS record; or open the port.",
         see: Some("operating/FORMING.md#ports"),
         effect: State::Degraded,
-        judge: Judge::ClusterSnapshot(unreachable),
+        evaluator: Evaluator::ClusterSnapshot(unreachable),
         ..WARNING
     },
     Check {
@@ -44,7 +44,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Brokers share an address, or one leads to another broker, listener, cluster or program. Its clients cannot use the partitions that the broker leads.",
         remedy: "Give each broker an address of its own in `advertised.listen`, or in `kafka.advertised.listeners` for Kafka's clients, and restart it; or correct the DNS record or the forwarded port. A load balancer for all brokers serves only as a bootstrap address. If you have no clients of Kafka's, set `kafka.listeners = off`.",
         see: Some("operating/MONITORING.md#advertised-addresses"),
-        judge: Judge::ClusterSnapshot(wrong),
+        evaluator: Evaluator::ClusterSnapshot(wrong),
         ..CRITICAL
     },
     Check {
@@ -53,7 +53,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Kafka's clients learn only of the brokers that have a listener with the same name as the one that they ask. They cannot use the partitions that the others lead.",
         remedy: "Use the same names in `kafka.listeners` on all brokers, or `off` on all, and restart those that you change. A broker also starts without the default listener if its port is in use.",
         see: Some("operating/MONITORING.md#advertised-addresses"),
-        judge: Judge::ClusterSnapshot(missing_listeners),
+        evaluator: Evaluator::ClusterSnapshot(missing_listeners),
         ..CRITICAL
     },
     Check {
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Make a certificate with all hosts of the broker, separated by commas: `highwater security issue --node ID=HOSTS --dir DIR`. Copy it and its key to the broker, and run `highwater security reload`. If the host is wrong, correct the advertised address instead.",
         see: Some("operating/SECURITY.md#rotation"),
         alert: alert("highwater_tls_host_missing == 1", 5),
-        judge: Judge::ClusterSnapshot(certificates),
+        evaluator: Evaluator::ClusterSnapshot(certificates),
         ..CRITICAL
     },
 ];

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite};
+use crate::check::{CRITICAL, Check, Evaluator, NOTE, Seen, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::report::State;
 use crate::snapshot::{ClusterSnapshot, Gap, INACTIVE, Part};
@@ -18,7 +18,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/REPAIRS.md#quorum-lost"),
         alert: alert("sum by (job) (highwater_controller_active) != 1", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let is_missing = snapshot.lacks_controller();
             let seen =
                 is_missing.then(|| Seen::new(Subject::Cluster, without_controller(snapshot)));
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_brokers_fenced > 0", 2),
-        judge: Judge::ClusterSnapshot(down),
+        evaluator: Evaluator::ClusterSnapshot(down),
         ..WARNING
     },
     Check {
@@ -49,7 +49,7 @@ pub(super) const CHECKS: &[Check] = &[
             "up == 0 and on (job, instance) last_over_time(highwater_build_info[1d])",
             2,
         ),
-        judge: Judge::ClusterSnapshot(unreachable),
+        evaluator: Evaluator::ClusterSnapshot(unreachable),
         ..WARNING
     },
     Check {
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_lease_remaining_seconds == 0 or highwater_broker_fenced == 1 or highwater_quorum_leader_known == 0",
             2,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let predicate = "is running, but its lease has expired";
             reading.is_cut_off().then(|| predicate.to_owned())
         }),
@@ -76,7 +76,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The first brokers have not all registered, or the quorum has fewer voters than it could have. Until that changes, topics may get too few replicas, and the loss of one broker can destroy the cluster.",
         remedy: "Wait a few seconds. If it lasts, look at the logs of the brokers that are missing or do not vote. A vote that was taken away returns after ten session timeouts, or with `highwater cluster voters --add NODE`.",
         command: Some("highwater cluster quorum"),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             (reading.gauge("cluster_forming")? > 0.0)
                 .then(|| "waits for other brokers to register and to get their votes".to_owned())
         }),
@@ -89,7 +89,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Run at least three brokers, all with `cluster.voters` of 3 or more; a change of that setting needs a restart. New brokers get their votes within seconds.",
         command: Some("highwater cluster quorum"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let brokers = snapshot.brokers()?;
             let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
             Ok(match voters[..] {
@@ -109,7 +109,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Run brokers in at least three racks, and for five voters two brokers each in two of them. The controller then moves the votes by itself, while all voters are up.",
         command: Some("highwater node list"),
         see: Some("operating/FORMING.md#racks"),
-        judge: Judge::ClusterSnapshot(voters_share_rack),
+        evaluator: Evaluator::ClusterSnapshot(voters_share_rack),
         ..WARNING
     },
     Check {
@@ -120,7 +120,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater balance status"),
         see: Some("operating/FAILURES.md#safe-mode"),
         alert: alert("highwater_safe_mode == 1", 15),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let moves = snapshot.moves.as_ref()?;
             let has_work = moves.waiting > 0 || moves.absent.iter().any(|node| node.replicas > 0);
             let reason = moves.paused.as_ref().filter(|_| has_work);
@@ -140,7 +140,7 @@ pub(super) const CHECKS: &[Check] = &[
             "count by (job) (count by (job, version) (highwater_build_info)) > 1",
             360,
         ),
-        judge: Judge::ClusterSnapshot(mixed_versions),
+        evaluator: Evaluator::ClusterSnapshot(mixed_versions),
         ..NOTE
     },
     Check {
@@ -149,7 +149,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "All brokers know a higher `metadata.version`. The features and safeguards that need it are off.",
         remedy: "When you want to keep this build, run `highwater cluster upgrade`. There is no way back afterwards.",
         see: Some("operating/UPGRADING.md#versions-and-upgrades"),
-        judge: Judge::ClusterSnapshot(unfinished_upgrade),
+        evaluator: Evaluator::ClusterSnapshot(unfinished_upgrade),
         ..NOTE
     },
 ];
@@ -161,14 +161,14 @@ fn without_controller(snapshot: &ClusterSnapshot) -> String {
     let loads = snapshot.loads.iter();
     let loads = loads.filter_map(|(node, load)| Some((*node, load.as_ref().err()?)));
     let gaps = loads.chain(missing.map(|(node, gap)| (*node, gap)));
-    let refusals = gaps.filter_map(|(node, gap)| match gap {
+    let errors = gaps.filter_map(|(node, gap)| match gap {
         Gap::Failed(why) if why != INACTIVE => {
             Some((node, format!(" Broker {node} refuses: {why}.")))
         }
         _ => None,
     });
-    let refusals: BTreeMap<_, _> = refusals.collect();
-    let refusals: String = refusals.into_values().take(5).collect();
+    let errors: BTreeMap<_, _> = errors.collect();
+    let errors: String = errors.into_values().take(5).collect();
     let mut readings = snapshot.readings();
     let witness = readings.find(|(_, one)| one.present("directories_unexpected").is_some());
     let directories = witness.map_or_else(String::new, |(node, _)| {
@@ -177,7 +177,7 @@ fn without_controller(snapshot: &ClusterSnapshot) -> String {
              has replaced a volume that is now back, start that broker on the directory under the mount point."
         )
     });
-    format!("The broker that responded reaches no controller.{refusals}{directories}")
+    format!("The broker that responded reaches no controller.{errors}{directories}")
 }
 
 /// A quorum of one or two voters may depend on a rack, too, but no rack is to blame if it has only one of them.

@@ -1,6 +1,6 @@
 //! Replicas that are not in sync, and do not get closer.
 
-use crate::check::{Check, Judge, WARNING, alert};
+use crate::check::{Check, Evaluator, WARNING, alert};
 use crate::text::count;
 
 pub(super) const CHECKS: &[Check] = &[Check {
@@ -11,7 +11,7 @@ pub(super) const CHECKS: &[Check] = &[Check {
     command: Some("highwater balance status"),
     see: Some("operating/CHANGING.md#throttling-moves"),
     alert: alert("highwater_replicas_falling_behind > 0", 5),
-    judge: Judge::Broker(|reading| {
+    evaluator: Evaluator::Broker(|reading| {
         let replicas = count(reading.present("replicas_falling_behind")?, "replica");
         Some(format!("has {replicas} with a growing gap to the leader"))
     }),

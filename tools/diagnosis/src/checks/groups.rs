@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{GroupPosition, Offset};
 
-use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
+use crate::check::{CRITICAL, Check, Evaluator, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::finding::Subject;
 use crate::snapshot::{ClusterSnapshot, Group, Part};
 use crate::text::{argument, count, listed, short_duration};
@@ -27,7 +27,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "The broker's log has the reason (`a coordinator is unavailable`). Start the newer build, or let another replica lead the partition that it names: `highwater partition elect TOPIC/N --to NODE`.",
         see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"unavailable\"} > 0", 1),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let number = reading.present("coordinators{state=\"unavailable\"}")?;
             let number = count(number, "unavailable coordinator");
             Some(format!("has {number}"))
@@ -41,7 +41,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "A large `__offsets` or `__transactions` takes long. If this lasts for minutes, the broker's log says whether the disk is at fault.",
         see: Some("operating/TOPICS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"loading\"} > 0", 5),
-        judge: Judge::Passing(|reading| {
+        evaluator: Evaluator::Passing(|reading| {
             let number = reading.present("coordinators{state=\"loading\"}")?;
             let number = count(number, "coordinator");
             Some(format!("is loading {number}"))
@@ -60,7 +60,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_records > 0 and on (job, instance, group) highwater_group_idle_seconds > 300)",
             5,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             groups(snapshot, |group| abandoned(snapshot, group))
         }),
         ..WARNING
@@ -78,7 +78,9 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 300) unless on (job, group, topic) highwater_group_topic_left",
             2,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| groups(snapshot, |group| stuck(snapshot, group))),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
+            groups(snapshot, |group| stuck(snapshot, group))
+        }),
         ..WARNING
     },
     Check {
@@ -92,7 +94,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, group, topic) (highwater_group_lag_seconds > 900 unless highwater_group_lag_seconds - on (job, instance, group) group_left () highwater_group_idle_seconds <= 900) unless on (job, group, topic) highwater_group_topic_left",
             15,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             groups(snapshot, |group| {
                 let lag = group.lag()?;
                 let is_behind = lag.time > BEHIND && !is_idle(snapshot, group);
@@ -110,7 +112,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Raise `retention.ms` or `retention.bytes` if the group needs every record. The finding ends when the group commits again or is reset. Delete the group if it is no longer used.",
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             groups(snapshot, |group| {
                 let missed = group.positions.iter().flatten().filter_map(|position| {
                     let (start, committed) = (position.start?, position.committed?);
@@ -133,7 +135,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If the group should read the topic, start a consumer for it. Otherwise delete the offsets with `highwater group forget NAME --topic TOPIC`; the members can keep running.",
         command: Some("highwater group list"),
         see: Some("operating/TOPICS.md#consumer-groups"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             groups(snapshot, |group| {
                 let left = Some(&group.left_topics).filter(|left| !left.is_empty())?;
                 let topics = listed(left.iter());
@@ -154,7 +156,7 @@ pub(super) const CHECKS: &[Check] = &[
             "increase(highwater_group_rebalances_total{reason=\"session_expired\"}[10m]) >= 5",
             10,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let selector = "group_rebalances{reason=\"session_expired\"}";
             grown(reading, selector, 5, ("has seen", "expired session"))
         }),
@@ -168,7 +170,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater txn list --older 5m"),
         see: Some("guides/TRANSACTIONS.md#costs-and-limits"),
         alert: alert("highwater_transaction_oldest_seconds > 300", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let all = snapshot.transactions.as_ref()?;
             let seen = Seen::fold(all.open.iter().filter_map(|one| {
                 let id = &one.transactional_id;
@@ -194,7 +196,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, topic, partition) (highwater_partition_oldest_transaction_seconds) > 1200",
             1,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let seconds = reading.gauge("partition_oldest_transaction_seconds")?;
             let age = Duration::try_from_secs_f64(seconds).ok()?;
             let time = short_duration(age);
@@ -220,13 +222,13 @@ fn unlisted_transactions(snapshot: &ClusterSnapshot) -> Option<Seen> {
 
 fn groups(
     snapshot: &ClusterSnapshot,
-    judge: impl Fn(&Group) -> Option<Seen>,
+    evaluator: impl Fn(&Group) -> Option<Seen>,
 ) -> Part<Option<Seen>> {
     let all = snapshot.groups.as_ref()?;
     let seen = all
         .groups
         .iter()
-        .filter_map(|group| judge(&group.as_expected()));
+        .filter_map(|group| evaluator(&group.as_expected()));
     despite(Seen::fold(seen), all.gap())
 }
 

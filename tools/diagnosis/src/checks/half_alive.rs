@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use highwater_client::NodeId;
 use highwater_protocol::messages::PartCondition;
 
-use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert, despite};
+use crate::check::{Check, Evaluator, NOTE, Seen, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::report::State;
 use crate::snapshot::{ClusterSnapshot, Faults, Part};
@@ -26,7 +26,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, from, to) (max_over_time(highwater_link_condition[1m])) >= 2",
             2,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, links)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| evaluate(snapshot, links)),
         ..WARNING
     },
     Check {
@@ -41,7 +41,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, broker) (max_over_time(highwater_disk_condition[1m])) >= 2",
             2,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, disks)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| evaluate(snapshot, disks)),
         ..WARNING
     },
     Check {
@@ -50,12 +50,12 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "It was down or slow, and is avoided for a moment, so that leaders do not move back and forth.",
         remedy: "Wait. With default settings it is trusted again after 5 seconds, or after up to 40 if it has failed repeatedly.",
         see: SEE,
-        judge: Judge::ClusterSnapshot(|snapshot| judge(snapshot, held)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| evaluate(snapshot, held)),
         ..NOTE
     },
 ];
 
-fn judge(snapshot: &ClusterSnapshot, cases: fn(&Faults) -> Vec<Seen>) -> Part<Option<Seen>> {
+fn evaluate(snapshot: &ClusterSnapshot, cases: fn(&Faults) -> Vec<Seen>) -> Part<Option<Seen>> {
     let seen = Seen::fold(cases(&snapshot.faults()));
     if seen.is_none() {
         snapshot.require_loads()?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
+use crate::check::{Check, Evaluator, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::finding::Subject;
 use crate::reading::Reading;
 use crate::snapshot::{ClusterSnapshot, Part};
@@ -28,7 +28,7 @@ pub(super) const CHECKS: &[Check] = &[
             "abs(highwater_clock_seconds - timestamp(highwater_clock_seconds)) > 2",
             2,
         ),
-        judge: Judge::ClusterSnapshot(clock_skew),
+        evaluator: Evaluator::ClusterSnapshot(clock_skew),
         ..WARNING
     },
     Check {
@@ -41,7 +41,7 @@ pub(super) const CHECKS: &[Check] = &[
             "(process_max_fds < 8192 or process_open_fds > 0.8 * process_max_fds) and on (job, instance) highwater_build_info",
             10,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let limit = reading.load.open_files_max?;
             let open = reading.load.open_files.unwrap_or(0);
             let is_short = limit < FILES_MIN || open > limit / 5 * 4;
@@ -56,7 +56,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Find the client that opens them, or raise `network.connections.max` or `network.connections.per.ip.max`. `GET /v1/limits` shows the limits in force.",
         see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert("increase(highwater_connections_refused_total[10m]) > 0", 0),
-        judge: Judge::Recent(connections_refused),
+        evaluator: Evaluator::Recent(connections_refused),
         ..WARNING
     },
     Check {
@@ -69,7 +69,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_resource_used{resource!=\"descriptors\"} >= 0.9 * highwater_resource_limit or highwater_replicas_waiting > 0",
             5,
         ),
-        judge: Judge::Broker(resource_short),
+        evaluator: Evaluator::Broker(resource_short),
         ..WARNING
     },
     Check {
@@ -82,7 +82,7 @@ pub(super) const CHECKS: &[Check] = &[
             "increase(highwater_producer_refusals_total[10m]) > 0 or increase(highwater_producers_forgotten_early_total[10m]) > 0",
             0,
         ),
-        judge: Judge::Recent(too_many_producers),
+        evaluator: Evaluator::Recent(too_many_producers),
         ..WARNING
     },
     Check {
@@ -96,7 +96,7 @@ pub(super) const CHECKS: &[Check] = &[
             "rate(highwater_quota_delayed_requests_total[5m]) > 0 or rate(highwater_quota_refused_connections_total[5m]) > 0",
             10,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let (refused, held) = (("has refused", "connection"), ("has held back", "request"));
             grown(reading, "quota_refused_connections", 1, refused)
                 .or_else(|| grown(reading, "quota_delayed_requests", 1, held))
@@ -110,7 +110,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If this lasts, add brokers, reduce the load, or raise `network.in.flight.bytes.max`.",
         see: Some("operating/OPERATIONS.md#limits-for-clients"),
         alert: alert("highwater_admission_waiting > 0", 10),
-        judge: Judge::Passing(|reading| {
+        evaluator: Evaluator::Passing(|reading| {
             let waiting = reading.present("admission_waiting")?;
             let waiting = count(waiting, "connection");
             Some(format!("lets {waiting} wait for memory"))
@@ -126,7 +126,7 @@ pub(super) const CHECKS: &[Check] = &[
             "rate(highwater_produced_batches_total[5m]) > 200 and rate(highwater_produced_records_total[5m]) < 2 * rate(highwater_produced_batches_total[5m]) and rate(highwater_produced_bytes_total[5m]) < 1024 * rate(highwater_produced_batches_total[5m])",
             60,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let now = &reading.load.current;
             let batches = Some(now.produced_batches).filter(|n| *n >= TINY_BATCHES_MIN)?;
             let records = now.produced_records as f64 / batches as f64;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_client::{NodeId, PartitionDescription, PartitionName};
 use highwater_protocol::internal_topics::is_internal;
 
-use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
+use crate::check::{CRITICAL, Check, Evaluator, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::condition::Condition;
 use crate::finding::Subject;
 use crate::reading::Reading;
@@ -24,7 +24,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only offline"),
         see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("max by (job) (highwater_partitions_leaderless) > 0", 1),
-        judge: Judge::ClusterSnapshot(offline),
+        evaluator: Evaluator::ClusterSnapshot(offline),
         ..CRITICAL
     },
     Check {
@@ -35,7 +35,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only offline"),
         see: Some("operating/FAILURES.md#waits-after-an-outage"),
         alert: alert("highwater_partitions_waiting > 0", 1),
-        judge: Judge::ClusterSnapshot(awaited_brokers),
+        evaluator: Evaluator::ClusterSnapshot(awaited_brokers),
         ..CRITICAL
     },
     Check {
@@ -45,7 +45,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Bring back the brokers whose replicas are not in sync.",
         command: Some("highwater partition list --only at-min-isr"),
         alert: alert("highwater_partitions_below_min_isr > 0", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let object = "fewer replicas in sync than min.insync.replicas";
             let seen = partitions(snapshot, object, |topic, partition| {
                 snapshot.condition(topic, partition) == Condition::BelowMinIsr
@@ -63,7 +63,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only under-replicated"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_under_replicated > 0", 10),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let mut all = snapshot.topics.iter().flatten().flat_map(|t| &t.partitions);
             let lacks = |p: &PartitionDescription| {
                 p.replicas_before_move() < p.replication_factor.map_or(0, usize::from)
@@ -87,7 +87,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Look for a broker that restarts or misses heartbeats, for a slow disk or network, or for a `replica.lag.time.max` below the longest pause.",
         command: Some("highwater node list"),
         alert: alert("increase(highwater_isr_shrinks_total[5m]) > 0", 30),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             // A rolling restart removes each follower once.
             let least = 10 + 3 * u64::from(reading.load.replicas);
             grown(reading, "isr_shrinks", least, ("has seen", "ISR shrink"))
@@ -101,7 +101,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Tell the owners of the topic's consumers. The broker's log names the partitions.",
         see: Some("operating/REPAIRS.md#the-last-resort-unclean-election"),
         alert: alert("increase(highwater_unclean_elections_total[10m]) > 0", 0),
-        judge: Judge::Recent(|r| {
+        evaluator: Evaluator::Recent(|r| {
             grown(r, "unclean_elections", 1, ("has seen", "unclean election"))
         }),
         ..WARNING
@@ -113,7 +113,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If the leader's disk was damaged or restored, copy the data directories of the missing brokers before you start them. The controller's log names the partitions.",
         see: Some("operating/FAILURES.md#waits-after-an-outage"),
         alert: alert("increase(highwater_uncompared_elections_total[10m]) > 0", 0),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             grown(
                 reading,
                 "uncompared_elections",
@@ -130,7 +130,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Add replicas with `highwater topic set-replicas TOPIC --to N`, and check `default.replication.factor`.",
         command: Some("highwater partition list"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let has_others = snapshot.brokers()?.len() > 1;
             // The controller adds replicas to internal topics by itself.
             let topics = snapshot.topics.as_ref()?.iter().filter(|topic| {
@@ -149,7 +149,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Give all the same number with `highwater topic set-replicas TOPIC --to N`.",
         command: Some("highwater partition list"),
         see: Some("operating/CHANGING.md#changing-the-replication-factor"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let topics = snapshot.topics.as_ref()?.iter().filter(|topic| {
                 let factor = usize::from(topic.replication_factor());
                 let has_more = topic.partitions.iter().any(|p| p.replicas.len() > factor);
@@ -169,7 +169,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Move a replica to a broker in another rack with `highwater partition move TOPIC/N=NODE,NODE`.",
         command: Some("highwater node list"),
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::ClusterSnapshot(single_rack),
+        evaluator: Evaluator::ClusterSnapshot(single_rack),
         ..WARNING
     },
     Check {
@@ -178,7 +178,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Other brokers have a rack, so the placement of replicas cannot know which brokers fail together.",
         remedy: "Set `rack` on these brokers, and restart them one at a time.",
         command: Some("highwater node list"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             let brokers = snapshot.brokers()?;
             let some_have = brokers.iter().any(|broker| broker.rack.is_some());
             let without = brokers.iter().filter(|b| some_have && b.rack.is_none());
@@ -197,7 +197,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job) (highwater_partitions_led) > 2 * min by (job) (highwater_partitions_led) and max by (job) (highwater_partitions_led) - min by (job) (highwater_partitions_led) >= 10",
             60,
         ),
-        judge: Judge::ClusterSnapshot(leader_skew),
+        evaluator: Evaluator::ClusterSnapshot(leader_skew),
         ..NOTE
     },
 ];

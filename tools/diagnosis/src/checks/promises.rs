@@ -1,6 +1,6 @@
 //! Settings that weaken what the cluster promises, or that no record can meet.
 
-use crate::check::{Check, Judge, NOTE, Seen, WARNING, alert};
+use crate::check::{Check, Evaluator, NOTE, Seen, WARNING, alert};
 use crate::finding::Subject;
 use crate::fixes::REPLICAS;
 use crate::snapshot::safety::Safety;
@@ -13,7 +13,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The cluster has three brokers or more, but these topics have two replicas, or a `min.insync.replicas` of 1. While a broker is away, they refuse writes, or may acknowledge records that only one disk has.",
         remedy: "Give them three replicas with `highwater topic set-replicas TOPIC --to 3`, and a `min.insync.replicas` of 2. Check that setting and `default.replication.factor` on the brokers, too.",
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::ClusterSnapshot(|snapshot| topics(snapshot, weakness)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| topics(snapshot, weakness)),
         ..WARNING
     },
     Check {
@@ -22,7 +22,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "With `durability = replicated`, a power failure can lose acknowledged records. A topic whose `min.insync.replicas` is its number of replicas refuses writes while one of them is away.",
         remedy: "Unless that is intended, set `durability = synced`, and a `min.insync.replicas` below the number of replicas.",
         see: Some("operating/OPERATIONS.md#what-survives-what"),
-        judge: Judge::ClusterSnapshot(|snapshot| topics(snapshot, waiver)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| topics(snapshot, waiver)),
         ..NOTE
     },
     Check {
@@ -31,7 +31,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "These topics take only records with a version of their subject, and it has none. It was deleted or never registered, or the topic was restored under another name.",
         remedy: "Register the schema with `highwater schema add SUBJECT FILE`. If the topic needs none, remove `key.schema.validation` or `value.schema.validation` with `highwater topic config TOPIC unset SETTING`.",
         see: Some("guides/SCHEMA-VALIDATION.md#what-passes"),
-        judge: Judge::ClusterSnapshot(missing_subjects),
+        evaluator: Evaluator::ClusterSnapshot(missing_subjects),
         ..WARNING
     },
     Check {
@@ -42,7 +42,7 @@ pub(super) const CHECKS: &[Check] = &[
         see: Some("operating/SETTINGS.md"),
         command: Some("highwater cluster settings --check"),
         alert: alert("highwater_setting_differs == 1", 30),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let settings = reading.flagged("setting_differs").join(", ");
             (!settings.is_empty()).then(|| format!("differs from another broker in {settings}"))
         }),
@@ -79,7 +79,7 @@ fn waiver(replicas: u16, safety: Safety) -> Option<&'static str> {
 /// The promises need three brokers, so no setting of a topic cures a smaller cluster.
 fn topics(
     snapshot: &ClusterSnapshot,
-    judge: fn(u16, Safety) -> Option<&'static str>,
+    evaluator: fn(u16, Safety) -> Option<&'static str>,
 ) -> Part<Option<Seen>> {
     let (safety, topics) = (snapshot.safety.as_ref()?, snapshot.topics.as_ref()?);
     if snapshot.brokers()?.iter().filter(|b| !b.draining).count() < REPLICAS {
@@ -87,7 +87,7 @@ fn topics(
     }
     Ok(Seen::fold(topics.iter().filter_map(|topic| {
         let name = &topic.name;
-        let predicate = judge(topic.replication_factor(), *safety.get(name)?)?;
+        let predicate = evaluator(topic.replication_factor(), *safety.get(name)?)?;
         Some(Seen::new(
             Subject::Topic(name.clone()),
             format!("Topic {name} {predicate}."),

@@ -6,7 +6,7 @@ use highwater_protocol::messages::QueueReport;
 use highwater_protocol::queue_settings::UNFINISHED_MAX;
 use highwater_protocol::views::{QueueCounts, QueueView};
 
-use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
+use crate::check::{Check, Evaluator, Seen, Severity, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::job_losses::job_losses;
 use crate::snapshot::{ClusterSnapshot, Gap, Part, Queues};
@@ -32,7 +32,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_dead_letters_failing) > 0",
             2,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             queues(snapshot, |_, queue| {
                 let why = queue.counts.dead_letter_error.as_ref()?;
                 let letters = count(queue.counts.dead, "dead letter");
@@ -51,7 +51,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_partitions_full) > 0",
             5,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             queues(snapshot, |all, queue| {
                 let cause = cause(all.full.get(&queue.name)?, queue.setting("delay")?);
                 let full = queue.partitions.iter().filter(|one| one.counts.is_full);
@@ -73,7 +73,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_records{state=\"ready\"} > 0 and on (job, instance, queue) highwater_queue_workers + highwater_queue_paused == 0)",
             10,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             queues(snapshot, |_, queue| {
                 // Leases outlast a change of the coordinator, which forgets the members.
                 let is_served = !queue.members.is_empty() || queue.counts.leased > 0;
@@ -92,7 +92,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue's settings lose jobs",
         meaning: "Its delay or its retries outlast a topic's own `retention.ms`, one of its topics is compacted or has `retention.bytes`, or its dead-letter topic takes smaller records than the topics that it reads.",
         remedy: "Change the setting that the finding names with `highwater topic config TOPIC set KEY=VALUE`, or lower the queue's `delay`, `backoff` or `attempts`.",
-        judge: Judge::ClusterSnapshot(losing),
+        evaluator: Evaluator::ClusterSnapshot(losing),
         ..QUEUE
     },
     Check {
@@ -104,7 +104,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (highwater_queue_retention_used_ratio) > 0.8",
             1,
         ),
-        judge: Judge::ClusterSnapshot(expiring),
+        evaluator: Evaluator::ClusterSnapshot(expiring),
         ..QUEUE
     },
     Check {
@@ -113,7 +113,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue holds retention back",
         meaning: "An unfinished job or a pending dead letter is older than the default `retention.ms`. Its partition keeps it and all later records, unless the disk is full.",
         remedy: "Let workers finish the jobs that `highwater queue peek NAME` shows. Redrive the letters, or give them up with `highwater queue discard NAME --all`, in each queue that shares their topic. Delete a queue that is no longer used. To delete by age in any case, set `retention.ms` on the topic.",
-        judge: Judge::ClusterSnapshot(holding),
+        evaluator: Evaluator::ClusterSnapshot(holding),
         ..QUEUE
     },
     Check {
@@ -126,7 +126,7 @@ pub(super) const CHECKS: &[Check] = &[
             "max by (job, queue) (delta(highwater_queue_expired_total[15m])) > 0",
             0,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             queues(snapshot, |_, queue| {
                 let missed = queue.partitions.iter().filter_map(|one| {
                     let (start, first) = (one.start_offset?, one.first_unfinished_offset?);
@@ -152,7 +152,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "A queue has expired jobs",
         meaning: "Retention, a trim or compaction has removed records before they were done, at some time since the queue was created.",
         remedy: "If the queue has a dead-letter topic, `highwater queue dead NAME` lists their offsets, except those that compaction removed before the queue read them. A redrive cannot bring them back, so produce the jobs again that are still needed. The note stays until the queue is deleted.",
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             queues(snapshot, |_, queue| {
                 let expired = queue.counts.expired_total;
                 (expired > 0).then(|| format!("has {}", count(expired, "expired job")))
@@ -165,11 +165,11 @@ pub(super) const CHECKS: &[Check] = &[
 /// `judge` returns the rest of a sentence that begins with the queue.
 fn queues(
     snapshot: &ClusterSnapshot,
-    judge: fn(&Queues, &QueueView) -> Option<String>,
+    evaluator: fn(&Queues, &QueueView) -> Option<String>,
 ) -> Part<Option<Seen>> {
     let all = snapshot.queues.as_ref()?;
     let cases = all.views.iter().filter_map(|(name, queue)| {
-        let evidence = format!("Queue {name} {}.", judge(all, queue)?);
+        let evidence = format!("Queue {name} {}.", evaluator(all, queue)?);
         let command = format!("highwater queue describe {}", argument(name));
         Some(Seen::new(Subject::Queue(name.clone()), evidence).command(command))
     });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::check::{Check, Judge, WARNING, alert, grown};
+use crate::check::{Check, Evaluator, WARNING, alert, grown};
 use crate::text::short_duration;
 
 /// A certificate that ends sooner is a finding.
@@ -19,7 +19,7 @@ pub(super) const CHECKS: &[Check] = &[
             "min by (job) (highwater_security_mode{mode=\"on\"}) == 0",
             60,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let mode = &reading.load.security_mode;
             let is_open = mode != "on" && !reading.load.is_loopback;
             is_open.then(|| format!("listens on a network with security.mode {mode}"))
@@ -33,7 +33,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Run `highwater security renew --dir DIR` on the directory of `security init`, which with `--secure` is `security` in the data directory; an authority needs `--authorities`. Copy the new files to the brokers, and run `highwater security reload`.",
         see: Some("operating/SECURITY.md#rotation"),
         alert: alert("highwater_tls_certificate_expiry_seconds < 30 * 86400", 10),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let (all, now) = (&reading.load.certificates, reading.load.current.end);
             let first = all.iter().min_by_key(|one| one.expires)?;
             let left = first.expires.millis().saturating_sub(now.millis());
@@ -58,7 +58,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_tls_files_refused == 1 or increase(highwater_tls_reload_failures_total[1h]) > 0",
             0,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let lasting = reading.present("tls_files_refused");
             let lasting = lasting.map(|_| "still has the files of a failed reload".to_owned());
             grown(
@@ -81,7 +81,7 @@ pub(super) const CHECKS: &[Check] = &[
             "increase(highwater_logins_failed_total[10m]) + increase(highwater_logins_deferred_total[10m]) >= 10",
             0,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let deferred = reading.growth("logins_deferred");
             let least = 10_u64.saturating_sub(deferred).max(1);
             grown(reading, "logins_failed", least, ("has had", "failed login"))
@@ -95,7 +95,9 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Make the keys readable at `oidc.keys.url` or `oidc.keys.file`, or correct that setting. The broker's log has the reason (`the last good keys stay in force`).",
         see: Some("operating/SECURITY.md#identity"),
         alert: alert("increase(highwater_oidc_key_failures_total[1h]) > 0", 0),
-        judge: Judge::Recent(|r| grown(r, "oidc_key_failures", 1, ("has had", "failed attempt"))),
+        evaluator: Evaluator::Recent(|r| {
+            grown(r, "oidc_key_failures", 1, ("has had", "failed attempt"))
+        }),
         ..WARNING
     },
     Check {
@@ -108,7 +110,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_audit_failing == 1 or increase(highwater_audit_dropped_total[10m]) > 0",
             0,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let is_failing = reading.gauge("audit_failing").is_some_and(|is| is > 0.0);
             let failing = is_failing.then(|| "cannot write its audit log".to_owned());
             failing.or_else(|| grown(reading, "audit_dropped", 1, ("has dropped", "event")))

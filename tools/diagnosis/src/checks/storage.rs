@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_protocol::messages::PartCondition;
 
-use crate::check::{CRITICAL, Check, Judge, NOTE, Seen, WARNING, alert, despite, grown};
+use crate::check::{CRITICAL, Check, Evaluator, NOTE, Seen, WARNING, alert, despite, grown};
 use crate::disk_work::DiskWork;
 use crate::reading::Reading;
 use crate::report::State;
@@ -46,7 +46,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/FAILURES.md#disk-full"),
         alert: alert("highwater_disk_low == 1", 1),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let free = bytes(reading.load.current.disk_free_bytes);
             let least = bytes(reading.load.disk_free_bytes_min);
             let is_low = reading.gauge("disk_low")? > 0.0;
@@ -65,7 +65,7 @@ pub(super) const CHECKS: &[Check] = &[
             "predict_linear(highwater_disk_free_bytes[1h], 86400) < highwater_disk_min_free_bytes",
             30,
         ),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let is_soon = |left: &Duration| !left.is_zero() && *left < FORECAST;
             let time = short_duration(reading.disk_full_in().filter(is_soon)?);
             let free = bytes(reading.load.current.disk_free_bytes);
@@ -82,7 +82,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Check that the volume is mounted. If it is not, stop the broker, mount the volume and start the broker again, one broker at a time. If the disk is new, nothing is wrong, and the finding ends after a day or with a restart.",
         see: Some("operating/CHANGING.md#an-empty-disk"),
         alert: alert("highwater_directory_replaced == 1", 0),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let replaced = reading.present("directory_replaced");
             replaced.map(|_| "has replaced its data directory with an empty one".to_owned())
         }),
@@ -96,7 +96,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater node list"),
         see: Some("operating/DISKS.md#when-nothing-can-move"),
         alert: alert("highwater_disks_stuck > 0", 15),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             snapshot.require_loads()?;
             let predicate = "has a filling disk, and no other broker can take its replicas";
             let cases = snapshot
@@ -118,7 +118,7 @@ pub(super) const CHECKS: &[Check] = &[
         command: Some("highwater partition list --only under-replicated"),
         see: Some("operating/FAILURES.md#what-repairs-itself"),
         alert: alert("highwater_partitions_offline > 0", 5),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let offline = reading.load.replicas_offline;
             (offline > 0).then(|| format!("has {} offline", count(offline.into(), "replica")))
         }),
@@ -131,7 +131,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If a broker with another replica is down, start it, and this one is rebuilt. Otherwise save what you need with `highwater consume --skip-damaged`, and delete the records up to the end of the damaged segment with `highwater topic trim TOPIC -p N --before OFFSET`. The broker's log names the partition and that offset (`segment_end`).",
         see: Some("operating/REPAIRS.md#the-only-copy-of-a-batch-is-damaged"),
         alert: alert("highwater_damaged_segments > 0", 5),
-        judge: Judge::Broker(|reading| {
+        evaluator: Evaluator::Broker(|reading| {
             let damaged = reading.present("damaged_segments")?;
             Some(format!("has {}", count(damaged, "damaged segment")))
         }),
@@ -147,7 +147,7 @@ pub(super) const CHECKS: &[Check] = &[
             "increase(highwater_scrub_damaged_segments_total[10m]) > 0 or increase(highwater_sync_failures_total[10m]) > 0",
             0,
         ),
-        judge: Judge::Recent(|r| {
+        evaluator: Evaluator::Recent(|r| {
             let damage = ("has found", "damaged segment");
             grown(r, "scrub_damaged_segments", 1, damage)
                 .or_else(|| grown(r, "sync_failures", 1, ("has had", "failed sync")))
@@ -161,7 +161,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "The disk is not failing: it has more work than it can do. Compare the rates with the limits of the volume and of the machine. Raise those limits, add brokers, or write less. If the rates are far below the limits, look for other programs that use the disk.",
         see: Some("operating/SIZING.md"),
         alert: alert(at_limit!(), 10),
-        judge: Judge::Recent(disk_at_limit),
+        evaluator: Evaluator::Recent(disk_at_limit),
         ..WARNING
     },
     Check {
@@ -178,7 +178,7 @@ pub(super) const CHECKS: &[Check] = &[
             ),
             10,
         ),
-        judge: Judge::Recent(|reading| {
+        evaluator: Evaluator::Recent(|reading| {
             let sync = &reading.load.recent.sync;
             let [p50, p99] = [sync.p50_us, sync.p99_us].map(Duration::from_micros);
             // A disk that is always this slow completes few syncs.
@@ -196,7 +196,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Remove the cause that the broker's log names (`a log cannot be compacted`); it tries again after 10 minutes. A damaged replica is rebuilt from the others; without them, see `only-copy-damaged`.",
         see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert("increase(highwater_compaction_failed_total[10m]) > 0", 0),
-        judge: Judge::Recent(|r| {
+        evaluator: Evaluator::Recent(|r| {
             grown(r, "compaction_failed", 1, ("has had", "failed compaction"))
         }),
         ..WARNING
@@ -208,7 +208,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If this lasts, raise `compaction.memory` and restart the broker, or use more partitions. The finding ends with the first pass that needs less.",
         see: Some("operating/TOPICS.md#compacted-topics"),
         alert: alert("highwater_compaction_map_used_ratio >= 1", 360),
-        judge: Judge::Passing(|reading| {
+        evaluator: Evaluator::Passing(|reading| {
             let is_full = reading.gauge("compaction_map_used_ratio")? >= 1.0;
             is_full.then(|| "has used all of compaction.memory in its last pass".to_owned())
         }),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_client::{DescribeTierResponse, NodeId, PartitionName, TierProblem, TierReplica};
 
-use crate::check::{Check, Judge, Seen, Severity, WARNING, alert, despite};
+use crate::check::{Check, Evaluator, Seen, Severity, WARNING, alert, despite};
 use crate::finding::Subject;
 use crate::snapshot::tiers::{is_owned_elsewhere, older_metadata};
 use crate::snapshot::{ClusterSnapshot, Part};
@@ -29,7 +29,7 @@ pub(super) const CHECKS: &[Check] = &[
             "highwater_tier_store_failing == 1 or highwater_tier_problems{problem=\"store\"} > 0 or highwater_tier_problems{problem=\"unverified\"} > 0",
             5,
         ),
-        judge: Judge::ClusterSnapshot(|snapshot| of_brokers(snapshot, failing)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| of_brokers(snapshot, failing)),
         ..TIER
     },
     Check {
@@ -39,7 +39,7 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "If the owner has lost its data directories and this cluster replaces it, run `highwater tier recover`. If two clusters were given the same store, set another `tier.store` here and restart the brokers. If a recovery has taken the store by mistake, or a copy of the data directories uses it, stop that cluster, and run `highwater tier recover --take-back` here.",
         see: Some("operating/TIERED-STORAGE.md#recovery"),
         alert: alert("highwater_tier_owned_elsewhere == 1", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             of_brokers(snapshot, |_, node, broker| {
                 let store = broker
                     .store
@@ -59,7 +59,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Its topics refuse producers and consumers, and the cluster writes no catalog.",
         remedy: "Unless it is still running, continue it with `highwater tier recover`, with the same `--topic` if it had one. To give it up, run `highwater topic delete TOPIC` for each locked topic, which keeps its objects for another cluster. If it was the recovery of a whole cluster, also set another `tier.store` here.",
         see: Some("operating/TIERED-STORAGE.md#recovery"),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             despite(of_brokers(snapshot, recovering)?, snapshot.loads_gap())
         }),
         ..TIER
@@ -69,7 +69,7 @@ pub(super) const CHECKS: &[Check] = &[
         title: "The store knows changes that the cluster lacks",
         meaning: "A data directory was restored, or the quorum was recovered. The store keeps the topics, partitions and settings that the metadata lacks, and a shorter retention is not applied.",
         remedy: "Run the command that the finding names for each difference, such as `highwater tier recover --topic TOPIC`. The finding ends with the next catalog.",
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             of_brokers(snapshot, |_, node, broker| {
                 let differences = older_metadata(broker)?;
                 Some(Seen::broker(node, &format!("reports that {differences}")))
@@ -83,7 +83,9 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "The store is newer than the metadata, as after the restore of a data directory. Uploads and retention wait for your decision, and nothing is deleted.",
         remedy: "To keep the stored records and discard the local ones, run `highwater tier repair TOPIC --use-store`. To keep only the local ones, run `highwater tier drop TOPIC`. Either side may have the last copy of some records: first save the stored ones with `highwater tier recover --topic TOPIC --as NEW`, or the local ones with a backup.",
         alert: alert("highwater_tier_problems{problem=\"conflict\"} > 0", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Conflict)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
+            of_leaders(snapshot, TierProblem::Conflict)
+        }),
         ..TIER
     },
     Check {
@@ -93,7 +95,9 @@ pub(super) const CHECKS: &[Check] = &[
         remedy: "Put the objects back, or run `highwater tier repair TOPIC`, which uploads what the leader still has. `highwater tier repair TOPIC --give-up` lets readers skip the rest. Make sure that no lifecycle rule of the bucket deletes objects.",
         see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
         alert: alert("highwater_tier_problems{problem=\"damaged\"} > 0", 1),
-        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Damaged)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
+            of_leaders(snapshot, TierProblem::Damaged)
+        }),
         ..TIER
     },
     Check {
@@ -102,7 +106,7 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Records should have been in the store 10 minutes ago. They cannot be evicted, and would be lost with the cluster.",
         remedy: "If an open transaction holds them back, end it with `highwater txn abort ID`; `highwater txn hanging` finds those without an id. Otherwise cure the other findings about the store, or raise `tier.upload.rate` if you have set it. Without that limit, the store, the network or the disk is too slow.",
         alert: alert("highwater_tier_upload_overdue_seconds > 600", 5),
-        judge: Judge::ClusterSnapshot(|snapshot| {
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| {
             despite(of_brokers(snapshot, behind)?, snapshot.loads_gap())
         }),
         ..TIER
@@ -114,18 +118,18 @@ pub(super) const CHECKS: &[Check] = &[
         meaning: "Their records were given up, or deleted before their upload. Readers skip them.",
         remedy: "The finding ends when retention passes the gap, or with `highwater topic trim TOPIC -p N --before OFFSET`, which also deletes all earlier records.",
         see: Some("operating/TIERED-STORAGE.md#check-and-repair"),
-        judge: Judge::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Gap)),
+        evaluator: Evaluator::ClusterSnapshot(|snapshot| of_leaders(snapshot, TierProblem::Gap)),
         ..TIER
     },
 ];
 
 fn of_brokers(
     snapshot: &ClusterSnapshot,
-    judge: fn(&ClusterSnapshot, NodeId, &DescribeTierResponse) -> Option<Seen>,
+    evaluator: fn(&ClusterSnapshot, NodeId, &DescribeTierResponse) -> Option<Seen>,
 ) -> Part<Option<Seen>> {
     let tiers = snapshot.tiers.as_ref()?;
     let brokers = tiers.brokers.iter();
-    let cases = brokers.filter_map(|(node, broker)| judge(snapshot, *node, broker));
+    let cases = brokers.filter_map(|(node, broker)| evaluator(snapshot, *node, broker));
     despite(Seen::fold(cases), tiers.gap())
 }
 
@@ -163,7 +167,7 @@ fn failing(
         .as_deref()
         .filter(|_| older_metadata(broker).is_none());
     let why = of_store.or(of_replica)?;
-    let text = format!("cannot use the store: {why}{}", room(snapshot, node));
+    let text = format!("cannot use the store: {why}{}", capacity(snapshot, node));
     Some(Seen::broker(node, &text))
 }
 
@@ -186,7 +190,7 @@ fn behind(snapshot: &ClusterSnapshot, node: NodeId, broker: &DescribeTierRespons
     let pending = bytes(reading.present("tier_pending_bytes").unwrap_or(0));
     let mut seen = Seen::broker(
         node,
-        &format!("has {pending} to upload{}", room(snapshot, node)),
+        &format!("has {pending} to upload{}", capacity(snapshot, node)),
     );
     if let Some(held) = led.find(|one| one.problem == TierProblem::OpenTransaction)
         && let Some(topic) = snapshot
@@ -211,7 +215,7 @@ fn behind(snapshot: &ClusterSnapshot, node: NodeId, broker: &DescribeTierRespons
 }
 
 /// A further sentence, without its end, about how long the broker can do without eviction.
-fn room(snapshot: &ClusterSnapshot, node: NodeId) -> String {
+fn capacity(snapshot: &ClusterSnapshot, node: NodeId) -> String {
     let Some(Ok(reading)) = snapshot.loads.get(&node) else {
         return String::new();
     };

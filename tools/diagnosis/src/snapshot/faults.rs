@@ -12,7 +12,7 @@ use highwater_protocol::messages::PartCondition;
 use super::{ClusterSnapshot, Gap};
 
 /// A link takes at least this long to count as down, in ms. So a verdict about a younger process is about its predecessor.
-const VERDICT_MIN_MS: u64 = 2000;
+const EVALUATION_MIN_MS: u64 = 2000;
 
 /// The links and disks that are not sound.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,7 +46,8 @@ impl ClusterSnapshot {
     pub fn faults(&self) -> Faults {
         let mut faults = Faults::default();
         for load in self.responses() {
-            let counts = |judge: NodeId| judge == load.node_id || !self.has_responded(judge);
+            let counts =
+                |evaluator: NodeId| evaluator == load.node_id || !self.has_responded(evaluator);
             for (series, condition) in troubled(load, "disk_condition") {
                 if let Some(node) = label(series, "broker").filter(|node| counts(*node)) {
                     let known = faults.disks.entry(node).or_insert(condition);
@@ -74,7 +75,7 @@ impl ClusterSnapshot {
         }
         let is_new = |node: NodeId| {
             let mut all = self.responses();
-            all.any(|load| load.node_id == node && load.uptime_ms < VERDICT_MIN_MS)
+            all.any(|load| load.node_id == node && load.uptime_ms < EVALUATION_MIN_MS)
         };
         let links = &mut faults.links;
         links.retain(|(_, to), _| self.shows_life(*to) && !is_new(*to));
@@ -111,18 +112,18 @@ pub(super) async fn ask_inactive(
     let brokers = &mut others.brokers;
     brokers.retain(|one| one.broker_epoch != BrokerEpoch::ZERO && !active.contains(&one.node_id));
     let query = LoadQuery::new().metrics();
-    let (mut loads, mut refusals) = (Vec::new(), Vec::new());
+    let (mut loads, mut errors) = (Vec::new(), Vec::new());
     for (node, load) in admin.describe_loads(&others, &query, within).await {
         match load {
             // Another broker may have taken over the address of a dead one.
             Ok(load) if load.node_id == node => loads.push(load),
             Err(error) if error.broker_code() == Some(ErrorCode::Busy) => {
-                refusals.push((node, Gap::from(error)));
+                errors.push((node, Gap::from(error)));
             }
             Ok(_) | Err(_) => {}
         }
     }
-    (loads, refusals)
+    (loads, errors)
 }
 
 /// The series of a metric whose value is a condition, unless that is sound.

@@ -124,7 +124,7 @@ impl Group {
 /// Asks every broker for the groups that it coordinates.
 pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part<Groups> {
     if scope.groups == GroupScope::None {
-        return Err(Gap::NotAsked);
+        return Err(Gap::NotRequested);
     }
     let request = m::ListGroupsRequest { states: Vec::new() };
     let asking = of_each(nodes, scope.deadline, |node| {
@@ -144,7 +144,7 @@ pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part
                 engine: group.engine,
                 members: group.members,
                 coordinator,
-                positions: Err(Gap::NotAsked),
+                positions: Err(Gap::NotRequested),
                 recent: Vec::new(),
                 partitions: 0,
                 left_topics: BTreeSet::new(),
@@ -180,9 +180,9 @@ pub(super) async fn locate(
     match topics {
         Ok(topics) => {
             let leaders = Leaders::new(admin, topics, &all.missing, &scope.groups, scope.deadline);
-            let mut room = leaders.ages_max;
+            let mut capacity = leaders.ages_max;
             for groups in chosen.chunks_mut(MEASURED_MAX) {
-                find_committed(admin, groups, topics, &mut room, scope.deadline).await;
+                find_committed(admin, groups, topics, &mut capacity, scope.deadline).await;
                 let (mut positions, mut recent) = (Vec::new(), Vec::new());
                 for group in &mut *groups {
                     positions.extend(group.positions.iter_mut().flatten());
@@ -208,7 +208,7 @@ async fn find_committed(
     admin: &Admin,
     groups: &mut [&mut Group],
     topics: &[TopicDescription],
-    room: &mut usize,
+    capacity: &mut usize,
     deadline: Duration,
 ) {
     let mut requests = BTreeMap::new();
@@ -246,9 +246,9 @@ async fn find_committed(
         let topics = group.topics();
         group.partitions = topics.iter().filter_map(|name| sizes.get(name)).sum();
         if let Ok(positions) = &mut group.positions
-            && let Some(left) = (*room + positions.len()).checked_sub(group.partitions)
+            && let Some(left) = (*capacity + positions.len()).checked_sub(group.partitions)
         {
-            *room = left;
+            *capacity = left;
             GroupPosition::add_uncommitted(positions, |topic| sizes[topic]);
             let uncommitted = positions.iter().filter(|one| one.counted_since.is_some());
             group.recent = uncommitted.cloned().collect();
@@ -326,7 +326,7 @@ impl<'a> Leaders<'a> {
 
     /// Finds the first record since the last commit in partitions without a committed offset.
     async fn find_origins(&self, positions: &mut [&mut GroupPosition]) {
-        let (mut asked, mut lookups) = (Vec::new(), Vec::new());
+        let (mut requested, mut lookups) = (Vec::new(), Vec::new());
         for position in positions {
             // A look-up that fails must not raise an alarm.
             position.set_origin(None);
@@ -334,11 +334,11 @@ impl<'a> Leaders<'a> {
                 && let Some(at) = self.led(&position.partition)
             {
                 lookups.push((at, OffsetSpec::At(time)));
-                asked.push(position);
+                requested.push(position);
             }
         }
         let found = self.look_up(lookups.clone()).await;
-        for (position, lookup) in asked.into_iter().zip(lookups) {
+        for (position, lookup) in requested.into_iter().zip(lookups) {
             if let Some(found) = found.get(&lookup) {
                 position.set_origin(found.offset);
             }
@@ -369,9 +369,9 @@ impl<'a> Leaders<'a> {
             }
             // This estimate stays if the leader is not asked for the record, or does not respond.
             position.next_record = Some(next);
-            let asked = ages.entry(at.leader).or_default();
+            let requested = ages.entry(at.leader).or_default();
             let lookup = (*at, OffsetSpec::FromOffset(*origin));
-            if asked.len() < self.ages_max && asked.insert(lookup) {
+            if requested.len() < self.ages_max && requested.insert(lookup) {
                 lookups.push(lookup);
             }
         }
@@ -433,8 +433,8 @@ impl<'a> Leaders<'a> {
             }
             Ok(found)
         });
-        let answers = asking.await.into_iter();
-        let found = answers.flat_map(|(_, found)| found).flatten();
+        let responses = asking.await.into_iter();
+        let found = responses.flat_map(|(_, found)| found).flatten();
         found
             .filter(|(_, result)| result.error == ErrorCode::None)
             .collect()

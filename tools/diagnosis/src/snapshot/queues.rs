@@ -52,7 +52,7 @@ impl Queues {
 
     pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part<Self> {
         if scope.queues == GroupScope::None {
-            return Err(Gap::NotAsked);
+            return Err(Gap::NotRequested);
         }
         let request = &m::ListQueuesRequest {
             with_reserved: false,
@@ -108,7 +108,7 @@ impl Queues {
             let ask = async move { leaders.admin.ask_broker(node, &request).await };
             asking.push(within(leaders.deadline, ask));
         }
-        let (answers, now) = (join_all(asking).await, now());
+        let (responses, now) = (join_all(asking).await, now());
         let size = |name: &TopicName| {
             let topic = leaders.topic(name.as_str())?;
             Some((topic.topic_id, topic.partitions.len()))
@@ -118,7 +118,7 @@ impl Queues {
             Some(one.look_ups().map(|spec| (at, spec)))
         };
         let (mut described, mut wanted) = (Vec::new(), Vec::new());
-        for (name, queue) in names.iter().zip(answers) {
+        for (name, queue) in names.iter().zip(responses) {
             let Ok(queue) = queue else { continue };
             let partitions = QueuePartitionView::all(&queue, size, now);
             wanted.extend(partitions.iter().filter_map(look_ups));

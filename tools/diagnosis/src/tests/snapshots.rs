@@ -100,7 +100,7 @@ async fn the_lag_of_many_groups_is_measured_with_few_requests() {
         .groups
         .unwrap()
         .groups;
-    assert_eq!(groups[0].positions, Err(Gap::NotAsked));
+    assert_eq!(groups[0].positions, Err(Gap::NotRequested));
     assert_eq!(groups[1].topics(), ["orders"]);
 }
 

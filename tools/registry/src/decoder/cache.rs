@@ -86,14 +86,14 @@ impl Cache {
 
     /// Whether all subjects of a schema describe values.
     pub(super) fn is_only_for_values(&self, id: SchemaId) -> Result<bool, Question> {
-        let answer = self.is_only_for_values.get(&id).copied();
-        answer.ok_or(Question::IsOnlyForValues(id))
+        let response = self.is_only_for_values.get(&id).copied();
+        response.ok_or(Question::IsOnlyForValues(id))
     }
 
     /// Whether the topic has a subject for this part, even a soft-deleted one.
     pub(super) fn has_subject(&self, part: Part) -> Result<bool, Question> {
-        let answer = self.has_subject.get(&part).copied();
-        answer.ok_or(Question::HasSubject(part))
+        let response = self.has_subject.get(&part).copied();
+        response.ok_or(Question::HasSubject(part))
     }
 
     /// Stores an answer even if the request fails, so that the caller makes progress. A failed request never makes a record
@@ -107,13 +107,13 @@ impl Cache {
             Question::IsOnlyForValues(id) => {
                 let target = format!("{}/subjects?deleted=true", id.path());
                 let subjects: Vec<String> = self.registry.get(&target).await.unwrap_or_default();
-                let answer =
+                let response =
                     !subjects.is_empty() && subjects.iter().all(|name| name.ends_with("-value"));
-                self.is_only_for_values.insert(id, answer);
+                self.is_only_for_values.insert(id, response);
             }
             Question::HasSubject(part) => {
-                let answer = self.fetch_has_subject(part).await;
-                self.has_subject.insert(part, answer);
+                let response = self.fetch_has_subject(part).await;
+                self.has_subject.insert(part, response);
             }
         }
     }

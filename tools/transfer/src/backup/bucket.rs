@@ -51,7 +51,11 @@ pub(crate) struct BucketArgs {
 
 impl BucketArgs {
     /// The store that a backup names; `None` unless it is a URL.
-    pub(crate) fn open(&self, backup: &Path, patience: Duration) -> Result<Option<Store>, Failure> {
+    pub(crate) fn open(
+        &self,
+        backup: &Path,
+        retry_timeout: Duration,
+    ) -> Result<Option<Store>, Failure> {
         let url = backup.to_str().unwrap_or_default();
         let scheme = url.split_once("://").map(|(scheme, _)| scheme);
         let scheme = scheme.filter(|scheme| !scheme.contains('/'));
@@ -79,15 +83,19 @@ impl BucketArgs {
                     .hint("put the URL into HIGHWATER_CLI_STORE_PROXY"),
             );
         }
-        let store = Store::open_renewing(url, self.options(scheme == "s3", patience), |problem| {
-            note(format!("warning: {problem}"));
-        });
+        let store = Store::open_renewing(
+            url,
+            self.options(scheme == "s3", retry_timeout),
+            |problem| {
+                note(format!("warning: {problem}"));
+            },
+        );
         store
             .map(Some)
             .map_err(|error| Failure::usage(error.to_string()).hint(HINT))
     }
 
-    fn options(&self, is_s3: bool, patience: Duration) -> Options {
+    fn options(&self, is_s3: bool, retry_timeout: Duration) -> Options {
         let find = |flag: &Option<String>, ours: &str, of_aws: &[&str]| {
             let of_aws = of_aws.iter().copied().find_map(variable).filter(|_| is_s3);
             let ours = variable(&format!("HIGHWATER_CLI_STORE_{ours}"));
@@ -114,7 +122,7 @@ impl BucketArgs {
                 Some(file) => Credentials::File(file.into()),
             },
             allow_http: self.store_allow_http,
-            time_limit: patience,
+            time_limit: retry_timeout,
         }
     }
 }

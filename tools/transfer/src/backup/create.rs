@@ -191,15 +191,17 @@ impl Readers<'_> {
     async fn read_all(
         &self,
         args: &CreateArgs,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Vec<manifest::Topic>, Failure> {
         let described = self.describe(&args.topics).await?;
         let log_start = self.log_ends(args).await?;
         // What is open now was open at any point in time or began after it, and is left out then.
-        let have_ended =
-            self.until.is_none() && self.await_transactions(&described, args, patience).await?;
+        let have_ended = self.until.is_none()
+            && self
+                .await_transactions(&described, args, retry_timeout)
+                .await?;
         let mut sources = self.sources(&args.topics).await?;
-        let parts = self.read_in_rounds(&mut sources, have_ended, log_start, args, patience);
+        let parts = self.read_in_rounds(&mut sources, have_ended, log_start, args, retry_timeout);
         let parts = parts.await?;
         for ((topic, _), part) in parts {
             self.warn_of_gaps(&sources[topic], &part);
@@ -267,7 +269,7 @@ impl Readers<'_> {
         &self,
         topics: &[TopicDescription],
         args: &CreateArgs,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<bool, Failure> {
         let seen = ends::of_topics(self.admin, topics).await?;
         if seen.iter().flatten().any(Range::has_open_transaction) {
@@ -277,7 +279,7 @@ impl Readers<'_> {
         let mut open = ends::await_transactions(self.admin, topics, &seen, is_over).await?;
         if open.is_none() && !args.no_groups {
             self.waiting_since.set(Instant::now());
-            let pending = groups::pending(self.admin, topics, &args.groups, patience).await?;
+            let pending = groups::pending(self.admin, topics, &args.groups, retry_timeout).await?;
             if !pending.is_empty() {
                 self.progress
                     .note("waiting for transactions with offsets of groups");

@@ -83,7 +83,7 @@ pub(super) async fn beyond(
     admin: &Admin,
     topics: &[TopicDescription],
     ends: &[Vec<Range>],
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<BTreeMap<PartitionIndex, Beyond>, Failure> {
     let mut grown: Vec<(PartitionIndex, std::ops::Range<u64>)> = Vec::new();
     for (topic, later) in of_topics(admin, topics).await?.into_iter().enumerate() {
@@ -95,7 +95,7 @@ pub(super) async fn beyond(
     let reads = stream::iter(grown).map(async |(place, span)| {
         let topic = &topics[place.0];
         let partition = topic.partitions[place.1].partition;
-        let found = transactions_in(admin, topic, partition, span, patience).await?;
+        let found = transactions_in(admin, topic, partition, span, retry_timeout).await?;
         Ok::<_, Failure>((place, found))
     });
     reads.buffer_unordered(AT_ONCE).try_collect().await
@@ -107,7 +107,7 @@ pub(super) async fn transactions_in(
     topic: &TopicDescription,
     partition: PartitionId,
     span: std::ops::Range<u64>,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Beyond, Failure> {
     let (mut found, mut advanced) = (Beyond::default(), Instant::now());
     found.end = span.start;
@@ -125,7 +125,7 @@ pub(super) async fn transactions_in(
         // A response is empty until the high watermark of a new leader has caught up.
         if found.end > offset {
             advanced = Instant::now();
-        } else if advanced.elapsed() > patience {
+        } else if advanced.elapsed() > retry_timeout {
             let problem = "the leader sends none";
             return Err(unreadable(topic, partition, offset, problem));
         }

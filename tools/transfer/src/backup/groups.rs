@@ -35,9 +35,9 @@ pub(super) async fn pending(
     admin: &Admin,
     topics: &[TopicDescription],
     pattern: &Pattern,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Vec<(String, Vec<PartitionName>)>, Failure> {
-    let mut groups = ask_each(admin, pattern, patience, async |name| {
+    let mut groups = ask_each(admin, pattern, retry_timeout, async |name| {
         admin.pending_group_offsets(name).await
     })
     .await?;
@@ -72,9 +72,9 @@ pub(super) async fn back_up(
     admin: &Admin,
     topics: impl Iterator<Item = &mut manifest::Topic>,
     pattern: &Pattern,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<(), Failure> {
-    let groups = ask_each(admin, pattern, patience, async |name| {
+    let groups = ask_each(admin, pattern, retry_timeout, async |name| {
         admin.group_offsets(name).await
     })
     .await?;
@@ -100,9 +100,9 @@ pub(super) async fn changed(
     admin: &Admin,
     topics: impl Iterator<Item = &manifest::Topic>,
     pattern: &Pattern,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<BTreeSet<String>, Failure> {
-    let groups = ask_each(admin, pattern, patience, async |name| {
+    let groups = ask_each(admin, pattern, retry_timeout, async |name| {
         // In this order, because a pending offset becomes a committed one.
         let pending = admin.pending_group_offsets(name).await?;
         Ok((pending, admin.group_offsets(name).await?))
@@ -130,10 +130,10 @@ pub(super) async fn changed(
 async fn ask_each<T>(
     admin: &Admin,
     pattern: &Pattern,
-    patience: Duration,
+    retry_timeout: Duration,
     ask: impl AsyncFn(&str) -> Result<T, AdminError>,
 ) -> Result<Vec<(String, T)>, Failure> {
-    let names = patiently(patience, async || list(admin).await).await;
+    let names = patiently(retry_timeout, async || list(admin).await).await;
     let mut names = names.map_err(without)?;
     names.retain(|name| pattern.fits(name));
     let responses = stream::iter(names).map(async |name: String| {
@@ -217,10 +217,10 @@ pub(crate) async fn check_idle(admin: &Admin, group: &str) -> Result<(), Failure
 pub(crate) async fn commit(
     admin: &Admin,
     groups: &[(String, Offsets)],
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<(), Failure> {
     let commits = stream::iter(groups).map(|(group, offsets)| {
-        patiently(patience, async move || {
+        patiently(retry_timeout, async move || {
             admin.set_group_offsets_with_metadata(group, offsets).await
         })
     });

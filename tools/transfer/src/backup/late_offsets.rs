@@ -100,7 +100,7 @@ pub(super) struct Search<'a, F> {
     /// Whether the backup has the offsets of a group in a partition.
     pub(super) is_wanted: F,
     /// The time to wait for the end of a transaction.
-    pub(super) patience: Duration,
+    pub(super) retry_timeout: Duration,
 }
 
 impl<F: Fn(&str, TopicPartition) -> bool> Search<'_, F> {
@@ -127,7 +127,7 @@ impl<F: Fn(&str, TopicPartition) -> bool> Search<'_, F> {
             let Some(shard) = shard else {
                 return Ok(None);
             };
-            shard.judge(self.last, &mut late);
+            shard.evaluate(self.last, &mut late);
         }
         Ok(Some(late))
     }
@@ -142,7 +142,7 @@ impl<F: Fn(&str, TopicPartition) -> bool> Search<'_, F> {
     ) -> Result<Option<Shard>, Failure> {
         let (mut shard, mut next, mut advanced) = (Shard::default(), span.start, Instant::now());
         while next < span.end || shard.awaited(self.last).next().is_some() {
-            if advanced.elapsed() > self.patience {
+            if advanced.elapsed() > self.retry_timeout {
                 return Ok((next >= span.end).then_some(shard));
             }
             let Some(batches) = ends::batches_at(self.admin, log, partition, next).await? else {
@@ -228,7 +228,7 @@ impl Shard {
         awaited.map(|(((group, _), _), _)| group)
     }
 
-    fn judge(self, last: &HashMap<ProducerId, Committed>, late: &mut Late) {
+    fn evaluate(self, last: &HashMap<ProducerId, Committed>, late: &mut Late) {
         late.doubtful.extend(self.awaited(last).cloned());
         // In Kafka's first protocol, the batches that have the time of their producer's last marker in the backup.
         let mut matches = HashMap::<ProducerId, BTreeSet<u64>>::new();
@@ -292,7 +292,10 @@ mod tests {
 
     /// The offset that fits, and whether it is in doubt. Transactions have a producer, an epoch and the time of their decision, and
     /// commit the offsets 1, 2 and so on. `last` is that of producer 1.
-    fn judged(transactions: &[(u64, u16, i64)], last: (u16, Option<i64>)) -> (Option<u64>, bool) {
+    fn evaluated(
+        transactions: &[(u64, u16, i64)],
+        last: (u16, Option<i64>),
+    ) -> (Option<u64>, bool) {
         let mut shard = Shard::default();
         for (&(producer, epoch, decided), number) in transactions.iter().zip(1..) {
             let committed = OffsetValue {
@@ -327,7 +330,7 @@ mod tests {
             shared_until: last.1.map(Timestamp::from_millis),
         };
         let mut late = Late::default();
-        shard.judge(&HashMap::from([(ProducerId::new(1), last)]), &mut late);
+        shard.evaluate(&HashMap::from([(ProducerId::new(1), last)]), &mut late);
         let offset = late.offsets.values().next().map(|one| one.offset.get());
         (offset, !late.doubtful.is_empty())
     }
@@ -335,17 +338,20 @@ mod tests {
     #[test]
     fn a_backup_takes_the_offset_of_the_last_transaction_whose_records_it_has() {
         let second = [(1, 4, 10), (1, 5, 20), (1, 6, 30)];
-        assert_eq!(judged(&second, (5, None)), (Some(2), false));
-        assert_eq!(judged(&second, (3, None)), (None, false));
+        assert_eq!(evaluated(&second, (5, None)), (Some(2), false));
+        assert_eq!(evaluated(&second, (3, None)), (None, false));
         let first = [(1, 4, 10), (1, 4, 20), (1, 4, 30)];
-        assert_eq!(judged(&first, (4, Some(20))), (Some(2), false));
-        assert_eq!(judged(&first, (4, Some(5))), (None, false));
+        assert_eq!(evaluated(&first, (4, Some(20))), (Some(2), false));
+        assert_eq!(evaluated(&first, (4, Some(5))), (None, false));
     }
 
     #[test]
     fn offsets_are_in_doubt_if_times_do_not_identify_a_transaction_or_an_earlier_one_is_left_out() {
-        assert!(judged(&[(1, 4, 20), (1, 4, 20)], (4, Some(20))).1);
-        assert!(judged(&[(1, 4, 21)], (4, Some(20))).1);
-        assert_eq!(judged(&[(2, 0, 10), (1, 5, 20)], (5, None)), (None, true));
+        assert!(evaluated(&[(1, 4, 20), (1, 4, 20)], (4, Some(20))).1);
+        assert!(evaluated(&[(1, 4, 21)], (4, Some(20))).1);
+        assert_eq!(
+            evaluated(&[(2, 0, 10), (1, 5, 20)], (5, None)),
+            (None, true)
+        );
     }
 }

@@ -20,9 +20,9 @@ pub(super) async fn check(
     saved: &Queue,
     topics: &[Topic],
     locked: &Locked<'_>,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Option<String>, AdminError> {
-    match patiently(patience, || compare(admin, saved, topics, locked)).await {
+    match patiently(retry_timeout, || compare(admin, saved, topics, locked)).await {
         // A restore needs no right on a topic that it leaves alone.
         Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Ok(Some(format!(
             "queue {:?} does not deliver jobs whose dead letters were redriven since the backup, and this user cannot \

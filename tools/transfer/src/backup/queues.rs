@@ -70,7 +70,7 @@ pub(super) async fn back_up(
     topics: &[TopicDescription],
     takes_all: bool,
     pattern: &Pattern,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Vec<Queue>, AdminError> {
     let list = async || {
         let listed = admin.list_all_queues().await?;
@@ -81,7 +81,7 @@ pub(super) async fn back_up(
         .map(|one| (one.topic_id, one.name.as_str()))
         .collect();
     let (mut queues, mut bytes_left) = (Vec::new(), PAGE_BYTES_MAX);
-    let mut listed = patiently(patience, list).await?;
+    let mut listed = patiently(retry_timeout, list).await?;
     listed.retain(|one| pattern.fits(&one.queue));
     for one in listed {
         queues.extend(Queue::read(admin, &one.queue, &names, &mut bytes_left).await?);
@@ -279,10 +279,10 @@ impl Queue {
         &self,
         admin: &Admin,
         locked: &Locked<'_>,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Vec<String>, Failure> {
         let name = &self.name;
-        let remarks = match self.store(admin, locked, patience).await {
+        let remarks = match self.store(admin, locked, retry_timeout).await {
             // Such as a dead-letter topic that became compacted. Repeating the command would not help.
             Err(error) if error.broker_code() == Some(ErrorCode::InvalidConfig) => {
                 vec![format!("is not restored ({error})")]
@@ -298,9 +298,9 @@ impl Queue {
         &self,
         admin: &Admin,
         locked: &Locked<'_>,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Vec<String>, AdminError> {
-        let in_force = patiently(patience, || self.define(admin, locked)).await?;
+        let in_force = patiently(retry_timeout, || self.define(admin, locked)).await?;
         let (saved, mut positions) = (self.definition(), Vec::new());
         let keeps_pages = have_same_order(&saved, &in_force);
         for (at, end, one) in place(&self.topics, locked) {
@@ -322,9 +322,9 @@ impl Queue {
         for some in runs.flat_map(|run| run.chunks(POSITIONS_AT_ONCE)) {
             let mut request = AlterQueueRequest::new(&self.name, QueueAction::Change);
             request.positions = some.to_vec();
-            patiently(patience, || admin.alter_queue(request.clone())).await?;
+            patiently(retry_timeout, || admin.alter_queue(request.clone())).await?;
         }
-        let mut remarks = Vec::from_iter(self.store_handled(admin, locked, patience).await?);
+        let mut remarks = Vec::from_iter(self.store_handled(admin, locked, retry_timeout).await?);
         if in_force.values().ne(saved.values()) {
             remarks.push("exists with other settings, and keeps them".to_owned());
         }
@@ -336,7 +336,7 @@ impl Queue {
         &self,
         admin: &Admin,
         locked: &Locked<'_>,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Option<String>, AdminError> {
         let placed = place(&self.handled, locked).into_iter();
         let pages = Vec::from_iter(placed.flat_map(|(at, end, one)| one.before(at, end)));
@@ -344,7 +344,7 @@ impl Queue {
             return Ok(None);
         }
         let store = || admin.store_handled_letters(&self.name, pages.clone());
-        match patiently(patience, store).await {
+        match patiently(retry_timeout, store).await {
             Err(error) if error.broker_code() == Some(ErrorCode::Unsupported) => {
                 let letters = pages.iter().map(|page| page.offsets().count() as u64);
                 let letters = count(letters.sum(), "redriven or discarded letter");

@@ -114,7 +114,7 @@ impl Target<'_> {
 struct Restore<'a> {
     args: &'a RestoreArgs,
     admin: Admin,
-    patience: Duration,
+    retry_timeout: Duration,
     archive: &'a Archive,
     until: Option<Timestamp>,
     /// The settings of the command line, with canonical names.
@@ -142,7 +142,7 @@ pub(super) async fn run(
         args,
         admin,
         queues: Vec::new(),
-        patience: connect_args.timeout,
+        retry_timeout: connect_args.timeout,
         archive: &archive,
         until,
         overrides: overrides.collect(),
@@ -453,7 +453,7 @@ impl<'a> Restore<'a> {
             warnings.extend(self.restore_retention(target).await?);
         }
         // Before the records: consumers that join from now on find their offsets, and wait there.
-        groups::commit(&self.admin, offsets, self.patience).await?;
+        groups::commit(&self.admin, offsets, self.retry_timeout).await?;
         let restored = self.write_queues(targets, &topics).await;
         warnings.extend(restored.map_err(|failure| failure.hint(WITHOUT_QUEUES))?);
         let mut destinations = Vec::new();
@@ -478,7 +478,7 @@ impl<'a> Restore<'a> {
             // Settings are changed by name, and hours may have passed.
             self.check_locked(&to.topic, to.restore_id).await?;
             let unlock = || admin.alter_configs(&to.topic.name, [(RESTORE_ID, None::<&str>)]);
-            patiently(self.patience, unlock).await?;
+            patiently(self.retry_timeout, unlock).await?;
         }
         Ok(())
     }
@@ -489,10 +489,10 @@ impl<'a> Restore<'a> {
         targets: &[Target<'_>],
         topics: &[TopicDescription],
     ) -> Result<Vec<String>, Failure> {
-        let (admin, patience) = (&self.admin, self.patience);
+        let (admin, retry_timeout) = (&self.admin, self.retry_timeout);
         let unmoved = RefCell::new(Vec::new());
         let warn = |line: &str| unmoved.borrow_mut().push(line.to_owned());
-        let (queues, mut locked) = (QueueStarts::new(admin, patience, &warn), Locked::new());
+        let (queues, mut locked) = (QueueStarts::new(admin, retry_timeout, &warn), Locked::new());
         for (target, topic) in targets.iter().zip(topics) {
             let partitions = topic.partitions.iter().map(|one| one.partition);
             let starts = target.partitions.iter().map(|one| Offset::new(one.start));
@@ -501,8 +501,9 @@ impl<'a> Restore<'a> {
         }
         let (saved, mut warnings) = (&self.archive.manifest.topics, unmoved.take());
         for queue in &self.queues {
-            warnings.extend(live_letters::check(admin, queue, saved, &locked, patience).await?);
-            warnings.extend(queue.restore(admin, &locked, patience).await?);
+            warnings
+                .extend(live_letters::check(admin, queue, saved, &locked, retry_timeout).await?);
+            warnings.extend(queue.restore(admin, &locked, retry_timeout).await?);
         }
         Ok(warnings)
     }
@@ -515,8 +516,11 @@ impl<'a> Restore<'a> {
         }
         // Also without changes: the right to unlock the topic is needed at the end.
         let changes = || self.overrides.iter().map(|(key, value)| (key, Some(value)));
-        patiently(self.patience, || self.admin.alter_configs(name, changes())).await?;
-        let topic = patiently(self.patience, || self.admin.describe_topic(name)).await?;
+        patiently(self.retry_timeout, || {
+            self.admin.alter_configs(name, changes())
+        })
+        .await?;
+        let topic = patiently(self.retry_timeout, || self.admin.describe_topic(name)).await?;
         if topic.partitions.len() < target.partitions.len() {
             let message = format!("topic {name} has too few partitions");
             return Err(Failure::error(message));
@@ -535,11 +539,11 @@ impl<'a> Restore<'a> {
         let has_jobs = self.archive.manifest.queues.iter().any(|queue| {
             queue.uses(&entry.name) || retention::has_letters_in(&queue.definition(), &entry.name)
         });
-        let now = retention::inherit(&self.admin, name, self.patience).await?;
+        let now = retention::inherit(&self.admin, name, self.retry_timeout).await?;
         let (own, warning) = retention::choose(name, before, now.as_deref(), has_jobs);
         if own.is_some() {
             let set = || self.admin.alter_configs(name, [(RETENTION, own)]);
-            patiently(self.patience, set).await?;
+            patiently(self.retry_timeout, set).await?;
         }
         Ok(warning)
     }
@@ -559,7 +563,10 @@ impl<'a> Restore<'a> {
         topic: TopicDescription,
     ) -> Result<Destination, Failure> {
         let name = &target.name;
-        let settings = patiently(self.patience, || self.admin.describe_configs(name, None)).await?;
+        let settings = patiently(self.retry_timeout, || {
+            self.admin.describe_configs(name, None)
+        })
+        .await?;
         let find = |key| settings.iter().find(|one| one.key == key);
         let value = |key| find(key).map_or("", |one| &one.value);
         if let Ok(retention) = parse_duration(value("retention.ms"))
@@ -600,7 +607,7 @@ impl<'a> Restore<'a> {
         if !ages.any(|age_ms| Duration::from_millis(age_ms) > retention) {
             return Ok(());
         }
-        let cluster = patiently(self.patience, || self.admin.describe_cluster()).await?;
+        let cluster = patiently(self.retry_timeout, || self.admin.describe_cluster()).await?;
         if cluster.metadata_version_possible() >= COUNTS_FROM_ARRIVAL {
             return Ok(());
         }

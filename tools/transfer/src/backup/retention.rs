@@ -48,18 +48,18 @@ pub(crate) fn choose<'a>(
 pub(super) async fn inherit(
     admin: &Admin,
     name: &str,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<Option<String>, AdminError> {
     let unset = || admin.alter_configs(name, [(RETENTION, None::<&str>)]);
-    match patiently(patience, unset).await {
+    match patiently(retry_timeout, unset).await {
         Err(error) if !error.is_retriable() => return Ok(None),
         outcome => outcome?,
     }
     let began = Instant::now();
     // Another broker may answer, which does not know of the change yet.
-    while began.elapsed() < patience {
+    while began.elapsed() < retry_timeout {
         let describe = || admin.describe_configs(name, Some(&[RETENTION]));
-        let mut found = patiently(patience, describe).await?.into_iter();
+        let mut found = patiently(retry_timeout, describe).await?.into_iter();
         if let Some(default) = found.find(|one| one.source != ConfigSource::Topic) {
             return Ok(Some(default.value));
         }

@@ -27,14 +27,14 @@ pub(super) async fn show(path: &Path, store: Option<Store>, json: bool) -> Outco
 
 /// Reports every damaged partition.
 pub(super) async fn verify(path: &Path, store: Option<Store>, json: bool) -> Outcome {
-    let judge = |failure: Failure| match VERDICTS.contains(&&*failure.code) {
+    let evaluate = |failure: Failure| match VERDICTS.contains(&&*failure.code) {
         true => Failure {
             exit: Exit::Findings,
             ..failure
         },
         false => failure,
     };
-    let archive = Archive::open(path, store).await.map_err(judge)?;
+    let archive = Archive::open(path, store).await.map_err(evaluate)?;
     let topics = &archive.manifest.topics;
     let progress = Progress::bytes(Some(topics.iter().map(Topic::bytes).sum()));
     let places = topics.iter().enumerate();
@@ -53,7 +53,9 @@ pub(super) async fn verify(path: &Path, store: Option<Store>, json: bool) -> Out
     }
     progress.finish();
     let mut failures = Failures::new(json);
-    damage.into_iter().for_each(|one| failures.add(judge(one)));
+    damage
+        .into_iter()
+        .for_each(|one| failures.add(evaluate(one)));
     if let Some(exit) = failures.exit() {
         return Ok(exit);
     }

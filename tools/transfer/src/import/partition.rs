@@ -92,7 +92,7 @@ impl PartitionCopy<'_> {
         let mut reached = position;
         let (mut is_behind, mut stall) = (true, Stall::default());
         while (self.follows || reached < last) && !self.interrupt.is_set() {
-            let (asked, before) = (Instant::now(), position);
+            let (requested, before) = (Instant::now(), position);
             let fetched = tokio::select! {
                 fetched = reader.fetch(position) => fetched?,
                 () = self.interrupt.wait() => break,
@@ -138,7 +138,7 @@ impl PartitionCopy<'_> {
             let obstacle = ends.obstacle(reached, last);
             let waited = stall.add(obstacle, FETCH_WAIT);
             match obstacle {
-                Some(Obstacle::NoRecords) if waited >= self.source.cluster.patience => {
+                Some(Obstacle::NoRecords) if waited >= self.source.cluster.retry_timeout => {
                     if reached >= ends.stable || !reader.may_end_in_gap().await {
                         return Err(self.no_records(position, last.max(ends.stable)));
                     }
@@ -161,7 +161,7 @@ impl PartitionCopy<'_> {
                 }
                 Some(Obstacle::NoRecords) | None => {}
             }
-            sleep_until(asked + FETCH_WAIT).await;
+            sleep_until(requested + FETCH_WAIT).await;
         }
         Ok(())
     }
@@ -320,7 +320,7 @@ impl PartitionCopy<'_> {
         let message = format!(
             "{}: the source has offsets up to {end}, but has sent no records from offset {position} on for {}",
             self.to,
-            output::short_duration(self.source.cluster.patience)
+            output::short_duration(self.source.cluster.retry_timeout)
         );
         Failure::new(Exit::Timeout, "SourceStalled", message).hint(
             "the same command continues from here; slow tiered storage needs a larger --timeout, \
@@ -361,7 +361,7 @@ impl PartitionCopy<'_> {
             }
             if error.broker_code() == Some(ErrorCode::InvalidTimestamp) {
                 // The leader may learn of the new limit a little later.
-                if began.elapsed() < self.source.cluster.patience
+                if began.elapsed() < self.source.cluster.retry_timeout
                     && self.allow_future(&error).await?
                 {
                     sleep(RETRY_AFTER).await;

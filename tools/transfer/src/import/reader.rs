@@ -47,7 +47,7 @@ pub(super) struct SourceTopic {
 impl Source {
     /// The topic at the start of a copy.
     pub(super) async fn find(&self) -> Result<SourceTopic, Failure> {
-        self.look_up(self.cluster.patience.min(UNKNOWN_AT_START))
+        self.look_up(self.cluster.retry_timeout.min(UNKNOWN_AT_START))
             .await
     }
 
@@ -68,7 +68,7 @@ impl Source {
 
     /// Checks that the topic is still the one with which the copy began.
     pub(super) async fn check(&self, before: SourceTopic) -> Result<(), Failure> {
-        let now = self.look_up(self.cluster.patience).await?;
+        let now = self.look_up(self.cluster.retry_timeout).await?;
         let (change, remedy) = if now.fingerprint != before.fingerprint {
             ("was created again", "--as names another topic for its copy")
         } else if now.partitions > before.partitions {
@@ -176,23 +176,23 @@ impl PartitionReader<'_> {
 
     async fn ask<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Problem> {
         self.quota.wait().await;
-        let answer = match self.leader().await {
+        let response = match self.leader().await {
             Ok(leader) => leader.ask(request, version).await,
             Err(problem) => Err(problem),
         };
-        if answer.is_err() {
+        if response.is_err() {
             self.leader = None;
         }
-        answer
+        response
     }
 
     /// Whether a cleaner may have removed the last batches of the log; `false` if the broker does not tell. Only Kafka's does.
     pub(super) async fn may_end_in_gap(&mut self) -> bool {
         let request = settings_of([self.source.topic.as_str()]);
-        let Ok(answer) = self.ask(&request, DESCRIBE_CONFIGS_VERSION).await else {
+        let Ok(response) = self.ask(&request, DESCRIBE_CONFIGS_VERSION).await else {
             return false;
         };
-        let mut results = answer.results.into_iter();
+        let mut results = response.results.into_iter();
         results.any(|result| SourceSettings::new(result.configs).may_end_in_gap())
     }
 
@@ -200,7 +200,7 @@ impl PartitionReader<'_> {
     pub(super) async fn end_of(&mut self, epoch: LeaderEpoch) -> Result<Option<u64>, Failure> {
         let cluster = &self.source.cluster;
         cluster
-            .with_retries(cluster.patience, async || self.try_end_of(epoch).await)
+            .with_retries(cluster.retry_timeout, async || self.try_end_of(epoch).await)
             .await
     }
 
@@ -216,8 +216,11 @@ impl PartitionReader<'_> {
                 }],
             }],
         };
-        let mut answer = self.ask(&request, END_OF_EPOCH_VERSION).await?;
-        let partition = answer.topics.pop().and_then(|mut one| one.partitions.pop());
+        let mut response = self.ask(&request, END_OF_EPOCH_VERSION).await?;
+        let partition = response
+            .topics
+            .pop()
+            .and_then(|mut one| one.partitions.pop());
         match partition {
             Some(found) if found.error_code == codes::NONE => {
                 Ok(u64::try_from(found.end_offset).ok())
@@ -230,7 +233,7 @@ impl PartitionReader<'_> {
     pub(super) async fn end(&mut self, end: End) -> Result<i64, Failure> {
         let cluster = &self.source.cluster;
         cluster
-            .with_retries(cluster.patience, async || self.try_end(end).await)
+            .with_retries(cluster.retry_timeout, async || self.try_end(end).await)
             .await
     }
 
@@ -249,9 +252,12 @@ impl PartitionReader<'_> {
             }],
             ..ListOffsetsRequest::default()
         };
-        let mut answer = self.ask(&request, LIST_OFFSETS_VERSION).await?;
-        self.quota.throttle(answer.throttle_time_ms);
-        let partition = answer.topics.pop().and_then(|mut one| one.partitions.pop());
+        let mut response = self.ask(&request, LIST_OFFSETS_VERSION).await?;
+        self.quota.throttle(response.throttle_time_ms);
+        let partition = response
+            .topics
+            .pop()
+            .and_then(|mut one| one.partitions.pop());
         match partition {
             Some(found) if found.error_code == codes::NONE && found.offset >= 0 => Ok(found.offset),
             found => Err(self.lost_leader(found.map_or(codes::NONE, |found| found.error_code))),
@@ -267,7 +273,7 @@ impl PartitionReader<'_> {
     pub(super) async fn fetch(&mut self, offset: i64) -> Result<Fetched, Failure> {
         let cluster = &self.source.cluster;
         cluster
-            .with_retries(cluster.patience, async || self.try_fetch(offset).await)
+            .with_retries(cluster.retry_timeout, async || self.try_fetch(offset).await)
             .await
     }
 
@@ -291,15 +297,15 @@ impl PartitionReader<'_> {
             }],
             ..FetchRequest::default()
         };
-        let mut answer = self.ask(&request, FETCH_VERSION).await?;
-        let is_withheld = self.quota.on_fetched(&answer);
-        if answer.error_code != codes::NONE {
-            return Err(self.lost_leader(answer.error_code));
+        let mut response = self.ask(&request, FETCH_VERSION).await?;
+        let is_withheld = self.quota.on_fetched(&response);
+        if response.error_code != codes::NONE {
+            return Err(self.lost_leader(response.error_code));
         }
         if is_withheld {
             return Ok(Fetched::Throttled);
         }
-        let topic = answer.responses.pop();
+        let topic = response.responses.pop();
         match topic.and_then(|mut one| one.partitions.pop()) {
             Some(found) if found.error_code == codes::NONE => Ok(Fetched::Records(found)),
             Some(found) if found.error_code == codes::OFFSET_OUT_OF_RANGE => {

@@ -1,7 +1,7 @@
 //! Turns the batches of the source into those of the copy, and notices if the source has changed under it. No I/O.
 //!
 //! A cursor begins at the copy's last batch with records. It appends nothing until it has seen that the source still has that
-//! batch, and no records between it and the end of the copy. If compaction may explain why that is not so, it reports a [`Doubt`].
+//! batch, and no records between it and the end of the copy. If compaction may explain why that is not so, it reports a [`Discrepancy`].
 
 mod fingerprint;
 
@@ -46,7 +46,7 @@ pub(super) struct Chunk {
 
 /// The source differs from the tail of the copy in a way that both compaction and a loss of records can cause.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Doubt {
+pub(super) struct Discrepancy {
     /// Of the copy, before any chunk of this cursor.
     pub(super) end: u64,
     /// Whether the source sends nothing for its last offsets.
@@ -55,13 +55,13 @@ pub(super) struct Doubt {
 
 /// Why a copy cannot continue.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum CursorError {
     /// The source has other records than the copy, at this offset or before.
     Differs(u64),
     Unreadable(String),
 }
 
-impl From<RecordError> for Refusal {
+impl From<RecordError> for CursorError {
     fn from(error: RecordError) -> Self {
         Self::Unreadable(error.to_string())
     }
@@ -77,7 +77,7 @@ pub(super) struct Cursor {
     expected: Option<Fingerprint>,
     /// Whether the source has shown a record of that batch.
     is_confirmed: bool,
-    doubt: Option<Doubt>,
+    discrepancy: Option<Discrepancy>,
     /// The log start of the source.
     start: u64,
     is_compacted: bool,
@@ -93,7 +93,7 @@ impl Cursor {
                 .clone()
                 .filter(|last| last.header.next_offset().get() > start),
             is_confirmed: false,
-            doubt: None,
+            discrepancy: None,
             start,
             is_compacted,
         }
@@ -109,9 +109,9 @@ impl Cursor {
     }
 
     /// It comes with the first chunk, which must not be appended until the doubt is resolved.
-    pub(super) fn take_doubt(&mut self) -> Option<Doubt> {
+    pub(super) fn take_doubt(&mut self) -> Option<Discrepancy> {
         let has_chunk = self.position >= self.end;
-        self.doubt.take_if(|_| has_chunk)
+        self.discrepancy.take_if(|_| has_chunk)
     }
 
     /// Takes the batches of a response. `None` while the source has not confirmed the end of the copy. After an error, the cursor
@@ -120,8 +120,8 @@ impl Cursor {
         &mut self,
         batches: &[Batch],
         high_watermark: u64,
-    ) -> Result<Option<Chunk>, Refusal> {
-        let (asked, copied) = (self.position, self.end);
+    ) -> Result<Option<Chunk>, CursorError> {
+        let (requested, copied) = (self.position, self.end);
         let mut chunk = Chunk::default();
         let bytes = batches.iter().map(|batch| batch.bytes.len());
         chunk.batches.reserve(bytes.sum());
@@ -142,7 +142,7 @@ impl Cursor {
             (self.position, chunk.epoch) = (next, header.leader_epoch);
         }
         // The log start, at which a copy begins, may be inside of a batch, unless the source is empty.
-        let is_between_batches = self.position > asked || self.position == high_watermark;
+        let is_between_batches = self.position > requested || self.position == high_watermark;
         if is_between_batches {
             self.fill(self.position, &mut chunk)?;
         }
@@ -152,15 +152,15 @@ impl Cursor {
     }
 
     /// Takes the offsets up to `stable`, which must be after the position, as removed by compaction.
-    pub(super) fn pass_gap(&mut self, stable: u64) -> Result<Option<Chunk>, Refusal> {
+    pub(super) fn pass_gap(&mut self, stable: u64) -> Result<Option<Chunk>, CursorError> {
         let mut chunk = Chunk {
             has_gaps: stable > self.end,
             ..Chunk::default()
         };
         self.position = stable;
         self.pass_expected(stable);
-        if let Some(doubt) = &mut self.doubt {
-            doubt.ends_in_gap = true;
+        if let Some(discrepancy) = &mut self.discrepancy {
+            discrepancy.ends_in_gap = true;
         }
         self.fill(stable, &mut chunk)?;
         chunk.end = self.end;
@@ -171,7 +171,7 @@ impl Cursor {
     ///
     /// The source may lack the copy's last batch, or have it without records, whatever its policy is at present: only compaction
     /// leaves offsets unused, whereas a truncated log uses them again.
-    fn compare(&mut self, batch: &Batch) -> Result<(), Refusal> {
+    fn compare(&mut self, batch: &Batch) -> Result<(), CursorError> {
         let (base, next) = (batch.header.base_offset, batch.header.next_offset());
         // A cleaner also empties markers, but never turns records into one.
         let is_emptied = batch.header.record_count == 0 && !batch.header.is_control;
@@ -191,7 +191,9 @@ impl Cursor {
         self.pass_expected(next.get());
         match agrees {
             true => Ok(()),
-            false => Err(Refusal::Differs(next.get().min(self.end).saturating_sub(1))),
+            false => Err(CursorError::Differs(
+                next.get().min(self.end).saturating_sub(1),
+            )),
         }
     }
 
@@ -206,13 +208,13 @@ impl Cursor {
     }
 
     const fn raise_doubt(&mut self) {
-        self.doubt = Some(Doubt {
+        self.discrepancy = Some(Discrepancy {
             end: self.end,
             ends_in_gap: false,
         });
     }
 
-    fn push(&mut self, batch: &Batch, chunk: &mut Chunk) -> Result<(), Refusal> {
+    fn push(&mut self, batch: &Batch, chunk: &mut Chunk) -> Result<(), CursorError> {
         let header = &batch.header;
         let mut records = u64::from(header.record_count);
         let mut remains = Remains::Everything;
@@ -240,10 +242,10 @@ impl Cursor {
     }
 
     /// Covers the offsets up to `end` with fillers.
-    fn fill(&mut self, end: u64, chunk: &mut Chunk) -> Result<(), Refusal> {
+    fn fill(&mut self, end: u64, chunk: &mut Chunk) -> Result<(), CursorError> {
         if end > RESTORED_END_MAX.get() {
             let reason = format!("offset {end} is beyond 2^44, the highest of a mirror");
-            return Err(Refusal::Unreadable(reason));
+            return Err(CursorError::Unreadable(reason));
         }
         while self.end < end {
             let next = end.min(self.end + FILLER_OFFSETS_MAX);
@@ -376,7 +378,7 @@ mod tests {
 
         let empty = |end| Cursor::new(&Tail::default(), end, false).take(&[], end);
         assert_eq!(empty(1 << 33).unwrap().unwrap().end, 1 << 33);
-        assert!(matches!(empty(1 << 62), Err(Refusal::Unreadable(_))));
+        assert!(matches!(empty(1 << 62), Err(CursorError::Unreadable(_))));
     }
 
     #[test]
@@ -401,7 +403,7 @@ mod tests {
         ] {
             let differs = |is_compacted| {
                 let taken = resumed(is_compacted).take(&batches, 9);
-                matches!(taken, Err(Refusal::Differs(_)))
+                matches!(taken, Err(CursorError::Differs(_)))
             };
             assert!(differs(false), "{batches:?}");
             assert_eq!(differs(true), !may_be_compaction, "{batches:?}");
@@ -439,7 +441,7 @@ mod tests {
             cursor.take(&left, 7).unwrap();
             assert!(cursor.take_doubt().is_none());
             cursor.take(&[batch(6, b"c")], 7).unwrap();
-            let end = cursor.take_doubt().map(|doubt| doubt.end);
+            let end = cursor.take_doubt().map(|discrepancy| discrepancy.end);
             assert_eq!(end, is_in_doubt.then_some(6), "{left:?}");
         }
     }

@@ -10,9 +10,9 @@ use crate::pattern::Pattern;
 use crate::source::{Cluster, Problem};
 
 /// A version of `Metadata` that has the user's rights on the cluster and on topics.
-pub(super) const METADATA_WITH_RIGHTS: i16 = 9;
+pub(super) const METADATA_WITH_PERMISSIONS: i16 = 9;
 /// Kafka reports rights as one bit for each operation, and a negative number if it does not tell them.
-pub(super) const NO_RIGHTS: i32 = 0;
+pub(super) const NO_PERMISSIONS: i32 = 0;
 
 pub(crate) async fn check(
     cluster: &Cluster,
@@ -20,18 +20,18 @@ pub(crate) async fn check(
     groups: Option<&Pattern>,
 ) -> Result<(), Problem> {
     let patterns = || topics.iter().filter(|one| one.name().is_none());
-    let asked = patterns().map(|one| MetadataRequestTopic {
+    let requested = patterns().map(|one| MetadataRequestTopic {
         name: Some(one.covering_name()),
         ..MetadataRequestTopic::default()
     });
     let request = MetadataRequest {
-        topics: Some(asked.collect()),
+        topics: Some(requested.collect()),
         allow_auto_topic_creation: false,
         include_cluster_authorized_operations: true,
         include_topic_authorized_operations: false,
     };
     let (mut connection, _) = cluster.describe(Some(&[])).await?;
-    let source = connection.ask(&request, METADATA_WITH_RIGHTS).await?;
+    let source = connection.ask(&request, METADATA_WITH_PERMISSIONS).await?;
     for pattern in patterns() {
         let name = Some(pattern.covering_name());
         let mut found = source.topics.iter().filter(|one| one.name == name);
@@ -40,7 +40,8 @@ pub(crate) async fn check(
         }
     }
     // With Describe on the cluster, the list of groups has every name.
-    let Some(pattern) = groups.filter(|_| source.cluster_authorized_operations == NO_RIGHTS) else {
+    let Some(pattern) = groups.filter(|_| source.cluster_authorized_operations == NO_PERMISSIONS)
+    else {
         return Ok(());
     };
     let request = OffsetFetchRequest {

@@ -249,7 +249,7 @@ impl<'a> Job<'a> {
                 (true, true) => (self.plan.transaction_wait, Duration::MAX),
                 (true, false) => (NOTE_AFTER, self.plan.transaction_wait),
                 (false, true) => (NOTE_AFTER, Duration::MAX),
-                (false, false) => (NOTE_AFTER, self.cluster.patience),
+                (false, false) => (NOTE_AFTER, self.cluster.retry_timeout),
             };
             if since.elapsed() >= limit {
                 partition.standing.borrow_mut().is_given_up = true;

@@ -117,25 +117,31 @@ impl<'a> Link<'a> {
         response
     }
 
-    pub(super) async fn bounds(&mut self, asked: &[PartitionRequest]) -> Result<Bounds, Problem> {
-        let starts = self.offsets(asked, End::First as i64).await?;
-        Ok(Bounds(starts, self.offsets(asked, End::Last as i64).await?))
+    pub(super) async fn bounds(
+        &mut self,
+        requested: &[PartitionRequest],
+    ) -> Result<Bounds, Problem> {
+        let starts = self.offsets(requested, End::First as i64).await?;
+        Ok(Bounds(
+            starts,
+            self.offsets(requested, End::Last as i64).await?,
+        ))
     }
 
     /// The offset of the first record at or after a time, if there is one.
     pub(super) async fn first_since(
         &mut self,
-        asked: &PartitionRequest,
+        requested: &PartitionRequest,
         since: Timestamp,
     ) -> Result<Option<u64>, Problem> {
         // Negative times have other meanings.
-        let found = self.offsets(std::slice::from_ref(asked), since.millis().max(0));
-        Ok(u64::try_from(*found.await?.get(&asked.name)?).ok())
+        let found = self.offsets(std::slice::from_ref(requested), since.millis().max(0));
+        Ok(u64::try_from(*found.await?.get(&requested.name)?).ok())
     }
 
     async fn offsets(
         &mut self,
-        asked: &[PartitionRequest],
+        requested: &[PartitionRequest],
         timestamp: i64,
     ) -> Result<Results<i64>, Problem> {
         let partition = |one: &PartitionRequest| ListOffsetsPartition {
@@ -144,7 +150,7 @@ impl<'a> Link<'a> {
             timestamp,
             ..ListOffsetsPartition::default()
         };
-        let topics = asked.chunk_by(|a, b| a.name.topic == b.name.topic);
+        let topics = requested.chunk_by(|a, b| a.name.topic == b.name.topic);
         let topics = topics.map(|of_topic| ListOffsetsTopic {
             name: of_topic[0].name.topic.clone(),
             partitions: of_topic.iter().map(partition).collect(),
@@ -170,10 +176,10 @@ impl<'a> Link<'a> {
     /// The offset at which a leader epoch ends in each partition; negative if the leader does not know.
     pub(super) async fn epoch_ends(
         &mut self,
-        asked: &[(PartitionRequest, i32)],
+        requested: &[(PartitionRequest, i32)],
     ) -> Result<Results<i64>, Problem> {
         let mut results = BTreeMap::new();
-        if asked.is_empty() {
+        if requested.is_empty() {
             return Ok(Results(results));
         }
         let partition = |(one, epoch): &(PartitionRequest, i32)| OffsetForLeaderPartition {
@@ -181,7 +187,7 @@ impl<'a> Link<'a> {
             current_leader_epoch: one.leader_epoch,
             leader_epoch: *epoch,
         };
-        let topics = asked.chunk_by(|a, b| a.0.name.topic == b.0.name.topic);
+        let topics = requested.chunk_by(|a, b| a.0.name.topic == b.0.name.topic);
         let topics = topics.map(|of_topic| OffsetForLeaderTopic {
             topic: of_topic[0].0.name.topic.clone(),
             partitions: of_topic.iter().map(partition).collect(),
@@ -203,7 +209,7 @@ impl<'a> Link<'a> {
     /// cause of a delay.
     pub(super) async fn fetch(
         &mut self,
-        asked: &[(PartitionRequest, u64)],
+        requested: &[(PartitionRequest, u64)],
         bytes_max: i32,
         wait: Duration,
         note: impl Fn(&str),
@@ -212,7 +218,7 @@ impl<'a> Link<'a> {
             .connect()
             .await?
             .supports::<FetchRequest>(FETCH_WITH_IDS)
-            && asked.iter().all(|(one, _)| !one.topic_id.is_nil());
+            && requested.iter().all(|(one, _)| !one.topic_id.is_nil());
         let max_bytes = self.quota.fetch_bytes(bytes_max);
         let partition = |(one, offset): &(PartitionRequest, u64)| FetchPartition {
             partition: one.index(),
@@ -221,7 +227,7 @@ impl<'a> Link<'a> {
             partition_max_bytes: max_bytes.min(PARTITION_BYTES_MAX),
             ..FetchPartition::default()
         };
-        let topics = asked.chunk_by(|a, b| a.0.name.topic == b.0.name.topic);
+        let topics = requested.chunk_by(|a, b| a.0.name.topic == b.0.name.topic);
         let topics = topics.map(|of_topic| FetchTopic {
             topic: of_topic[0].0.name.topic.clone(),
             topic_id: of_topic[0].0.topic_id,
@@ -258,7 +264,7 @@ impl<'a> Link<'a> {
         }
         if is_withheld {
             let since = self.withheld_since.get_or_insert_with(Instant::now);
-            if since.elapsed() < cluster.patience.saturating_mul(HELD_LIMITS) {
+            if since.elapsed() < cluster.retry_timeout.saturating_mul(HELD_LIMITS) {
                 return Ok(None);
             }
             let message = format!("{address} sends no records because of a quota");
@@ -285,11 +291,11 @@ async fn probe(cluster: &Cluster, address: &str, note: &impl Fn(&str)) -> Proble
     let message = format!(
         "{address} responds, but delays a fetch: a quota of the source, or a slow disk or network, slows the copy down"
     );
-    while began.elapsed() < cluster.patience.saturating_mul(HELD_LIMITS) {
-        sleep(PROBE_AFTER.min(cluster.patience)).await;
+    while began.elapsed() < cluster.retry_timeout.saturating_mul(HELD_LIMITS) {
+        sleep(PROBE_AFTER.min(cluster.retry_timeout)).await;
         match cluster.connect(address).await {
             Ok(_) => note(&message),
-            Err(problem) if began.elapsed() >= cluster.patience => return problem,
+            Err(problem) if began.elapsed() >= cluster.retry_timeout => return problem,
             Err(_) => {}
         }
     }

@@ -19,12 +19,14 @@ pub(super) async fn connect(addresses: &[String], cluster: &Cluster) -> Result<A
     let mut config = cluster.security.client_config();
     config.bootstrap = parse_list(&addresses.join(","), PORT_DEFAULT, config.tls.is_some())
         .map_err(|error| Failure::usage(format!("--from-highwater: {error}")))?;
-    let client = connect_with(&config, cluster.patience).await;
+    let client = connect_with(&config, cluster.retry_timeout).await;
     let client = client.map_err(|failure| {
         failure.hint("--from-highwater takes the address that -b takes for the source")
     })?;
     let describe = async || cluster.describe(Some(&[])).await;
-    let (_, source) = cluster.with_retries(cluster.patience, describe).await?;
+    let (_, source) = cluster
+        .with_retries(cluster.retry_timeout, describe)
+        .await?;
     let id = BASE64_URL_SAFE_NO_PAD.encode(client.cluster_id().into_bytes());
     if source.cluster_id != Some(id) {
         let message = format!("{} and --from name different clusters", addresses.join(","));

@@ -440,7 +440,11 @@ fn check(job: &Job<'_>, others: &[String]) -> Result<(), Failure> {
     ))
 }
 
-async fn unlock(admin: &Admin, (topic, id): &Mirror, patience: Duration) -> Result<(), Failure> {
+async fn unlock(
+    admin: &Admin,
+    (topic, id): &Mirror,
+    retry_timeout: Duration,
+) -> Result<(), Failure> {
     admin
         .alter_configs(&topic.name, [(MIRROR_ID, None::<&str>)])
         .await?;
@@ -457,7 +461,7 @@ async fn unlock(admin: &Admin, (topic, id): &Mirror, patience: Duration) -> Resu
             {
                 break;
             }
-            if began.elapsed() >= patience {
+            if began.elapsed() >= retry_timeout {
                 output::note(format_args!(
                     "warning: the leader of {}/{partition} has not confirmed the promotion, and may still refuse producers",
                     topic.name

@@ -161,8 +161,8 @@ impl Move<'_> {
         original: &QueueDefinition,
         starts: &BTreeMap<PartitionName, u64>,
     ) -> Result<Option<DescribeQueueResponse>, Failure> {
-        let patience = self.cluster.patience;
-        let Some(mut own) = patiently(patience, || existing(self.admin, name)).await? else {
+        let retry_timeout = self.cluster.retry_timeout;
+        let Some(mut own) = patiently(retry_timeout, || existing(self.admin, name)).await? else {
             return Ok(None);
         };
         for topic in &own.topics {
@@ -189,7 +189,7 @@ impl Move<'_> {
         }
         if !request.settings.is_empty() || request.is_paused.is_some() {
             let change = || self.admin.alter_queue(request.clone());
-            own.definition = patiently(patience, change).await?;
+            own.definition = patiently(retry_timeout, change).await?;
         }
         Ok(Some(own))
     }
@@ -216,7 +216,7 @@ impl Move<'_> {
         let Some(queue) = native::read_queue(source, name, &self.mirrors).await? else {
             return Ok(None);
         };
-        let stored = queue.store(self.admin, &self.mirrors, self.cluster.patience);
+        let stored = queue.store(self.admin, &self.mirrors, self.cluster.retry_timeout);
         Ok(Some(stored.await?))
     }
 
@@ -263,7 +263,7 @@ impl Move<'_> {
             let mut request = AlterQueueRequest::new(name, QueueAction::Change);
             request.is_paused = Some(true);
             let pause = || self.admin.alter_queue(request.clone());
-            patiently(self.cluster.patience, pause).await?;
+            patiently(self.cluster.retry_timeout, pause).await?;
         }
         Ok(IS_PAUSED.to_owned())
     }
@@ -272,7 +272,7 @@ impl Move<'_> {
         let mut starts = progress.starts.clone();
         starts.retain(|at, _| self.end(at).is_some());
         let mut queue = self.read(name, &starts).await?;
-        let (definition, patience) = (queue.definition(), self.cluster.patience);
+        let (definition, retry_timeout) = (queue.definition(), self.cluster.retry_timeout);
         let own = self.own(name, &definition, &starts).await?;
         let mut remarks = Vec::new();
         if let Some(own) = &own {
@@ -290,7 +290,11 @@ impl Move<'_> {
         if definition.is_paused {
             remarks.push(self.keep_pause(name, kept.is_some()).await?);
         }
-        remarks.extend(queue.store(self.admin, &self.mirrors, patience).await?);
+        remarks.extend(
+            queue
+                .store(self.admin, &self.mirrors, retry_timeout)
+                .await?,
+        );
         let in_force = kept.map_or(&definition, |own| &own.definition);
         remarks.extend(other_settings(&definition, in_force));
         let is_exact = self.native.get().is_some() && have_same_order(&definition, in_force);

@@ -178,9 +178,9 @@ async fn compare(cluster: &Cluster, mirrors: &mut [Status]) -> Result<(), Proble
         }
     }
     let mut all: BTreeMap<PartitionName, (u64, u64)> = BTreeMap::new();
-    for (address, asked) in by_leader {
-        let bounds = Link::new(cluster, address).bounds(&asked).await?;
-        for one in asked {
+    for (address, requested) in by_leader {
+        let bounds = Link::new(cluster, address).bounds(&requested).await?;
+        for one in requested {
             let found = bounds.get(&one.name)?;
             all.insert(one.name, found);
         }

@@ -116,7 +116,7 @@ async fn check_copy(job: &Job<'_>, topic: &Topic) -> Result<(), Problem> {
             Ok(())
         }
         // A broker may not know a new topic yet.
-        None if topic.adopted.elapsed() < job.cluster.patience => {
+        None if topic.adopted.elapsed() < job.cluster.retry_timeout => {
             Err(Problem::OfTarget(no_copy(name)))
         }
         _ => Err(no_copy(name).into()),

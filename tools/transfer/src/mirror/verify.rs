@@ -60,14 +60,14 @@ async fn check_starts(job: &Job<'_>, topic: &str) -> Result<(), Problem> {
         let mut first = Some(partition.standing.borrow().source_start);
         if let Some(retention) = retention {
             let leader = leader.ok_or_else(|| Problem::Passing(format!("{name} has no leader")))?;
-            let asked = PartitionRequest {
+            let requested = PartitionRequest {
                 name: name.clone(),
                 topic_id: partition.topic.source_id,
                 leader_epoch: leader.epoch,
             };
             let link = links.entry(leader.address.clone());
             let link = link.or_insert_with(|| Link::new(job.cluster, leader.address));
-            first = link.first_since(&asked, ago(retention)).await?;
+            first = link.first_since(&requested, ago(retention)).await?;
         }
         let Some(first) = first.filter(|first| *first < start) else {
             continue;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::appends::{Append, Pipeline};
 use super::checkpoint::{self, Checkpoint, Stop};
-use super::cursor::{Chunk, Cursor, Fingerprint, Refusal, Tail};
+use super::cursor::{Chunk, Cursor, CursorError, Fingerprint, Tail};
 use super::job::{Job, OPEN_TRANSACTION, TICK};
 use super::link::{Bounds, Link, PartitionRequest, Results};
 use super::partition::Partition;
@@ -42,7 +42,7 @@ const ROUNDS_IN_FLIGHT: usize = 3;
 /// A partition that the worker copies.
 struct PartitionCopy {
     partition: Rc<Partition>,
-    asked: PartitionRequest,
+    requested: PartitionRequest,
     cursor: Option<Cursor>,
     pipeline: Pipeline,
     /// The earliest time for the next cursor.
@@ -100,7 +100,7 @@ pub(super) async fn run<'a>(job: &'a Job<'a>, address: String) -> String {
             let (began, mut appends) = (Instant::now(), Vec::new());
             let has_advanced = worker.next_round(&mut appends).await;
             let round = Rc::new(Round {
-                queues: QueueStarts::new(&job.admin, job.cluster.patience, warn),
+                queues: QueueStarts::new(&job.admin, job.cluster.retry_timeout, warn),
                 _permit: permit,
             });
             for append in appends {
@@ -131,7 +131,7 @@ type Fetched = (Vec<(PartitionRequest, u64)>, Results<PartitionData>);
 impl Worker<'_> {
     /// Fetches once, and adds what is to be appended. Returns whether a cursor has advanced.
     async fn next_round(&mut self, appends: &mut Vec<Append>) -> bool {
-        let asked_at = moment::now();
+        let requested_at = moment::now();
         let fetched = self.fetch().await;
         for partition_copy in self.partition_copies.values_mut() {
             if partition_copy.cursor.is_some() && partition_copy.pipeline.is_astray() {
@@ -139,9 +139,9 @@ impl Worker<'_> {
             }
         }
         match fetched {
-            Ok(Some((asked, results))) => {
-                let has_advanced = self.take(&asked, &results, asked_at, appends);
-                self.resolve_doubts(appends).await;
+            Ok(Some((requested, results))) => {
+                let has_advanced = self.take(&requested, &results, requested_at, appends);
+                self.resolve_discrepancies(appends).await;
                 has_advanced
             }
             Ok(None) => false,
@@ -155,16 +155,17 @@ impl Worker<'_> {
     }
 
     /// Withdraws the appends of the partitions whose sources may have lost records.
-    async fn resolve_doubts(&mut self, appends: &mut Vec<Append>) {
+    async fn resolve_discrepancies(&mut self, appends: &mut Vec<Append>) {
         for (name, partition_copy) in &mut self.partition_copies {
-            let Some(doubt) = partition_copy.cursor.as_mut().and_then(Cursor::take_doubt) else {
+            let Some(discrepancy) = partition_copy.cursor.as_mut().and_then(Cursor::take_doubt)
+            else {
                 continue;
             };
             let checked = Box::pin(lineage::check(
                 self.job,
                 &mut self.link,
                 partition_copy,
-                doubt,
+                discrepancy,
             ))
             .await;
             if let Err(problem) = checked {
@@ -184,7 +185,7 @@ impl Worker<'_> {
             };
             let name = partition.name.clone();
             let mut partition_copy = before.remove(&name).unwrap_or_else(|| PartitionCopy {
-                asked: PartitionRequest {
+                requested: PartitionRequest {
                     name: name.clone(),
                     topic_id: partition.topic.source_id,
                     leader_epoch: leader.epoch,
@@ -196,8 +197,8 @@ impl Worker<'_> {
                 queued: None,
                 turn: 0,
             });
-            if partition_copy.asked.leader_epoch != leader.epoch {
-                partition_copy.asked.leader_epoch = leader.epoch;
+            if partition_copy.requested.leader_epoch != leader.epoch {
+                partition_copy.requested.leader_epoch = leader.epoch;
                 partition_copy.rewind();
                 partition_copy.retry_at = Instant::now();
             }
@@ -220,7 +221,7 @@ impl Worker<'_> {
         }
         self.link.connect().await?;
         // The copy is asked first, so the source is never shorter just because another process has copied more.
-        let (mut tails, mut asked, mut epochs) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut tails, mut requested, mut epochs) = (Vec::new(), Vec::new(), Vec::new());
         for partition_copy in &closed {
             let partition = &partition_copy.partition;
             tails.push(target::tail(
@@ -228,7 +229,7 @@ impl Worker<'_> {
                 partition.topic.copy(),
                 partition.name.partition,
             ));
-            asked.push(partition_copy.asked.clone());
+            requested.push(partition_copy.requested.clone());
         }
         // Each reads a batch, which may have a megabyte.
         let at_once = (job.fetch_bytes() >> 20).max(1) as usize;
@@ -237,12 +238,12 @@ impl Worker<'_> {
         for partition_copy in &closed {
             let checkpoint = partition_copy.partition.standing.borrow().checkpoint;
             if let Some(epoch) = checkpoint.and_then(|one| one.epoch) {
-                epochs.push((partition_copy.asked.clone(), epoch.get().cast_signed()));
+                epochs.push((partition_copy.requested.clone(), epoch.get().cast_signed()));
             }
             checkpoints.push(checkpoint);
         }
         let source = (
-            self.link.bounds(&asked).await?,
+            self.link.bounds(&requested).await?,
             self.link.epoch_ends(&epochs).await?,
         );
         let source = &source;
@@ -282,7 +283,8 @@ impl Worker<'_> {
             // A late append of the previous leader's worker can set the progress back. Another chunk corrects that.
             let is_through = !job.plan.follows
                 && partition_copy.queued >= standing.goal
-                && (standing.has_reached_goal() || appending.contains(&partition_copy.asked.name));
+                && (standing.has_reached_goal()
+                    || appending.contains(&partition_copy.requested.name));
             partition_copy.cursor.is_some() && !is_through
         };
         let mut partition_copies: Vec<&PartitionCopy> =
@@ -295,11 +297,11 @@ impl Worker<'_> {
         let mut ranks = HashMap::new();
         for (rank, partition_copy) in partition_copies.iter().enumerate() {
             ranks
-                .entry(partition_copy.asked.name.topic.clone())
+                .entry(partition_copy.requested.name.topic.clone())
                 .or_insert(rank);
         }
         partition_copies
-            .sort_by_key(|partition_copy| ranks.get(&partition_copy.asked.name.topic).copied());
+            .sort_by_key(|partition_copy| ranks.get(&partition_copy.requested.name.topic).copied());
         let is_new = partition_copies
             .iter()
             .any(|partition_copy| partition_copy.queued.is_none());
@@ -307,14 +309,14 @@ impl Worker<'_> {
         let position = |partition_copy: &PartitionCopy| {
             partition_copy.cursor.as_ref().map_or(0, Cursor::position)
         };
-        let asked = partition_copies
+        let requested = partition_copies
             .into_iter()
-            .map(|partition_copy| (partition_copy.asked.clone(), position(partition_copy)));
-        let asked: Vec<_> = asked.collect();
+            .map(|partition_copy| (partition_copy.requested.clone(), position(partition_copy)));
+        let requested: Vec<_> = requested.collect();
         let note = |line: &str| job.note_once(line);
         let Some(results) = self
             .link
-            .fetch(&asked, job.fetch_bytes(), wait, note)
+            .fetch(&requested, job.fetch_bytes(), wait, note)
             .await?
         else {
             for partition_copy in self.partition_copies.values() {
@@ -322,20 +324,20 @@ impl Worker<'_> {
             }
             return Ok(None);
         };
-        Ok(Some((asked, results)))
+        Ok(Some((requested, results)))
     }
 
     /// Turns a response into appends. Returns whether a cursor has advanced.
     fn take(
         &mut self,
-        asked: &[(PartitionRequest, u64)],
+        requested: &[(PartitionRequest, u64)],
         results: &Results<PartitionData>,
-        asked_at: Timestamp,
+        requested_at: Timestamp,
         appends: &mut Vec<Append>,
     ) -> bool {
         self.round += 1;
-        let (mut has_advanced, mut has_room) = (false, true);
-        for (one, before) in asked {
+        let (mut has_advanced, mut has_capacity) = (false, true);
+        for (one, before) in requested {
             let Some(partition_copy) = self.partition_copies.get_mut(&one.name) else {
                 continue;
             };
@@ -343,9 +345,9 @@ impl Worker<'_> {
                 continue;
             };
             let taken = results.get(&one.name).and_then(|fetched| {
-                let is_gap =
-                    has_room && ends_in_gap(self.job, &partition_copy.partition, *before, fetched);
-                has_room &= is_empty(fetched);
+                let is_gap = has_capacity
+                    && ends_in_gap(self.job, &partition_copy.partition, *before, fetched);
+                has_capacity &= is_empty(fetched);
                 Ok((
                     fetched,
                     next_chunk(&partition_copy.partition, cursor, fetched, is_gap)?,
@@ -371,11 +373,11 @@ impl Worker<'_> {
             if let Some(chunk) = chunk {
                 partition_copy.queued = Some(chunk.end);
                 let partition = Rc::clone(&partition_copy.partition);
-                appends.push(
-                    partition_copy
-                        .pipeline
-                        .push(partition, chunk, (stable, asked_at)),
-                );
+                appends.push(partition_copy.pipeline.push(
+                    partition,
+                    chunk,
+                    (stable, requested_at),
+                ));
             }
         }
         has_advanced
@@ -397,7 +399,8 @@ async fn resume(
     let (start, end) = bounds.get(name)?;
     // The leader has just confirmed its epoch. Kafka reports no end for a later one.
     if let Some(copied) = stored.and_then(|stored| stored.epoch)
-        && u32::try_from(partition_copy.asked.leader_epoch).is_ok_and(|epoch| epoch < copied.get())
+        && u32::try_from(partition_copy.requested.leader_epoch)
+            .is_ok_and(|epoch| epoch < copied.get())
     {
         let finding = "the source has an earlier leader epoch than the records that were copied";
         return Err(truncated(name, finding).into());
@@ -486,7 +489,7 @@ fn ends_in_gap(
     let standing = partition.standing.borrow();
     // Before a job that ends gives up.
     let has_lasted = standing.obstacle.as_ref().is_some_and(|(failure, since)| {
-        failure.code == STALLED && since.elapsed() >= job.cluster.patience / 2
+        failure.code == STALLED && since.elapsed() >= job.cluster.retry_timeout / 2
     });
     has_lasted
         && partition.topic.settings.borrow().may_end_in_gap()
@@ -511,7 +514,7 @@ fn next_chunk(
     let taken = match formats::batches(fetched, position) {
         Ok(_) if is_gap => cursor.pass_gap(fetched.last_stable_offset.unsigned_abs()),
         Ok(batches) => cursor.take(&batches, high_watermark),
-        Err(error) => Err(Refusal::Unreadable(error.to_string())),
+        Err(error) => Err(CursorError::Unreadable(error.to_string())),
     };
     // Also if nothing is appended: a later stall must last for its own time.
     if cursor.position() > position {
@@ -521,11 +524,11 @@ fn next_chunk(
     }
     let chunk = match taken {
         Ok(chunk) => chunk,
-        Err(Refusal::Differs(offset)) => {
+        Err(CursorError::Differs(offset)) => {
             let finding = format!("the source has other records up to offset {offset}");
             return Err(truncated(name, &finding));
         }
-        Err(Refusal::Unreadable(reason)) => return Err(unreadable(name, position, &reason)),
+        Err(CursorError::Unreadable(reason)) => return Err(unreadable(name, position, &reason)),
     };
     let retention = partition.topic.settings.borrow().tombstone_retention();
     // A copy without records cannot keep a deleted key.

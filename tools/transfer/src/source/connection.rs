@@ -29,9 +29,9 @@ impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send> Stream for T {}
 async fn dial(
     address: &str,
     tls: Option<&ClientTls>,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> io::Result<Box<dyn Stream>> {
-    let stream = names::connect(address, patience).await?;
+    let stream = names::connect(address, retry_timeout).await?;
     // Without it, the only effect is a delay.
     let _ = stream.set_nodelay(true);
     let Some(tls) = tls else {
@@ -41,7 +41,7 @@ async fn dial(
     let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     let connecting =
         TlsConnector::from(tls.config()).connect(host.map_err(io::Error::other)?, stream);
-    let stream = timeout(patience, connecting).await;
+    let stream = timeout(retry_timeout, connecting).await;
     let stream = stream.map_err(|_| io::Error::other("no response"))??;
     Ok(Box::new(stream))
 }
@@ -70,7 +70,7 @@ fn not_trusted(address: &str, refused: &rustls::Error) -> Failure {
 pub(crate) struct Connection {
     pub(crate) address: String,
     stream: Box<dyn Stream>,
-    patience: Duration,
+    retry_timeout: Duration,
     requests: i32,
     offered: ApiVersionsResponse,
 }
@@ -79,9 +79,9 @@ impl Connection {
     pub(crate) async fn open(
         address: &str,
         tls: Option<&ClientTls>,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Self, Problem> {
-        let opened = dial(address, tls, patience).await;
+        let opened = dial(address, tls, retry_timeout).await;
         let stream = opened.map_err(|error| {
             let of_tls = error.get_ref().and_then(|inner| inner.downcast_ref());
             match of_tls {
@@ -94,7 +94,7 @@ impl Connection {
         Ok(Self {
             address: address.to_owned(),
             stream,
-            patience,
+            retry_timeout,
             requests: 0,
             offered: ApiVersionsResponse::default(),
         })
@@ -115,7 +115,7 @@ impl Connection {
         request: &R,
         version: i16,
     ) -> Result<R::Response, Problem> {
-        self.ask_within(request, version, self.patience).await
+        self.ask_within(request, version, self.retry_timeout).await
     }
 
     /// After an error or a cancellation, the connection is useless.
@@ -127,25 +127,26 @@ impl Connection {
     ) -> Result<R::Response, Problem> {
         self.requests += 1;
         let frame = encode_request(request, version, self.requests, "highwater-import").concat();
-        let answer = timeout(limit, self.exchange(&frame)).await;
+        let response = timeout(limit, self.exchange(&frame)).await;
         let failed = |reason: String| Problem::Passing(format!("{}: {reason}", self.address));
-        let answer = answer
+        let response = response
             .map_err(|_| failed("no response".to_owned()))?
             .map_err(|error| failed(error.to_string()))?;
-        response_to::<R>(self.requests, answer, version).map_err(|error| failed(error.to_string()))
+        response_to::<R>(self.requests, response, version)
+            .map_err(|error| failed(error.to_string()))
     }
 
     async fn exchange(&mut self, frame: &[u8]) -> io::Result<Bytes> {
         self.stream.write_all(frame).await?;
         self.stream.flush().await?;
         let length = frame_length(self.stream.read_u32().await?)?;
-        let mut answer = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
+        let mut response = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
         let mut read = (&mut self.stream).take(length as u64);
-        read.read_to_end(&mut answer).await?;
-        if answer.len() < length {
+        read.read_to_end(&mut response).await?;
+        if response.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Ok(answer.into())
+        Ok(response.into())
     }
 }
 

@@ -211,14 +211,18 @@ async fn check_empty(admin: &Admin) -> Result<(), Failure> {
 pub(super) async fn is_locked(
     admin: &Admin,
     topic: &str,
-    patience: Duration,
+    retry_timeout: Duration,
 ) -> Result<bool, Failure> {
-    Ok(lock_of(admin, topic, patience).await? == Some(RECOVERY_ID))
+    Ok(lock_of(admin, topic, retry_timeout).await? == Some(RECOVERY_ID))
 }
 
 /// The `restore.id` of a topic.
-async fn lock_of(admin: &Admin, topic: &str, patience: Duration) -> Result<Option<u64>, Failure> {
-    let settings = patiently(patience, || {
+async fn lock_of(
+    admin: &Admin,
+    topic: &str,
+    retry_timeout: Duration,
+) -> Result<Option<u64>, Failure> {
+    let settings = patiently(retry_timeout, || {
         admin.describe_configs(topic, Some(&[RESTORE_ID]))
     })
     .await?;

@@ -31,7 +31,7 @@ fn run(history: &History, findings: &mut Findings) {
         if scope.partition.kind == TopicKind::Copy
             && let Some(source) = source_of(history, scope.number)
         {
-            judge(scope, source, findings);
+            evaluate(scope, source, findings);
         }
     }
 }
@@ -46,7 +46,7 @@ fn source_of(history: &History, number: u32) -> Option<&PartitionHistory> {
     })
 }
 
-fn judge(scope: Scope<'_>, source: &PartitionHistory, findings: &mut Findings) {
+fn evaluate(scope: Scope<'_>, source: &PartitionHistory, findings: &mut Findings) {
     let partition = scope.partition;
     let Some(read) = partition.finals.last() else {
         return;

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::ownership_times::{Tenures, polls};
+use super::ownership_times::{OwnershipPeriods, polls};
 use super::sweep::{Step, with_highest_before};
 use super::{Check, needs_groups};
 use crate::event::{Bound, Moment};
@@ -69,12 +69,14 @@ fn observed(
             false => "found the committed",
         },
     });
-    let tenures = Tenures::of(partition, group, members).all.into_iter();
-    let begun = tenures.filter_map(|tenure| {
-        let first = tenure.first?;
+    let periods = OwnershipPeriods::of(partition, group, members)
+        .all
+        .into_iter();
+    let begun = periods.filter_map(|period| {
+        let first = period.first?;
         Some(Observed {
-            process: tenure.process,
-            invoke: tenure.from,
+            process: period.process,
+            invoke: period.from,
             complete: first.invoke,
             offset: first.position,
             what: "began at",

@@ -5,7 +5,7 @@
 //!
 //! A sweep over the tenures, in order of time, with the one that ends last: O(n log n).
 
-use super::ownership_times::{Tenure, Tenures};
+use super::ownership_times::{OwnershipPeriod, OwnershipPeriods};
 use super::{Check, needs_groups};
 use crate::finding::{Finding, Findings, Scope};
 use crate::history::{GroupHistory, History};
@@ -14,9 +14,9 @@ pub(super) const CHECK: Check =
     Check::new("H12", "a partition has one owner in a group", run).unless(needs_groups);
 
 /// Adds a tenure to the proof of a finding.
-fn owned_by(history: &History, tenure: &Tenure<'_>, finding: Finding) -> Finding {
-    let (process, what) = (history.process(tenure.process), "owned the partition");
-    finding.proof(process, (tenure.from, tenure.until), what.to_owned())
+fn owned_by(history: &History, period: &OwnershipPeriod<'_>, finding: Finding) -> Finding {
+    let (process, what) = (history.process(period.process), "owned the partition");
+    finding.proof(process, (period.from, period.until), what.to_owned())
 }
 
 fn run(history: &History, findings: &mut Findings) {
@@ -26,26 +26,26 @@ fn run(history: &History, findings: &mut Findings) {
         for scope in Scope::all(history) {
             let (number, partition) = (scope.number, scope.partition);
             let in_partition = partition.groups.get(group).unwrap_or(&none);
-            let tenures = Tenures::of(partition, in_partition, &members);
-            for poll in tenures.strays {
+            let periods = OwnershipPeriods::of(partition, in_partition, &members);
+            for poll in periods.strays {
                 let what = format!("a member of group {group} got records without owning it");
                 findings.add(|| scope.record(what, poll.position, None).poll(history, poll));
             }
-            let mut last: Option<Tenure<'_>> = None;
-            for tenure in tenures.all {
+            let mut last: Option<OwnershipPeriod<'_>> = None;
+            for period in periods.all {
                 if let Some(before) = last
-                    && before.process != tenure.process
-                    && tenure.from < before.until
-                    && tenure.from < tenure.until
+                    && before.process != period.process
+                    && period.from < before.until
+                    && period.from < period.until
                 {
                     findings.add(|| {
                         let what = format!("two members of group {group} owned the partition");
                         let finding = owned_by(history, &before, Finding::at(number, what));
-                        owned_by(history, &tenure, finding)
+                        owned_by(history, &period, finding)
                     });
                 }
-                if last.is_none_or(|last| last.until < tenure.until) {
-                    last = Some(tenure);
+                if last.is_none_or(|last| last.until < period.until) {
+                    last = Some(period);
                 }
             }
         }

@@ -7,7 +7,7 @@ use crate::history::{GroupHistory, PartitionHistory, Poll, ProcessId};
 
 /// A time for which a member has owned a partition, by its own view.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Tenure<'a> {
+pub(super) struct OwnershipPeriod<'a> {
     pub(super) process: ProcessId,
     /// When it got the partition.
     pub(super) from: Moment,
@@ -19,8 +19,8 @@ pub(super) struct Tenure<'a> {
 
 /// The tenures of a partition, and the polls of members that did not own it.
 #[derive(Debug)]
-pub(super) struct Tenures<'a> {
-    pub(super) all: Vec<Tenure<'a>>,
+pub(super) struct OwnershipPeriods<'a> {
+    pub(super) all: Vec<OwnershipPeriod<'a>>,
     pub(super) strays: Vec<&'a Poll>,
 }
 
@@ -30,7 +30,7 @@ enum Step<'a> {
     Poll(&'a Poll),
 }
 
-impl<'a> Tenures<'a> {
+impl<'a> OwnershipPeriods<'a> {
     pub(super) fn of(
         partition: &'a PartitionHistory,
         group: &GroupHistory,
@@ -47,15 +47,15 @@ impl<'a> Tenures<'a> {
         let polls = polls.map(|poll| (poll.process, poll.invoke, Step::Poll(poll)));
         let mut steps: Vec<_> = changes.chain(polls).collect();
         steps.sort_by_key(|(process, at, _)| (*process, *at));
-        let mut all: Vec<Tenure<'a>> = Vec::new();
+        let mut all: Vec<OwnershipPeriod<'a>> = Vec::new();
         let mut strays = Vec::new();
-        let mut open: Option<Tenure<'a>> = None;
+        let mut open: Option<OwnershipPeriod<'a>> = None;
         for (process, at, step) in steps {
             // A member that was killed has reported no end.
             all.extend(open.take_if(|open| open.process != process));
             match step {
                 Step::Change(Ownership::Assigned) => {
-                    all.extend(open.replace(Tenure {
+                    all.extend(open.replace(OwnershipPeriod {
                         process,
                         from: at,
                         until: at,
@@ -63,7 +63,10 @@ impl<'a> Tenures<'a> {
                     }));
                 }
                 Step::Change(Ownership::Released) => {
-                    all.extend(open.take().map(|open| Tenure { until: at, ..open }));
+                    all.extend(
+                        open.take()
+                            .map(|open| OwnershipPeriod { until: at, ..open }),
+                    );
                 }
                 Step::Change(Ownership::Lost) => all.extend(open.take()),
                 Step::Poll(poll) => match &mut open {
@@ -76,7 +79,7 @@ impl<'a> Tenures<'a> {
             }
         }
         all.extend(open);
-        all.sort_by_key(|tenure| tenure.from);
+        all.sort_by_key(|period| period.from);
         Self { all, strays }
     }
 }

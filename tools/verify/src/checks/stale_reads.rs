@@ -45,10 +45,10 @@ impl<'a> Acked<'a> {
     }
 
     /// For how long an end that was requested at `asked` had been outdated.
-    fn staleness(&self, end: u64, asked: Moment) -> Option<Duration> {
+    fn staleness(&self, end: u64, requested: Moment) -> Option<Duration> {
         let first = self.0.partition_point(|(_, highest, _)| *highest < end);
         let (known, ..) = self.0.get(first)?;
-        (*known < asked).then(|| asked.since(*known))
+        (*known < requested).then(|| requested.since(*known))
     }
 }
 

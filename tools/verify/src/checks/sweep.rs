@@ -16,7 +16,7 @@ pub(super) struct Step<T> {
 pub(super) fn with_highest_before<T: Copy>(
     mut earlier: Vec<Step<T>>,
     mut later: Vec<Step<T>>,
-    mut judge: impl FnMut(&Step<T>, &Step<T>),
+    mut evaluate: impl FnMut(&Step<T>, &Step<T>),
 ) {
     earlier.sort_by_key(|step| step.complete);
     later.sort_by_key(|step| step.invoke);
@@ -29,7 +29,7 @@ pub(super) fn with_highest_before<T: Copy>(
             }
         }
         if let Some(highest) = &highest {
-            judge(highest, step);
+            evaluate(highest, step);
         }
     }
 }

@@ -126,10 +126,10 @@ fn the_checker_detects_reordered_records_of_an_idempotent_producer() {
 
 #[test]
 fn the_checker_detects_an_end_offset_that_excludes_an_acknowledged_record() {
-    let story = |asked, end| {
+    let story = |requested, end| {
         Story::first_acked()
             .acked((12, 30), "1:0", 1)
-            .listed((asked, 60), Bound::Latest, end, 1)
+            .listed((requested, 60), Bound::Latest, end, 1)
             .read(100, &[(0, "0:0"), (1, "1:0")])
     };
     assert_eq!(story(31, 1).found(), ["H9"]);

@@ -73,7 +73,7 @@ fn a_history_file_truncated_at_any_byte_never_passes_verification() {
 fn a_malformed_history_file_is_refused_with_the_line_number_or_reason() {
     let (_dir, path) = written(&story());
     let text = std::fs::read_to_string(&path).unwrap();
-    let refusals = [
+    let errors = [
         ("\"history\":1", "\"history\":2", "version 2"),
         ("\"partitions\":2", "\"partitions\":0", "line 1"),
         ("\"partitions\":2", "\"partitions\":4000000000", "line 1"),
@@ -82,7 +82,7 @@ fn a_malformed_history_file_is_refused_with_the_line_number_or_reason() {
         ("\"0:0\"", "\"zero\"", "line 3"),
         ("\"send\"", "\"sent\"", "line 3"),
     ];
-    for (right, wrong, expected) in refusals {
+    for (right, wrong, expected) in errors {
         std::fs::write(&path, text.replace(right, wrong)).unwrap();
         let error = read_history(&path).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

@@ -149,13 +149,13 @@ proptest! {
         let event = pick(&mut story, index, |event| {
             matches!(event.op, Op::ListOffsets { bound: Bound::Latest, .. })
         });
-        let asked = event.invoke;
+        let requested = event.invoke;
         let Op::ListOffsets { offset, .. } = &mut event.op else { unreachable!() };
         let told = offset.unwrap();
         *offset = Some(told - 1);
         let acked = story.events.iter().any(|event| {
             is_acked(event)
-                && event.complete < asked
+                && event.complete < requested
                 && matches!(event.op, Op::Send { offset: Some(offset), .. } if offset + 1 == told)
         });
         prop_assert_eq!(story.found().contains(&"H9"), acked);

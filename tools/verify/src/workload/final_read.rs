@@ -19,7 +19,7 @@ use crate::event::{Kind, Op, Purpose, TopicKind};
 const AT_ONCE: usize = 4;
 
 /// Longest time without a response from a partition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -131,7 +131,7 @@ async fn read_until(
         .partitions([target.id])
         .start(Start::Offset(Offset::new(place.position())))
         .until(Until::Offset(Offset::new(end)))
-        .retry_timeout(PATIENCE)
+        .retry_timeout(WAIT_TIMEOUT)
         .build()
         .await
         .map_err(failed)?;
@@ -139,7 +139,7 @@ async fn read_until(
     *place = ReaderPosition::chosen(place.position());
     while place.position() < end {
         let invoke = recorder.now();
-        let batch = match timeout(PATIENCE * 2, reader.next_batch()).await {
+        let batch = match timeout(WAIT_TIMEOUT * 2, reader.next_batch()).await {
             Ok(Ok(Some(batch))) => batch,
             Ok(Ok(None)) => return Ok(true),
             // The reported end is not in the log, or nobody ends a transaction. H10 reports it.
@@ -158,11 +158,11 @@ async fn offset(client: &Client, target: &Target, spec: OffsetSpec) -> Result<u6
     loop {
         let admin = client.admin();
         match admin.list_partition_offsets(&target.topic, &wanted).await {
-            Ok(answers) => {
-                let offset = answers.first().and_then(|answer| answer.offset);
+            Ok(responses) => {
+                let offset = responses.first().and_then(|response| response.offset);
                 return Ok(offset.map(Offset::get).unwrap_or_default());
             }
-            Err(error) if error.is_retriable() && began.elapsed() < PATIENCE => {
+            Err(error) if error.is_retriable() && began.elapsed() < WAIT_TIMEOUT => {
                 tracing::debug!(%error, partition = %target.name(), "retrying");
                 sleep(PAUSE).await;
             }

@@ -24,7 +24,7 @@ const PROBERS_MAX: usize = 32;
 const UNANSWERED_MAX: usize = 16;
 
 /// Longest wait for a response: long enough for a suspended broker to resume.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Least interval of the checks whether a new reader has a response. It grows, because many probes wait during an outage.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -94,16 +94,18 @@ impl Probe {
         let invoke = recorder.now();
         let wanted = [(self.target.id, spec)];
         let admin = self.client.admin();
-        let asked = admin.list_partition_offsets(&self.target.topic, &wanted);
-        let answer = match timeout(ANSWER_TIMEOUT, asked).await {
-            Ok(Ok(answers)) => answers.first().copied(),
+        let requested = admin.list_partition_offsets(&self.target.topic, &wanted);
+        let response = match timeout(RESPONSE_TIMEOUT, requested).await {
+            Ok(Ok(responses)) => responses.first().copied(),
             Ok(Err(error)) => {
                 tracing::debug!(%error, partition = %self.target.name(), "no answer to a probe");
                 None
             }
             Err(_) => None,
         };
-        let offset = answer.and_then(|answer| answer.offset).map(Offset::get);
+        let offset = response
+            .and_then(|response| response.offset)
+            .map(Offset::get);
         if let (Some(offset), Bound::Latest) = (offset, bound) {
             self.end.fetch_max(offset, Ordering::Relaxed);
         }
@@ -111,9 +113,9 @@ impl Probe {
             partition: self.target.number,
             bound,
             offset,
-            leader_epoch: answer.map(|answer| answer.leader_epoch.get()),
+            leader_epoch: response.map(|response| response.leader_epoch.get()),
         };
-        let kind = answer.map_or(Kind::Info, |_| Kind::Ok);
+        let kind = response.map_or(Kind::Info, |_| Kind::Ok);
         recorder.record("probe", invoke, kind, op);
     }
 
@@ -121,7 +123,7 @@ impl Probe {
         let recorder = &self.shared.recorder;
         let invoke = recorder.now();
         let from = self.end.load(Ordering::Relaxed);
-        let polled = timeout(ANSWER_TIMEOUT, self.poll_tail(from)).await;
+        let polled = timeout(RESPONSE_TIMEOUT, self.poll_tail(from)).await;
         let (kind, op) = match polled {
             Ok(Ok(op)) => (Kind::Ok, op),
             Ok(Err(ReadError::OffsetOutOfRange { end, .. })) => {

@@ -62,7 +62,7 @@ impl Claims {
 
     /// The answer to a process that is known to run on a copy; `None` for any other. It is first told that its start is
     /// outdated, so that it withdraws what its directory vouches for, and then refused for good.
-    pub(super) fn answer_to_copy(
+    pub(super) fn response_to_copy(
         &self,
         registry: &BrokerRegistry,
         request: &RegisterBrokerRequest,

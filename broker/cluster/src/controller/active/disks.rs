@@ -15,7 +15,7 @@ use super::presence::{self, Contact};
 use super::{ActiveController, Event, Situation};
 use crate::controller::cancel_move;
 use crate::metadata::image::ClusterImage;
-use crate::placement::balance::split_by_room;
+use crate::placement::balance::split_by_space;
 use crate::placement::candidates;
 use crate::placement::disk_relief::{Disks, may_be_filling};
 use crate::placement::healing::LEADERS_PER_PLAN_MAX;
@@ -178,7 +178,7 @@ impl ActiveController {
     }
 
     /// The moves of a wave for which there is room. The others leave the plan, but not while an arrival may be counted twice.
-    pub(super) fn keep_moves_with_room(
+    pub(super) fn keep_moves_with_space(
         &mut self,
         now: &Situation<'_>,
         wave: Vec<ReplicaTarget>,
@@ -187,7 +187,7 @@ impl ActiveController {
             return wave;
         }
         let percent_max = self.settings.healing.disk_percent_max;
-        let (fitting, others) = split_by_room(wave, now.image, &self.loads(now), percent_max);
+        let (fitting, others) = split_by_space(wave, now.image, &self.loads(now), percent_max);
         if !others.is_empty()
             && self.memory.disks.arrivals.is_empty()
             && let Some(plan) = &mut self.memory.balancing
@@ -206,7 +206,7 @@ impl ActiveController {
         if let Some(percent) = self.settings.balance_disk_percent {
             let disks = Disks::of(now.image, &measured, percent);
             for (node, load) in &mut loads {
-                load.room_until_relief = disks.room(*node);
+                load.space_until_relief = disks.space(*node);
             }
         }
         loads

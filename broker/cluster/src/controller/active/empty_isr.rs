@@ -110,16 +110,16 @@ pub(super) type Waits = BTreeMap<Key, Wait>;
 /// The questions to the active candidates of all partitions that need a comparison.
 #[must_use]
 pub fn log_questions(image: &ClusterImage) -> Vec<LogQuestion> {
-    let mut asked: BTreeMap<NodeId, Vec<(Key, LeaderEpoch)>> = BTreeMap::new();
+    let mut requested: BTreeMap<NodeId, Vec<(Key, LeaderEpoch)>> = BTreeMap::new();
     for (topic, index, partition) in undecided(image) {
         let is_active = |node: &&NodeId| image.broker(**node).is_some_and(BrokerImage::is_active);
         for node in partition.elr.iter().filter(is_active) {
-            let partitions = asked.entry(*node).or_default();
+            let partitions = requested.entry(*node).or_default();
             partitions.push(((topic.id, index), partition.leader_epoch));
         }
     }
     let mut questions = Vec::new();
-    for (node, partitions) in asked {
+    for (node, partitions) in requested {
         for part in partitions.chunks(PARTITIONS_PER_QUESTION_MAX) {
             let partitions = part.iter().copied().collect();
             questions.push(LogQuestion { node, partitions });
@@ -150,11 +150,11 @@ impl ActiveController {
     pub fn decide_comparisons(
         &mut self,
         now: &Situation<'_>,
-        answers: &[(LogQuestion, ReplicaLogsResponse)],
+        responses: &[(LogQuestion, ReplicaLogsResponse)],
         open: &[LogQuestion],
     ) -> Result<Decision<Vec<Compared>>, ControllerError> {
         self.take_turn(now)?;
-        let outlines = valid_outlines(now.image, answers);
+        let outlines = valid_outlines(now.image, responses);
         let standings = Standings::of(now.image);
         let mut earlier_waits = std::mem::take(&mut self.memory.waits);
         let mut decision = Decision::nothing(Vec::new());
@@ -297,15 +297,15 @@ fn is_conclusive(logs: &[(NodeId, &LogOutline)]) -> bool {
 /// had no leader since the question.
 fn valid_outlines(
     image: &ClusterImage,
-    answers: &[(LogQuestion, ReplicaLogsResponse)],
+    responses: &[(LogQuestion, ReplicaLogsResponse)],
 ) -> BTreeMap<(Key, NodeId), LogOutline> {
     let mut outlines = BTreeMap::new();
-    for (question, answer) in answers {
+    for (question, response) in responses {
         let broker = image.broker(question.node).filter(|one| one.is_active());
-        if broker.and_then(BrokerImage::epoch) != Some(answer.broker_epoch) {
+        if broker.and_then(BrokerImage::epoch) != Some(response.broker_epoch) {
             continue;
         }
-        for (log, history) in answer.logs.iter().zip(&answer.histories) {
+        for (log, history) in response.logs.iter().zip(&response.histories) {
             let key = (log.topic_id, log.partition);
             let Some(partition) = image.partition_of(key.0, key.1) else {
                 continue;

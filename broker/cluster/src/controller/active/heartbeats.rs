@@ -24,13 +24,13 @@ use crate::mutant::{Mutant, mutate};
 
 /// The decision about a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Judged {
+pub struct HeartbeatDecision {
     outcome: HeartbeatOutcome,
     /// Whether the heartbeat changed the metadata.
     has_changes: bool,
 }
 
-impl Judged {
+impl HeartbeatDecision {
     /// Whether the broker is fenced after the heartbeat.
     #[must_use]
     pub const fn fenced(&self) -> bool {
@@ -73,19 +73,24 @@ impl ActiveController {
         request: &BrokerHeartbeatRequest,
     ) -> Result<Option<BrokerHeartbeatResponse>, ControllerError> {
         self.enter(now)?;
-        let decision = self.judge(now, request)?;
+        let decision = self.evaluate(now, request)?;
         if !self.dead.contains(request.node_id, request.broker_epoch) {
             self.memory.registry.touch(request, now.now_ms);
         }
         let registry = &self.memory.registry;
         let must_wait = mutate!(
             registry.is_being_fenced(request.node_id),
-            AnsweredWhileFencing => false
+            RespondedWhileFencing => false
         );
         if decision.reply.has_changes || must_wait {
             return Ok(None);
         }
-        Ok(Some(self.answer_heartbeat(now, request, decision.reply, 0)))
+        Ok(Some(self.respond_to_heartbeat(
+            now,
+            request,
+            decision.reply,
+            0,
+        )))
     }
 
     /// Decides about a heartbeat that [`on_heartbeat`](Self::on_heartbeat) could not answer. In a turn.
@@ -96,18 +101,18 @@ impl ActiveController {
         &mut self,
         now: &Situation<'_>,
         request: &BrokerHeartbeatRequest,
-    ) -> Result<Decision<Judged>, ControllerError> {
+    ) -> Result<Decision<HeartbeatDecision>, ControllerError> {
         self.take_turn(now)?;
-        self.judge(now, request)
+        self.evaluate(now, request)
     }
 
     /// A fenced broker stays fenced until it has applied its fencing: with a lease, it would go on serving
     /// partitions that other brokers lead by now.
-    fn judge(
+    fn evaluate(
         &mut self,
         now: &Situation<'_>,
         request: &BrokerHeartbeatRequest,
-    ) -> Result<Decision<Judged>, ControllerError> {
+    ) -> Result<Decision<HeartbeatDecision>, ControllerError> {
         let node = request.node_id;
         let is_fenced = registered_broker(now.image, node, request.broker_epoch)?.fenced;
         let mut request = request.clone();
@@ -127,30 +132,30 @@ impl ActiveController {
         }
         let decision = heartbeat(now.image, &request, deposed_at)?;
         let has_changes = !decision.records.is_empty();
-        Ok(decision.map(|outcome| Judged {
+        Ok(decision.map(|outcome| HeartbeatDecision {
             outcome,
             has_changes,
         }))
     }
 
     /// The answer to a heartbeat, once its changes are applied. `index` is their position in the metadata log.
-    pub fn answer_heartbeat(
+    pub fn respond_to_heartbeat(
         &mut self,
         now: &Situation<'_>,
         request: &BrokerHeartbeatRequest,
-        judged: Judged,
+        evaluated: HeartbeatDecision,
         index: u64,
     ) -> BrokerHeartbeatResponse {
         let registry = &mut self.memory.registry;
         // The other brokers must know the new leaders before this broker stops answering for its partitions.
-        let changed_at = if judged.has_changes { index } else { 0 };
-        let may_shut_down = judged.outcome.may_shut_down
+        let changed_at = if evaluated.has_changes { index } else { 0 };
+        let may_shut_down = evaluated.outcome.may_shut_down
             && registry.have_applied(now.image, request.node_id, changed_at);
         if may_shut_down {
             registry.ended(request.node_id);
         }
         BrokerHeartbeatResponse {
-            fenced: judged.outcome.fenced,
+            fenced: evaluated.outcome.fenced,
             may_shut_down,
             session_timeout_ms: u32::try_from(self.settings.session_ms).unwrap_or(u32::MAX),
             metadata_index: now.index,
@@ -171,12 +176,12 @@ impl ActiveController {
         is_synced: &dyn Fn(&TopicImage) -> bool,
     ) -> Result<Decision<Registered>, ControllerError> {
         self.take_turn(now)?;
-        if let Some(answer) = self
+        if let Some(response) = self
             .memory
             .claims
-            .answer_to_copy(&self.memory.registry, request)
+            .response_to_copy(&self.memory.registry, request)
         {
-            return answer;
+            return response;
         }
         check_modes(now.image, request, |node| {
             presence::of(self, now, node).session == Session::Live
@@ -327,7 +332,7 @@ impl ActiveController {
     ///
     /// # Errors
     /// [`ControllerError::NotActive`].
-    pub fn decide_room_for(
+    pub fn decide_displacement(
         &mut self,
         now: &Situation<'_>,
         directory: DirectoryId,

@@ -130,7 +130,7 @@ impl ActiveController {
             events.push(Event::BalancingDone);
             return Vec::new();
         }
-        let begin = self.keep_moves_with_room(now, wave.begin);
+        let begin = self.keep_moves_with_space(now, wave.begin);
         self.begin_moves(now.image, begin, events)
     }
 
@@ -179,17 +179,17 @@ impl ActiveController {
         let disk_percent_max = self.settings.healing.disk_percent_max;
         let mut loads = self.loads_for_balancing(now);
         let plan = plan_balance(now.image, &loads, disk_percent_max);
-        let has_relief = loads.values().any(|load| load.room_until_relief.is_some());
-        let mut without_room = 0;
+        let has_relief = loads.values().any(|load| load.space_until_relief.is_some());
+        let mut without_capacity = 0;
         // An empty plan must not pass for a balanced cluster if only the disks are in the way.
         if plan.moves.is_empty() {
             for load in loads.values_mut() {
                 (load.disk_free_bytes, load.disk_total_bytes) = (u64::MAX, u64::MAX);
-                (load.disk, load.room_until_relief) = (None, None);
+                (load.disk, load.space_until_relief) = (None, None);
             }
-            without_room = plan_balance(now.image, &loads, 100).moves.len();
+            without_capacity = plan_balance(now.image, &loads, 100).moves.len();
         }
-        let full = (without_room > 0).then(|| {
+        let full = (without_capacity > 0).then(|| {
             let limit = match self.settings.balance_disk_percent {
                 Some(percent) if has_relief && percent < disk_percent_max => {
                     format!("balance.disk.percent = {percent}")
@@ -216,7 +216,7 @@ impl ActiveController {
         };
         let response = BalanceResponse {
             moves: moves.collect(),
-            waiting: u32::try_from(without_room).unwrap_or(u32::MAX),
+            waiting: u32::try_from(without_capacity).unwrap_or(u32::MAX),
             paused,
             absent: healing.absent,
         };

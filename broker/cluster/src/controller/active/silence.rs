@@ -30,8 +30,8 @@ use super::presence::{Standing, standing_of};
 use super::{ActiveController, Situation};
 use crate::controller::{ControllerError, Decision, fence_brokers, registered_broker};
 use crate::liveness::health::Condition;
-use crate::liveness::timers::quiet_witness_ms;
-use crate::liveness::witness::{Incarnation, WITNESSES_MIN, vouches_needed, witnesses_of};
+use crate::liveness::peer_lease::{GRANTORS_MIN, Incarnation, grantors_of, grants_needed};
+use crate::liveness::timers::quiet_grantor_ms;
 use crate::mutant::{Mutant, mutate};
 
 /// A silent broker, and the question about it.
@@ -41,13 +41,13 @@ pub struct Suspicion {
     pub subject: Incarnation,
     /// The brokers to ask, the controller's own first if it is one of them. The fencing needs a yes from so many that the rest
     /// could not hold the subject's lease.
-    pub witnesses: Vec<Incarnation>,
+    pub grantors: Vec<Incarnation>,
     /// The controller's position in the metadata log.
     pub index: u64,
     /// The controller's failover timeout.
     pub timeout_ms: u64,
     /// A time before the first witness is asked.
-    asked_ms: u64,
+    requested_ms: u64,
 }
 
 /// A suspicion, and the witnesses that have said yes, each with the epoch that its answer names.
@@ -57,7 +57,7 @@ pub type Inquired = (Suspicion, Vec<Incarnation>);
 #[derive(Debug)]
 struct Panel {
     /// All other active brokers, the controller's own first.
-    witnesses: Vec<Incarnation>,
+    grantors: Vec<Incarnation>,
     /// The nodes that have left the active brokers lately.
     former: BTreeSet<NodeId>,
     /// How many of the witnesses may go on vouching too, without the suspect getting a lease from that.
@@ -68,9 +68,9 @@ impl Panel {
     /// The brokers that may still vouch after these answers; `None` if they could hold a lease. An answer binds only the
     /// process that gave it: the next one knows nothing of the ban.
     fn missing(self, agreed: &[Incarnation]) -> Option<BTreeSet<NodeId>> {
-        let others = self.witnesses.iter().filter(|one| !agreed.contains(one));
+        let others = self.grantors.iter().filter(|one| !agreed.contains(one));
         let missing: BTreeSet<NodeId> = others.map(|(node, _)| *node).collect();
-        mutate!(OneWitnessSuffices => if missing.len() < self.witnesses.len() {
+        mutate!(OneGrantorSuffices => if missing.len() < self.grantors.len() {
             return Some(self.former);
         });
         (missing.len() <= self.spare).then(|| &missing | &self.former)
@@ -136,10 +136,10 @@ impl ActiveController {
         let suspicion = |node: NodeId| {
             Some(Suspicion {
                 subject: (node, now.image.broker(node)?.epoch()?),
-                witnesses: self.to_ask(now, self.panel(now, node)?, timeout_ms),
+                grantors: self.to_ask(now, self.panel(now, node)?, timeout_ms),
                 index: now.index,
                 timeout_ms,
-                asked_ms: now.now_ms,
+                requested_ms: now.now_ms,
             })
         };
         let silent = registry.expired(now.image, now.now_ms, timeout_ms);
@@ -158,11 +158,11 @@ impl ActiveController {
     pub fn decide_silence(
         &mut self,
         now: &Situation<'_>,
-        answers: &[Inquired],
+        responses: &[Inquired],
     ) -> Result<Decision<BTreeSet<NodeId>>, ControllerError> {
         self.take_turn(now)?;
         let (mut given_up, mut unheard) = (BTreeSet::new(), BTreeSet::new());
-        for (suspicion, agreed) in answers {
+        for (suspicion, agreed) in responses {
             let (node, _) = suspicion.subject;
             let panel = self.panel(now, node);
             if let Some(missing) = panel.and_then(|panel| panel.missing(agreed))
@@ -186,16 +186,16 @@ impl ActiveController {
     fn panel(&self, now: &Situation<'_>, subject: NodeId) -> Option<Panel> {
         let period_ms = self.settings.session_ms;
         let former = self.memory.departures.recent(now, subject, period_ms);
-        let mut witnesses: Vec<Incarnation> = witnesses_of(now.image, subject).collect();
-        witnesses.sort_by_key(|(node, _)| *node != self.me);
+        let mut grantors: Vec<Incarnation> = grantors_of(now.image, subject).collect();
+        grantors.sort_by_key(|(node, _)| *node != self.me);
         // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
         // nor is it introduced to that one, which therefore neither says yes nor vouches. That does not hold for a removed node,
         // so those are not counted.
         let is_known = |node: &&NodeId| now.image.broker(**node).is_some();
-        let brokers = 1 + witnesses.len() + former.iter().filter(is_known).count();
-        let spare = vouches_needed(brokers).checked_sub(former.len() + 1)?;
-        (witnesses.len() >= WITNESSES_MIN).then_some(Panel {
-            witnesses,
+        let brokers = 1 + grantors.len() + former.iter().filter(is_known).count();
+        let spare = grants_needed(brokers).checked_sub(former.len() + 1)?;
+        (grantors.len() >= GRANTORS_MIN).then_some(Panel {
+            grantors,
             former,
             spare,
         })
@@ -205,15 +205,15 @@ impl ActiveController {
     fn to_ask(&self, now: &Situation<'_>, panel: Panel, timeout_ms: u64) -> Vec<Incarnation> {
         let is_absent = |node: &NodeId| {
             let silent_ms = self.memory.registry.silent_ms(*node, now.now_ms);
-            let is_quiet = silent_ms.is_none_or(|ms| ms > quiet_witness_ms(timeout_ms));
+            let is_quiet = silent_ms.is_none_or(|ms| ms > quiet_grantor_ms(timeout_ms));
             *node != self.me && (is_quiet || self.health.link(self.me, *node) >= Condition::Slow)
         };
-        let nodes = panel.witnesses.iter().map(|(node, _)| *node);
+        let nodes = panel.grantors.iter().map(|(node, _)| *node);
         let absent: BTreeSet<NodeId> = nodes.filter(is_absent).collect();
         let asks_all = absent.len() > panel.spare;
-        let mut asked = panel.witnesses;
-        asked.retain(|(node, _)| asks_all || !absent.contains(node));
-        asked
+        let mut requested = panel.grantors;
+        requested.retain(|(node, _)| asks_all || !absent.contains(node));
+        requested
     }
 
     /// Whether the same incarnation is unfenced, and has sent no heartbeat since a timeout before the question. Silence up
@@ -221,7 +221,7 @@ impl ActiveController {
     fn is_still_silent(&self, now: &Situation<'_>, suspicion: &Suspicion) -> bool {
         let (node, epoch) = suspicion.subject;
         let registry = &self.memory.registry;
-        let silent = registry.expired(now.image, suspicion.asked_ms, suspicion.timeout_ms);
+        let silent = registry.expired(now.image, suspicion.requested_ms, suspicion.timeout_ms);
         registered_broker(now.image, node, epoch).is_ok_and(|broker| !broker.fenced)
             && silent.contains(&node)
     }

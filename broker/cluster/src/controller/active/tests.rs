@@ -107,13 +107,13 @@ impl Bed {
 
     /// Sends a heartbeat, and carries out the decision about it.
     fn beat(&mut self, request: &BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
-        if let Some(answer) = self.hear(request).unwrap() {
-            return answer;
+        if let Some(response) = self.hear(request).unwrap() {
+            return response;
         }
         let decision = self.ask(|policy, now| policy.decide_heartbeat(now, request));
-        let judged = self.cluster.apply(decision);
+        let evaluated = self.cluster.apply(decision);
         let index = self.index();
-        self.ask(|policy, now| policy.answer_heartbeat(now, request, judged, index))
+        self.ask(|policy, now| policy.respond_to_heartbeat(now, request, evaluated, index))
     }
 
     fn begin_tick(&self) -> Tick {
@@ -226,7 +226,11 @@ fn the_controller_refuses_requests_while_its_metadata_may_be_stale() {
             bed.ask(|policy, now| policy.decide_heartbeat(now, &heartbeat).err()),
             bed.ask(|policy, now| policy.decide_registration(now, &register, &is_synced).err()),
             bed.ask(|policy, now| policy.decide_removal(now, &remove).err()),
-            bed.ask(|policy, now| policy.decide_room_for(now, directory(9), |_| true).err()),
+            bed.ask(|policy, now| {
+                policy
+                    .decide_displacement(now, directory(9), |_| true)
+                    .err()
+            }),
             bed.ask(|policy, now| policy.decide_end_of_balancing(now).err()),
         ];
         assert_eq!(refused, [const { Some(ControllerError::NotActive) }; 7]);
@@ -438,16 +442,21 @@ fn when_too_many_nodes_are_joining_the_controller_evicts_one_that_never_replicat
         bed.cluster.apply(joined);
     }
     bed.pass(TICK);
-    let room = |bed: &mut Bed, stored: u32| {
+    let capacity = |bed: &mut Bed, stored: u32| {
         let has_stored = |id: NodeId| id.get() < stored;
-        let made = bed.ask(|policy, now| policy.decide_room_for(now, directory(200), has_stored));
+        let made =
+            bed.ask(|policy, now| policy.decide_displacement(now, directory(200), has_stored));
         bed.cluster.apply(made)
     };
-    assert_eq!(room(&mut bed, 0), None, "it may still come");
+    assert_eq!(capacity(&mut bed, 0), None, "it may still come");
     bed.pass(SESSION);
-    assert_eq!(room(&mut bed, 200), None, "all of them store the metadata");
-    assert_eq!(room(&mut bed, 105), Some(node(105)));
-    assert_eq!(room(&mut bed, 105), None, "there is room");
+    assert_eq!(
+        capacity(&mut bed, 200),
+        None,
+        "all of them store the metadata"
+    );
+    assert_eq!(capacity(&mut bed, 105), Some(node(105)));
+    assert_eq!(capacity(&mut bed, 105), None, "there is room");
     let events = bed.pass(10 * 60 * 1000);
     let removed = |event: &&Event| matches!(event, Event::NewcomerRemoved { .. });
     assert_eq!(events.iter().filter(removed).count(), 15);

@@ -183,8 +183,11 @@ fn voters_are_swapped_one_at_a_time_until_they_are_spread_evenly_over_racks() {
         let votes = |rack: char| voters.iter().filter(|id| letter(**id - 1) == rack).count();
         let most = racks.chars().map(votes).max().unwrap();
         // No choice of voters has fewer than that in every rack.
-        let room = ['a', 'b', 'c'].map(|rack| racks.matches(rack).count().min(most - 1));
-        assert!(room.iter().sum::<usize>() < wanted, "{racks}: {voters:?}");
+        let capacity = ['a', 'b', 'c'].map(|rack| racks.matches(rack).count().min(most - 1));
+        assert!(
+            capacity.iter().sum::<usize>() < wanted,
+            "{racks}: {voters:?}"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use crate::placement::failure_domains::FailureDomains;
 
 /// The nodes among which the votes are shared.
 #[derive(Debug)]
-pub(super) struct Seats<'a> {
+pub(super) struct VoterCandidates<'a> {
     image: &'a ClusterImage,
     domains: FailureDomains,
     /// It keeps its vote where another node will do, because its loss costs an election.
@@ -20,7 +20,7 @@ pub(super) struct Seats<'a> {
     eligible: BTreeSet<NodeId>,
 }
 
-impl<'a> Seats<'a> {
+impl<'a> VoterCandidates<'a> {
     pub(super) fn new(
         image: &'a ClusterImage,
         controller: NodeId,

@@ -83,7 +83,7 @@ impl Gauge {
     }
 
     /// A probe was answered after this time.
-    pub(super) fn on_answer(&mut self, took_ms: u64) {
+    pub(super) fn on_response(&mut self, took_ms: u64) {
         (self.waits_since, self.waited_ms, self.missed) = (None, 0, 0);
         self.has_answered = true;
         self.last_ms = took_ms;
@@ -132,7 +132,7 @@ impl Gauge {
     }
 
     /// Ends a round. `others_ms` is the latency of comparable parts, if they show that slowness would be this part's own.
-    pub(super) fn judge(&mut self, is_down: bool, others_ms: Option<u64>) {
+    pub(super) fn evaluate(&mut self, is_down: bool, others_ms: Option<u64>) {
         // The parts that this one is compared with may fall silent too, and that is no recovery.
         let is_down = is_down || (self.trouble == Some(Condition::Down) && !self.has_answered);
         self.has_answered = false;

@@ -37,7 +37,7 @@ static ZEROS: [u8; PADDING_BYTES_MAX] = [0; PADDING_BYTES_MAX];
 /// What to do in a round.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Round {
-    /// The calls to make. Each ends in [`Monitor::on_answer`] or [`Monitor::on_failure`], or is given up after the probe timeout.
+    /// The calls to make. Each ends in [`Monitor::on_response`] or [`Monitor::on_failure`], or is given up after the probe timeout.
     pub probes: Vec<(NodeId, Probe)>,
     /// Whether to write and sync a file, which ends in [`Monitor::on_synced`].
     pub syncs: bool,
@@ -125,8 +125,8 @@ impl Monitor {
         for peer in self.peers.values_mut() {
             peer.link.on_round(now);
         }
-        self.judge_disk();
-        self.judge_links(now.millis_since(due) > SLOW_MIN_MS);
+        self.evaluate_disk();
+        self.evaluate_links(now.millis_since(due) > SLOW_MIN_MS);
 
         let mut round = Round {
             probes: Vec::new(),
@@ -168,13 +168,13 @@ impl Monitor {
     }
 
     /// A call was answered. `due` is that of its round.
-    pub fn on_answer(&mut self, from: NodeId, answer: Probe, due: Moment, now: Moment) {
-        let is_large = answer.padding.len() >= PADDING_BYTES_MAX;
-        self.hear(from, answer);
+    pub fn on_response(&mut self, from: NodeId, response: Probe, due: Moment, now: Moment) {
+        let is_large = response.padding.len() >= PADDING_BYTES_MAX;
+        self.hear(from, response);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.called_in = None;
             peer.small_probes = if is_large { 0 } else { peer.small_probes + 1 };
-            peer.link.on_answer(now.millis_since(due));
+            peer.link.on_response(now.millis_since(due));
         }
     }
 
@@ -188,7 +188,7 @@ impl Monitor {
     /// The sync has ended after this time. An error counts as an answer: the logs deal with a disk that fails.
     pub fn on_synced(&mut self, took_ms: u64) {
         self.is_syncing = false;
-        self.disk.on_answer(took_ms);
+        self.disk.on_response(took_ms);
     }
 
     /// Whether this broker has lately had a call or an answer of that one, which therefore runs.
@@ -288,21 +288,21 @@ impl Monitor {
         latencies
     }
 
-    fn judge_disk(&mut self) {
+    fn evaluate_disk(&mut self) {
         // The probe waits behind this broker's own work, which would only fill the disk of a successor instead.
         if self.throughput.is_busy() {
-            self.disk.judge(false, None);
+            self.disk.evaluate(false, None);
             return;
         }
         let others = self.other_disks_ms();
         let median_ms = others.get(others.len() / 2).copied().map(compared);
         let is_down = self.disk.missed() >= ROUNDS_PER_PROBE_TIMEOUT
             && self.disk.waited_ms() >= median_ms.unwrap_or(0) * DOWN_FACTOR;
-        self.disk.judge(is_down, median_ms);
+        self.disk.evaluate(is_down, median_ms);
     }
 
     /// `is_late`: this broker has waited for the CPU, and needs no other to confirm that its calls are slow.
-    fn judge_links(&mut self, is_late: bool) {
+    fn evaluate_links(&mut self, is_late: bool) {
         let (me, round) = (self.me, self.round);
         let quickest_ms = compared(self.quickest_link_ms());
         // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
@@ -326,7 +326,8 @@ impl Monitor {
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
             // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
             let is_mutual = is_late || peer.link_to(me, round).is_some_and(|back| back.is_slower);
-            peer.link.judge(is_down, is_mutual.then_some(quickest_ms));
+            peer.link
+                .evaluate(is_down, is_mutual.then_some(quickest_ms));
         }
     }
 

@@ -82,15 +82,15 @@ impl Presence {
     }
 
     /// A heartbeat was answered. `applied` is that of [`Facts`].
-    pub fn on_answer(&mut self, answer: &BrokerHeartbeatResponse, applied: u64, now: Moment) {
+    pub fn on_response(&mut self, response: &BrokerHeartbeatResponse, applied: u64, now: Moment) {
         self.on_applied(applied);
-        self.answered = Some((now, answer.fenced));
+        self.answered = Some((now, response.fenced));
         if self.awaited.is_none() && self.state != State::Current {
             self.state = State::Current;
-            self.missed = answer.metadata_index;
+            self.missed = response.metadata_index;
         }
-        if applied < answer.metadata_index {
-            self.awaited.get_or_insert((answer.metadata_index, now));
+        if applied < response.metadata_index {
+            self.awaited.get_or_insert((response.metadata_index, now));
         }
     }
 

@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 
 enum Arrival {
     Call { from: u32, probe: Probe, due: u64 },
-    Answer { from: u32, probe: Probe, due: u64 },
+    Response { from: u32, probe: Probe, due: u64 },
     Synced { took_ms: u64 },
 }
 
@@ -117,15 +117,15 @@ impl World {
         match arrival {
             Arrival::Call { from, probe, due } => {
                 let probe = monitor.on_probe(node(from), probe);
-                let answer = Arrival::Answer {
+                let response = Arrival::Response {
                     from: to,
                     probe,
                     due,
                 };
-                self.arrivals.push((self.now, from, answer));
+                self.arrivals.push((self.now, from, response));
             }
-            Arrival::Answer { from, probe, due } => {
-                monitor.on_answer(node(from), probe, at(due), at(self.now));
+            Arrival::Response { from, probe, due } => {
+                monitor.on_response(node(from), probe, at(due), at(self.now));
             }
             Arrival::Synced { took_ms } => monitor.on_synced(took_ms),
         }
@@ -405,13 +405,13 @@ fn a_busy_disk_that_hangs_or_becomes_slow_is_detected_as_soon_as_an_idle_one() {
 fn a_disk_that_is_slow_from_the_start_is_detected() {
     let crawls: fn(u32) -> u64 = |id| if id == 2 { 300 } else { 2 };
     let is_bearable: fn(u32) -> u64 = |id| if id == 2 { 200 } else { 2 };
-    for (disk_ms, verdict) in [(crawls, Slow), (is_bearable, Sound)] {
+    for (disk_ms, result) in [(crawls, Slow), (is_bearable, Sound)] {
         let mut world = World::of(3);
         let monitor = Monitor::new(node(2), incarnation(22), SESSION);
         world.monitors.insert(2, monitor);
         world.disk_ms = disk_ms;
         world.pass(6000);
-        assert_eq!(world.view(1).disk(node(2)), verdict);
+        assert_eq!(world.view(1).disk(node(2)), result);
     }
 }
 
@@ -558,14 +558,14 @@ impl Behind {
 
     /// A heartbeat response names `metadata_index`.
     fn is_told(&mut self, metadata_index: u64, fenced: bool, applied: u64, now: u64) {
-        let answer = BrokerHeartbeatResponse {
+        let response = BrokerHeartbeatResponse {
             fenced,
             may_shut_down: false,
             session_timeout_ms: 6000,
             metadata_index,
             medians: None,
         };
-        self.presence.on_answer(&answer, applied, at(now));
+        self.presence.on_response(&response, applied, at(now));
     }
 
     /// Whether it sends heartbeats, sends pings, and guides clients.

@@ -154,9 +154,14 @@ impl PartitionLeader {
 
     /// Handles the outcome of a proposal that was sent. It is ignored if newer metadata has resolved the proposal
     /// meanwhile.
-    pub fn on_alter_outcome(&mut self, asked: &IsrProposal, outcome: AlterOutcome, now: Moment) {
-        let is_this = asked.leader_epoch == self.epoch
-            && asked.partition_epoch == self.partition_epoch
+    pub fn on_alter_outcome(
+        &mut self,
+        requested: &IsrProposal,
+        outcome: AlterOutcome,
+        now: Moment,
+    ) {
+        let is_this = requested.leader_epoch == self.epoch
+            && requested.partition_epoch == self.partition_epoch
             && self
                 .pending
                 .as_ref()

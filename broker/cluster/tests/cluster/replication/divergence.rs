@@ -2,10 +2,10 @@
 
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::follower::{
-    FollowedAnswer, FollowerStep, LogPosition, PartitionFollower, Quarantine,
+    FollowerStep, LeaderResponse, LogPosition, PartitionFollower, Quarantine,
 };
 use highwater_cluster::replication::leader::{
-    Departure, FetchAnswer, FollowerFetch, FollowerFetchError, PartitionLeader, PartitionView,
+    Departure, FetchOutcome, FollowerFetch, FollowerFetchError, PartitionLeader, PartitionView,
     ReplicaView, TakeOver, WrittenMeans,
 };
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
@@ -68,19 +68,19 @@ fn follow(
             is_report: false,
         };
         let epoch_end = |epoch| leader_log.epoch_end(epoch);
-        let answer = match leader.on_fetch(&fetch, Offset::ZERO, epoch_end, Moment::from_millis(1))
-        {
-            Ok(FetchAnswer::Records) => FollowedAnswer::Agrees,
-            Ok(FetchAnswer::Diverging(end)) => FollowedAnswer::Diverges(end),
-            Err(FollowerFetchError::OutOfRange) => FollowedAnswer::OutOfRange {
-                log_start: Offset::ZERO,
-            },
-            Err(FollowerFetchError::EpochAhead) => FollowedAnswer::EpochAhead,
-            Err(other) => panic!("{other:?}"),
-        };
+        let response =
+            match leader.on_fetch(&fetch, Offset::ZERO, epoch_end, Moment::from_millis(1)) {
+                Ok(FetchOutcome::Records) => LeaderResponse::Agrees,
+                Ok(FetchOutcome::Diverging(end)) => LeaderResponse::Diverges(end),
+                Err(FollowerFetchError::OutOfRange) => LeaderResponse::OutOfRange {
+                    log_start: Offset::ZERO,
+                },
+                Err(FollowerFetchError::EpochAhead) => LeaderResponse::EpochAhead,
+                Err(other) => panic!("{other:?}"),
+            };
         let before = (log.end(), log.position().last_epoch);
         let high_watermark = Offset::ZERO;
-        match follower.on_answer(&ask, answer, high_watermark, log.position(), |epoch| {
+        match follower.on_response(&ask, response, high_watermark, log.position(), |epoch| {
             log.epoch_end(epoch)
         }) {
             FollowerStep::Append => return Ok(cuts),
@@ -204,12 +204,12 @@ fn a_follower_does_not_advance_its_high_watermark_over_divergent_or_missing_reco
     }
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::new(2));
     let ask = follower.ask(log.position());
-    let parts = FollowedAnswer::Diverges(EpochEnd {
+    let parts = LeaderResponse::Diverges(EpochEnd {
         epoch: LeaderEpoch::new(1),
         end: Offset::new(3),
     });
     let high_watermark = Offset::new(9);
-    let step = follower.on_answer(&ask, parts, high_watermark, log.position(), |epoch| {
+    let step = follower.on_response(&ask, parts, high_watermark, log.position(), |epoch| {
         log.epoch_end(epoch)
     });
     let to = Offset::new(3);
@@ -219,8 +219,8 @@ fn a_follower_does_not_advance_its_high_watermark_over_divergent_or_missing_reco
 
     let mut agrees = |high_watermark| {
         let ask = follower.ask(log.position());
-        let (answer, told) = (FollowedAnswer::Agrees, Offset::new(high_watermark));
-        let step = follower.on_answer(&ask, answer, told, log.position(), |_| None);
+        let (response, told) = (LeaderResponse::Agrees, Offset::new(high_watermark));
+        let step = follower.on_response(&ask, response, told, log.position(), |_| None);
         assert_eq!(step, FollowerStep::Append);
         follower.on_appended(log.end());
         follower.high_watermark()
@@ -235,14 +235,14 @@ fn a_response_to_an_outdated_fetch_is_dropped() {
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::ZERO);
     let ask = follower.ask(log.position());
     let mut later = PartitionFollower::new(FOLLOWER, LeaderEpoch::new(5), false, Offset::ZERO);
-    let agrees = FollowedAnswer::Agrees;
+    let agrees = LeaderResponse::Agrees;
     let high_watermark = Offset::ZERO;
-    let step = later.on_answer(&ask, agrees.clone(), high_watermark, log.position(), |_| {
+    let step = later.on_response(&ask, agrees.clone(), high_watermark, log.position(), |_| {
         None
     });
     assert_eq!(step, FollowerStep::Drop);
     log.append(Record { epoch: 1, value: 2 });
-    let step = follower.on_answer(&ask, agrees, high_watermark, log.position(), |_| None);
+    let step = follower.on_response(&ask, agrees, high_watermark, log.position(), |_| None);
     assert_eq!(step, FollowerStep::Drop, "the log has grown since");
 }
 
@@ -251,10 +251,10 @@ fn a_follower_behind_the_leaders_log_start_restarts_its_log_there() {
     let log = one_record(1);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::new(1));
     let ask = follower.ask(log.position());
-    let trimmed = FollowedAnswer::OutOfRange {
+    let trimmed = LeaderResponse::OutOfRange {
         log_start: Offset::new(500),
     };
-    let step = follower.on_answer(&ask, trimmed, Offset::ZERO, log.position(), |_| None);
+    let step = follower.on_response(&ask, trimmed, Offset::ZERO, log.position(), |_| None);
     let at = Offset::new(500);
     assert_eq!(step, FollowerStep::Restart { at });
 }
@@ -274,7 +274,7 @@ fn a_follower_that_diverges_at_its_log_start_restarts_with_an_empty_log() {
         end: start,
     };
     let ask = follower.ask(log);
-    let parted = FollowedAnswer::Diverges(end.clone());
-    let step = follower.on_answer(&ask, parted, Offset::ZERO, log, |_| Some(end));
+    let parted = LeaderResponse::Diverges(end.clone());
+    let step = follower.on_response(&ask, parted, Offset::ZERO, log, |_| Some(end));
     assert_eq!(step, FollowerStep::Restart { at: start });
 }

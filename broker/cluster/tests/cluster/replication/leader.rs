@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::{
-    AckState, AckWhen, Departure, FetchAnswer, FollowerFetch, FollowerFetchError,
+    AckState, AckWhen, Departure, FetchOutcome, FollowerFetch, FollowerFetchError,
     NotEnoughReplicas, PartitionLeader, PartitionView, ReplicaView, TakeOver, WrittenMeans,
 };
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
@@ -97,7 +97,7 @@ pub(crate) fn deliver(
     leader: &mut PartitionLeader,
     fetch: &FollowerFetch,
     now: u64,
-) -> Result<FetchAnswer, FollowerFetchError> {
+) -> Result<FetchOutcome, FollowerFetchError> {
     // Beyond the end of any log in these tests.
     let end = Offset::new(1_000_000);
     let epoch_end = |epoch| Some(EpochEnd { epoch, end });
@@ -282,8 +282,8 @@ fn the_leader_validates_epochs_and_offset_of_a_fetch_before_checking_for_diverge
         })
     };
     for parts in [end(2, 10), end(3, 9)] {
-        let answer = ask(&good, parts.clone());
-        assert_eq!(answer, Ok(FetchAnswer::Diverging(parts.unwrap())));
+        let response = ask(&good, parts.clone());
+        assert_eq!(response, Ok(FetchOutcome::Diverging(parts.unwrap())));
     }
     let empty = with(|fetch| (fetch.offset, fetch.last_epoch) = (Offset::new(11), None));
     assert_eq!(ask(&empty, None), Err(FollowerFetchError::OutOfRange));

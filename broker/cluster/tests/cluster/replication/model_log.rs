@@ -66,16 +66,21 @@ impl ModelLog {
     }
 
     pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        let asked = epoch.get();
+        let requested = epoch.get();
         let end = |epoch: u32, end: usize| EpochEnd {
             epoch: LeaderEpoch::new(epoch),
             end: Offset::new(end as u64),
         };
-        if self.epochs.last()?.0 == asked {
-            return Some(end(asked, self.records.len()));
+        if self.epochs.last()?.0 == requested {
+            return Some(end(requested, self.records.len()));
         }
-        let higher = self.epochs.iter().position(|(other, _)| *other > asked)?;
-        let floor = higher.checked_sub(1).map_or(asked, |at| self.epochs[at].0);
+        let higher = self
+            .epochs
+            .iter()
+            .position(|(other, _)| *other > requested)?;
+        let floor = higher
+            .checked_sub(1)
+            .map_or(requested, |at| self.epochs[at].0);
         Some(end(floor, self.epochs[higher].1))
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_cluster::controller::active::{ActiveController, Inquired, Situation, Tick};
 use highwater_cluster::controller::{ControllerError, Decision};
 use highwater_cluster::liveness::lease::{LeaseChange, LeaseState, after_heartbeat, is_watched};
-use highwater_cluster::liveness::witness::{Witness, to_ping};
+use highwater_cluster::liveness::peer_lease::{PeerLeases, to_ping};
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_cluster::moment::Moment;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId};
@@ -30,7 +30,7 @@ struct Broker {
     image: ClusterImage,
     index: u64,
     lease: LeaseState,
-    witness: Witness,
+    peer_leases: PeerLeases,
 }
 
 /// A cluster with one clock, in which messages take no time. Brokers get metadata only with their heartbeats.
@@ -125,9 +125,9 @@ impl Scene {
     fn learn(&mut self, number: u8) {
         let (index, image) = (self.index, self.image.clone());
         let broker = self.broker(number);
-        let needs_vouches = is_watched(&image, id(number), broker.timeout_ms);
-        broker.lease.watch(needs_vouches);
-        broker.witness.on_image(index, &image);
+        let needs_grants = is_watched(&image, id(number), broker.timeout_ms);
+        broker.lease.watch(needs_grants);
+        broker.peer_leases.on_image(index, &image);
         (broker.index, broker.image) = (index, image);
     }
 
@@ -148,17 +148,17 @@ impl Scene {
             settings: None,
         };
         let heard = self.ask(|policy, now| policy.on_heartbeat(now, &request));
-        let answer = heard.unwrap().unwrap_or_else(|| {
-            let judged = self.turn(|policy, now| policy.decide_heartbeat(now, &request));
-            self.ask(|policy, now| policy.answer_heartbeat(now, &request, judged, now.index))
+        let response = heard.unwrap().unwrap_or_else(|| {
+            let evaluated = self.turn(|policy, now| policy.decide_heartbeat(now, &request));
+            self.ask(|policy, now| policy.respond_to_heartbeat(now, &request, evaluated, now.index))
         });
         self.learn(number);
         let sent = Moment::from_millis(self.now_ms);
-        let change = after_heartbeat(sent, &answer, SESSION_MS, self.index);
+        let change = after_heartbeat(sent, &response, SESSION_MS, self.index);
         let lease = &mut self.broker(number).lease;
         lease.change(change);
         if matches!(change, LeaseChange::ValidUntil(_)) {
-            lease.vouched(sent, TIMEOUT_MS);
+            lease.on_granted(sent, TIMEOUT_MS);
         }
     }
 
@@ -166,22 +166,22 @@ impl Scene {
     fn ping(&mut self, number: u8) {
         let now = Moment::from_millis(self.now_ms);
         let broker = self.broker(number);
-        broker.witness.on_round();
+        broker.peer_leases.on_round();
         let (from, index) = ((id(number), broker.epoch), broker.index);
         let others = to_ping(&broker.image, from, broker.timeout_ms);
         for other in self.numbers() {
             if !others.contains(&id(other)) || self.cut.contains(&(number, other)) {
                 continue;
             }
-            let asked = self.broker(other);
-            let (epoch, may_vouch) = (asked.epoch, asked.lease.may_vouch(false, now));
-            let witness = &mut asked.witness;
-            witness.on_position(from, index);
-            let agrees = witness.on_ping(from, TIMEOUT_MS, SESSION_MS, may_vouch, now);
+            let requested = self.broker(other);
+            let (epoch, may_grant) = (requested.epoch, requested.lease.may_grant(false, now));
+            let peer_leases = &mut requested.peer_leases;
+            peer_leases.on_position(from, index);
+            let agrees = peer_leases.on_ping(from, TIMEOUT_MS, SESSION_MS, may_grant, now);
             let broker = self.broker(number);
-            broker.witness.on_answer((id(other), epoch));
-            if agrees && let Some(since) = broker.witness.on_vouch(id(other), now) {
-                broker.lease.vouched(since, TIMEOUT_MS);
+            broker.peer_leases.on_response((id(other), epoch));
+            if agrees && let Some(since) = broker.peer_leases.on_grant(id(other), now) {
+                broker.lease.on_granted(since, TIMEOUT_MS);
             }
         }
     }
@@ -223,34 +223,34 @@ impl Scene {
         let mut suspects = suspects.into_iter();
         let suspicion = suspects.find(|one| one.subject.0 == id(number))?;
         let now = Moment::from_millis(self.now_ms);
-        let mut agreed = suspicion.witnesses.clone();
+        let mut agreed = suspicion.grantors.clone();
         agreed.retain(|(node, _)| {
-            let own = &self.broker(1).witness;
+            let own = &self.broker(1).peer_leases;
             let introduction = own.introduction(suspicion.subject, *node, TIMEOUT_MS, now);
-            let witness = &mut self.broker(node.get() as u8).witness;
+            let peer_leases = &mut self.broker(node.get() as u8).peer_leases;
             if let Some(session_ms) = introduction {
-                witness.on_introduction(suspicion.subject, TIMEOUT_MS, session_ms, now);
+                peer_leases.on_introduction(suspicion.subject, TIMEOUT_MS, session_ms, now);
             }
-            witness.give_up(suspicion.subject, TIMEOUT_MS, suspicion.index, now)
+            peer_leases.give_up(suspicion.subject, TIMEOUT_MS, suspicion.index, now)
         });
         Some((suspicion, agreed))
     }
 
-    fn decide(&mut self, asked: &Inquired) -> bool {
-        let answers = std::slice::from_ref(asked);
-        let fenced = self.turn(|policy, now| policy.decide_silence(now, answers));
+    fn decide(&mut self, requested: &Inquired) -> bool {
+        let responses = std::slice::from_ref(requested);
+        let fenced = self.turn(|policy, now| policy.decide_silence(now, responses));
         !fenced.is_empty()
     }
 
     /// Whether a broker is fenced early now.
     fn try_to_fence(&mut self, number: u8) -> bool {
-        let asked = self.inquire(number);
-        asked.is_some_and(|asked| self.decide(&asked))
+        let requested = self.inquire(number);
+        requested.is_some_and(|requested| self.decide(&requested))
     }
 
     /// Brokers 2 and 3 are cut off from brokers 1, 4 and 5, and a process of broker 5 starts. Returns whether broker 2 is then
     /// fenced early, before its lease from heartbeats ends.
-    fn fences_with_a_new_witness(&mut self) -> bool {
+    fn fences_with_a_new_grantor(&mut self) -> bool {
         for lost in [2, 3] {
             for other in [1, 4, 5] {
                 self.cut.extend([(lost, other), (other, lost)]);
@@ -274,9 +274,9 @@ impl Scene {
 fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
-    let asked = scene.inquire(2).unwrap();
+    let requested = scene.inquire(2).unwrap();
     scene.beat(2);
-    scene.decide(&asked);
+    scene.decide(&requested);
     assert!(scene.is_safe());
 }
 
@@ -285,11 +285,11 @@ fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
 fn no_fenced_broker_has_a_lease_if_a_witness_restarts_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
-    let asked = scene.inquire(2).unwrap();
+    let requested = scene.inquire(2).unwrap();
     scene.start(3);
     scene.beat(3);
     scene.isolate(2, &[3]);
-    scene.decide(&asked);
+    scene.decide(&requested);
     assert!(scene.is_safe());
 }
 
@@ -301,7 +301,7 @@ fn no_fenced_broker_has_a_lease_if_a_witness_restarts_after_the_fencing() {
     let (index, before) = (scene.index, scene.image.clone());
     assert!(scene.try_to_fence(2));
     scene.start(3);
-    scene.broker(3).witness.on_image(index, &before);
+    scene.broker(3).peer_leases.on_image(index, &before);
     scene.cut.remove(&(2, 3));
     scene.ping(2);
     assert!(scene.is_safe());
@@ -347,10 +347,10 @@ fn no_fenced_broker_has_a_lease_if_two_of_five_brokers_vouch_for_each_other() {
 #[test]
 fn no_fenced_broker_has_a_lease_if_a_fifth_broker_joins_while_two_are_cut_off() {
     let mut restarted = Scene::of(5, Some(TIMEOUT_MS));
-    assert!(restarted.fences_with_a_new_witness() && restarted.is_safe());
+    assert!(restarted.fences_with_a_new_grantor() && restarted.is_safe());
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.commit(&[joined(id(5), 5)]);
-    scene.fences_with_a_new_witness();
+    scene.fences_with_a_new_grantor();
     assert!(scene.is_safe());
 }
 
@@ -373,9 +373,9 @@ fn a_copy_waits_during_an_early_fencing() {
         directory: DirectoryId::from_bytes([2; 16]),
         ..registration(id(2), 9)
     };
-    let answer = scene.ask(|policy, now| policy.decide_registration(now, &copy, &|_| false));
+    let response = scene.ask(|policy, now| policy.decide_registration(now, &copy, &|_| false));
     assert!(matches!(
-        answer,
+        response,
         Err(ControllerError::DuplicateBroker { .. })
     ));
 }

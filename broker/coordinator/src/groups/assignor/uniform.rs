@@ -95,8 +95,8 @@ fn share_equally(board: &mut Board<'_>) {
             } else {
                 waiting.first(&board.loads)
             };
-            let has_room = |(load, _): &(usize, usize)| *load < share + usize::from(extra > 0);
-            let Some((load, member)) = next.filter(has_room) else {
+            let has_capacity = |(load, _): &(usize, usize)| *load < share + usize::from(extra > 0);
+            let Some((load, member)) = next.filter(has_capacity) else {
                 continue;
             };
             extra -= usize::from(load == share);

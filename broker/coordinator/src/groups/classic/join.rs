@@ -15,7 +15,7 @@ use super::{
 };
 use crate::groups::GroupReply;
 use crate::groups::draft::{Draft, new_member};
-use crate::groups::effects::{MemberId, refusal};
+use crate::groups::effects::{MemberId, rejection};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{
     MEMBERS_MAX, check_members, check_name, check_profiles, check_timeouts, profile_bytes,
@@ -69,7 +69,7 @@ impl Classic<'_, '_> {
             );
         }
         // A static member takes the room of its predecessor.
-        self.check_room(replaced.as_ref().unwrap_or(&id), &member)?;
+        self.check_capacity(replaced.as_ref().unwrap_or(&id), &member)?;
 
         if let Some(replaced) = &replaced {
             if self.state() == ClassicState::Stable
@@ -84,7 +84,8 @@ impl Classic<'_, '_> {
         }
         if self.has_nothing_new(&id, &member) {
             let joined = self.joined(&id);
-            self.effects.answer(ticket, GroupReply::JoinClassic(joined));
+            self.effects
+                .respond(ticket, GroupReply::JoinClassic(joined));
             return Ok(());
         }
         self.prepare(&request.protocol_type);
@@ -107,7 +108,7 @@ impl Classic<'_, '_> {
             && let Some(ticket) = earlier.ticket
         {
             self.effects
-                .answer(ticket, GroupReply::Refused(super::rebalance_in_progress()));
+                .respond(ticket, GroupReply::Refused(super::rebalance_in_progress()));
         }
         self.complete_if_ready();
         Ok(())
@@ -121,7 +122,7 @@ impl Classic<'_, '_> {
             self.live.invited.retain(|_, until| *until > now);
         }
         if self.live.invited.len() >= MEMBERS_MAX {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::GroupFull,
                 "too many clients are joining the group",
             ));
@@ -132,7 +133,7 @@ impl Classic<'_, '_> {
             .insert(Arc::from(member_id.as_str()), until);
         self.effects.wake_at(until);
         self.effects
-            .answer(ticket, GroupReply::MemberIdRequired(member_id));
+            .respond(ticket, GroupReply::MemberIdRequired(member_id));
         Ok(())
     }
 
@@ -165,19 +166,19 @@ impl Classic<'_, '_> {
         let known_type = self.protocol_type();
         if !others.is_empty() && known_type != protocol_type {
             let message = format!("the group has protocols of type {known_type:?}");
-            return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+            return Err(rejection(ErrorCode::InconsistentGroupProtocol, message));
         }
         let mut names = protocol_names(member);
         match names.any(|name| others.iter().all(|other| supports(other, name))) {
             true => Ok(()),
-            false => Err(refusal(
+            false => Err(rejection(
                 ErrorCode::InconsistentGroupProtocol,
                 "the member has no protocol in common with the others",
             )),
         }
     }
 
-    fn check_room(&self, id: &MemberId, member: &MemberValue) -> Result<(), ShardError> {
+    fn check_capacity(&self, id: &MemberId, member: &MemberValue) -> Result<(), ShardError> {
         let others = self.next_members();
         let others = || others.iter().filter(|(other, _)| *other != id);
         check_members(self.group_id, others().count())?;
@@ -186,7 +187,7 @@ impl Classic<'_, '_> {
         check_profiles(bytes + added)?;
         let present = self.stored.members.get(id);
         let present = present.map_or(0, |present| profile_bytes(id, present));
-        self.effects.check_room(added.saturating_sub(present))
+        self.effects.check_capacity(added.saturating_sub(present))
     }
 
     /// A static member has restarted, and everybody else can go on: it gets the assignment of its predecessor. Returns
@@ -233,7 +234,8 @@ impl Classic<'_, '_> {
         let mut session = crate::groups::live::Session::until(self.effects.at.now);
         session.renew(Some(member), self.effects);
         self.live.sessions.insert(Arc::clone(id), session);
-        self.effects.answer(ticket, GroupReply::JoinClassic(joined));
+        self.effects
+            .respond(ticket, GroupReply::JoinClassic(joined));
         true
     }
 
@@ -297,21 +299,21 @@ fn check(request: &ClassicJoin) -> Result<(), ShardError> {
     check_name("new member id", &request.fresh_member_id)?;
     if request.protocol_type.is_empty() {
         let message = "a member needs a protocol type";
-        return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+        return Err(rejection(ErrorCode::InconsistentGroupProtocol, message));
     }
     check_name("protocol type", &request.protocol_type)?;
     if let Some(instance) = &request.instance_id {
         check_name("instance id", instance)?;
     }
     if request.protocols.is_empty() {
-        return Err(refusal(
+        return Err(rejection(
             ErrorCode::InconsistentGroupProtocol,
             "a member needs at least one protocol",
         ));
     }
     if request.protocols.len() > PROTOCOLS_MAX {
         let message = format!("a member has at most {PROTOCOLS_MAX} protocols");
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     }
     let mut bytes = 0;
     for protocol in &request.protocols {
@@ -322,7 +324,7 @@ fn check(request: &ClassicJoin) -> Result<(), ShardError> {
     }
     if bytes > METADATA_BYTES_MAX {
         let message = format!("the metadata has {bytes} bytes; the limit is {METADATA_BYTES_MAX}");
-        return Err(refusal(ErrorCode::InvalidRequest, message));
+        return Err(rejection(ErrorCode::InvalidRequest, message));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ use super::rebalance::choose;
 use super::{generation, is_classic, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
-use crate::groups::effects::{Effects, GroupId, refusal};
+use crate::groups::effects::{Effects, GroupId, rejection};
 use crate::groups::hand_over::by_topic;
 use crate::groups::limits::{
     ASSIGNMENTS_BYTES_MAX, LARGEST_STEP_BYTES, PARTITIONS_MAX, member_bytes,
@@ -50,7 +50,7 @@ use crate::shard::ShardError;
 
 fn not_upgradable(reason: &str) -> ShardError {
     let message = format!("the group cannot leave the classic protocol while it runs: {reason}");
-    refusal(ErrorCode::InconsistentGroupProtocol, message)
+    rejection(ErrorCode::InconsistentGroupProtocol, message)
 }
 
 /// Classic members name their topics. A partition that this broker's metadata lacks would drop out of an assignment or a
@@ -60,7 +60,7 @@ fn check_known(has_unknown: bool) -> Result<(), ShardError> {
         return Ok(());
     }
     let message = "a classic member has a partition that the coordinator does not know: the coordinator's metadata is outdated, or the group has not rebalanced since the topic was deleted";
-    Err(refusal(ErrorCode::CoordinatorLoading, message))
+    Err(rejection(ErrorCode::CoordinatorLoading, message))
 }
 
 /// Checks that this broker knows the partitions of a member of a consumer group, or that they were deleted.
@@ -132,7 +132,7 @@ pub(in crate::groups) fn upgrade(
     if taken.len() > PARTITIONS_MAX || draft.bytes > LARGEST_STEP_BYTES {
         return Err(not_upgradable("it is too large"));
     }
-    effects.check_room(draft.bytes.saturating_sub(bytes_before))?;
+    effects.check_capacity(draft.bytes.saturating_sub(bytes_before))?;
     draft.value.engine = GroupEngine::Consumer;
     draft.value.target_epoch = epoch;
     draft.raise_epoch(RebalanceReason::Join);
@@ -189,7 +189,7 @@ pub(in crate::groups) fn interrupt(
         }
     }
     for ticket in waiting {
-        effects.answer(ticket, GroupReply::Refused(rebalance_in_progress()));
+        effects.respond(ticket, GroupReply::Refused(rebalance_in_progress()));
     }
     live.assigned = None;
 }

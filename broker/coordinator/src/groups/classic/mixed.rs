@@ -20,10 +20,10 @@ use super::{
     rebalance_in_progress,
 };
 use crate::groups::draft::Draft;
-use crate::groups::effects::{MemberId, refusal};
+use crate::groups::effects::{MemberId, rejection};
 use crate::groups::hand_over::{advance, by_topic, release};
 use crate::groups::heartbeat::{
-    check_room, finish, instance_in_use, unknown_member, want_the_same,
+    check_capacity, finish, instance_in_use, unknown_member, want_the_same,
 };
 use crate::groups::live::Session;
 use crate::groups::rebalances::RebalanceReason;
@@ -58,7 +58,7 @@ impl Classic<'_, '_> {
         }) = subscription
         else {
             let message = "the group has consumers, and the member has no consumer's subscription";
-            return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+            return Err(rejection(ErrorCode::InconsistentGroupProtocol, message));
         };
         (member.topics, member.rack) = (topics, rack);
         let before = stored.members.get(replaced.unwrap_or(id));
@@ -77,7 +77,7 @@ impl Classic<'_, '_> {
             migration::check_partitions(before, effects.at.cluster)?;
         }
         let mut draft = Draft::new(group_id, stored);
-        check_room(&draft, id, before, &member, effects)?;
+        check_capacity(&draft, id, before, &member, effects)?;
 
         let is_same = before.is_some_and(|before| want_the_same(before, &member));
         member.epoch = draft.value.target_epoch;
@@ -123,7 +123,7 @@ impl Classic<'_, '_> {
             member_id: id.to_string(),
             members: Vec::new(),
         };
-        effects.answer(ticket, GroupReply::JoinClassic(joined));
+        effects.respond(ticket, GroupReply::JoinClassic(joined));
         // Members may wait for the new assignment, or the group may be ready for its downgrade.
         effects.wake_at(effects.at.now);
         finish(draft, live, effects);

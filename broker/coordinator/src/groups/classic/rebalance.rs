@@ -113,7 +113,7 @@ impl<'a> Classic<'a, '_> {
                     self.effects,
                 );
                 let error = GroupReply::Refused(rebalance_in_progress());
-                self.effects.answer(held.ticket, error);
+                self.effects.respond(held.ticket, error);
             }
         }
         let is_first = self.stored.members.is_empty();
@@ -146,7 +146,7 @@ impl<'a> Classic<'a, '_> {
         let joining = rebalance.joined.remove(id);
         if let Some(ticket) = joining.and_then(|joining| joining.ticket) {
             self.effects
-                .answer(ticket, GroupReply::Refused(why.clone()));
+                .respond(ticket, GroupReply::Refused(why.clone()));
         }
         if self.stored.members.contains_key(id) {
             rebalance.left.insert(Arc::clone(id));
@@ -249,7 +249,8 @@ impl<'a> Classic<'a, '_> {
             session.renew(Some(member), self.effects);
             session.overdue_at = None;
             let joined = ClassicJoined::of(&draft, &id);
-            self.effects.answer(ticket, GroupReply::JoinClassic(joined));
+            self.effects
+                .respond(ticket, GroupReply::JoinClassic(joined));
         }
         self.effects.wake_at(self.effects.at.now);
         draft.write(self.effects);

@@ -14,7 +14,7 @@ use super::{
     rebalance_in_progress,
 };
 use crate::groups::draft::Draft;
-use crate::groups::effects::{Effects, MemberId, refusal};
+use crate::groups::effects::{Effects, MemberId, rejection};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{ASSIGNMENTS_BYTES_MAX, MEMBERS_MAX};
 use crate::groups::live::Held;
@@ -69,7 +69,8 @@ impl Classic<'_, '_> {
             super::migration::check_partitions(member, self.effects.at.cluster)
                 .map_err(|_| rebalance_in_progress())?;
             let synced = self.sync_mixed(member, request.protocol);
-            self.effects.answer(ticket, GroupReply::SyncClassic(synced));
+            self.effects
+                .respond(ticket, GroupReply::SyncClassic(synced));
             return Ok(());
         }
         // Before the downgrade, each member was told the protocol that it prefers.
@@ -84,13 +85,14 @@ impl Classic<'_, '_> {
             || is_other(&request.protocol, chosen)
         {
             let message = format!("the members have agreed on protocol {chosen:?}");
-            return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
+            return Err(rejection(ErrorCode::InconsistentGroupProtocol, message));
         }
         match self.state() {
             ClassicState::Empty | ClassicState::Preparing => Err(rebalance_in_progress()),
             ClassicState::Stable => {
                 let synced = self.synced(member.assignment.clone());
-                self.effects.answer(ticket, GroupReply::SyncClassic(synced));
+                self.effects
+                    .respond(ticket, GroupReply::SyncClassic(synced));
                 Ok(())
             }
             ClassicState::Completing => {
@@ -115,7 +117,7 @@ impl Classic<'_, '_> {
         };
         if let Some(earlier) = session.held.replace(held) {
             let error = GroupReply::Refused(rebalance_in_progress());
-            self.effects.answer(earlier.ticket, error);
+            self.effects.respond(earlier.ticket, error);
         }
         self.effects.held.push(ticket);
     }
@@ -130,11 +132,11 @@ impl Classic<'_, '_> {
         if bytes > ASSIGNMENTS_BYTES_MAX {
             let message =
                 format!("the assignments have {bytes} bytes; the limit is {ASSIGNMENTS_BYTES_MAX}");
-            return Err(refusal(ErrorCode::InvalidRequest, message));
+            return Err(rejection(ErrorCode::InvalidRequest, message));
         }
         let members = self.stored.members.values();
         let present: usize = members.map(|member| member.assignment.len()).sum();
-        self.effects.check_room(bytes.saturating_sub(present))?;
+        self.effects.check_capacity(bytes.saturating_sub(present))?;
         let mut assignments: BTreeMap<String, Bytes> = assignments.into_iter().collect();
         let mut draft = Draft::new(self.group_id, self.stored);
         draft.value.target_epoch = draft.value.epoch;
@@ -151,7 +153,8 @@ impl Classic<'_, '_> {
                         protocol: draft.value.assignor.clone(),
                         assignment: assignment.clone(),
                     };
-                    self.effects.answer(ticket, GroupReply::SyncClassic(synced));
+                    self.effects
+                        .respond(ticket, GroupReply::SyncClassic(synced));
                 }
             }
             let next = MemberValue {
@@ -194,7 +197,7 @@ impl Classic<'_, '_> {
     pub(in crate::groups) fn leave(mut self, request: &ClassicLeave) -> GroupReply {
         if request.members.len() > MEMBERS_MAX {
             let message = format!("a request removes at most {MEMBERS_MAX} members");
-            return GroupReply::Refused(refusal(ErrorCode::InvalidRequest, message));
+            return GroupReply::Refused(rejection(ErrorCode::InvalidRequest, message));
         }
         if self.is_mixed() {
             return self.leave_mixed(request);
@@ -213,7 +216,7 @@ impl Classic<'_, '_> {
                     self.remove(&id, &unknown_member());
                     ErrorCode::None
                 }
-                Err(refusal) => refusal.code,
+                Err(error) => error.code,
             }
         });
         let results = results.collect();

@@ -12,11 +12,11 @@ use super::readers::{
 };
 use crate::groups::{GroupReply, GroupRequest, GroupSettings, limits};
 
-const ROOM: usize = 256 << 10;
+const CAPACITY: usize = 256 << 10;
 
 fn host(topics: &[(&str, u32)]) -> Host {
     let settings = GroupSettings {
-        bytes_max: ROOM,
+        bytes_max: CAPACITY,
         ..GroupSettings::default()
     };
     Host::with(settings, topics)
@@ -78,7 +78,7 @@ fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups()
     assert_eq!(ask(&mut host, own.clone()), ErrorCode::None);
 
     let groups = fill(&mut host);
-    let expected = ROOM / 2 / (limits::METADATA_BYTES_MAX + 100);
+    let expected = CAPACITY / 2 / (limits::METADATA_BYTES_MAX + 100);
     assert!((expected - 2..=expected).contains(&groups), "{groups}");
     // Another offset needs room, and the next one of the same partition does not.
     let another = large("g-0".to_owned(), 1);
@@ -105,10 +105,13 @@ fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups()
 
 #[test]
 fn members_can_join_a_coordinator_that_has_loaded_more_than_its_budget() {
-    for (raised_bytes_max, expected) in [(ROOM, Ok(Some(20))), (ROOM / 4, Err(ErrorCode::Busy))] {
+    for (raised_bytes_max, expected) in [
+        (CAPACITY, Ok(Some(20))),
+        (CAPACITY / 4, Err(ErrorCode::Busy)),
+    ] {
         let mut host = host(&[("a", 20)]);
         fill(&mut host);
-        host.settings.bytes_max = ROOM / 8;
+        host.settings.bytes_max = CAPACITY / 8;
         host.settings.raised_bytes_max = raised_bytes_max;
         host.fail_over(&mut Random::new(1));
         assert_eq!(beat(&mut host, "m", &mut 0, &["a"]), expected);
@@ -169,7 +172,9 @@ fn new_partitions_stay_unassigned_while_the_coordinator_is_at_its_memory_limit()
 #[test]
 fn subscribed_topic_names_count_against_the_coordinator_memory_limit() {
     let mut host = host(&[]);
-    let names: Vec<_> = (0..ROOM / 48).map(|number| number.to_string()).collect();
+    let names: Vec<_> = (0..CAPACITY / 48)
+        .map(|number| number.to_string())
+        .collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     beat(&mut host, "x", &mut 0, &names).unwrap();
     assert_eq!(beat(&mut host, "y", &mut 0, &names), Err(ErrorCode::Busy));

@@ -29,7 +29,7 @@ pub(super) struct Host {
     committed: usize,
     /// Responses that wait for the next commit.
     parked: Vec<(Ticket, GroupReply)>,
-    answers: BTreeMap<Ticket, GroupReply>,
+    responses: BTreeMap<Ticket, GroupReply>,
     pub(super) cluster: ClusterImage,
     cluster_index: u64,
     pub(super) now: u64,
@@ -75,7 +75,7 @@ impl Host {
             log: Vec::new(),
             committed: 0,
             parked: Vec::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             cluster: ClusterImage::default(),
             cluster_index: 0,
             now: 1_000_000,
@@ -149,12 +149,12 @@ impl Host {
     /// Sends a request that is answered at once.
     pub(super) fn ask_now(&mut self, request: GroupRequest) -> GroupReply {
         let ticket = self.ask(request);
-        self.answer(ticket)
+        self.respond(ticket)
             .expect("the request is answered at once")
     }
 
-    pub(super) fn answer(&mut self, ticket: Ticket) -> Option<GroupReply> {
-        self.answers.remove(&ticket)
+    pub(super) fn respond(&mut self, ticket: Ticket) -> Option<GroupReply> {
+        self.responses.remove(&ticket)
     }
 
     /// The code of the answer to a request that is answered at once.
@@ -164,7 +164,7 @@ impl Host {
 
     /// The code of an answer that has come.
     pub(super) fn code_of(&mut self, ticket: Ticket) -> ErrorCode {
-        code(&self.answer(ticket).unwrap())
+        code(&self.respond(ticket).unwrap())
     }
 
     pub(super) fn forget(&mut self, ticket: Ticket) {
@@ -195,7 +195,7 @@ impl Host {
             };
             for ticket in tickets {
                 let refused = GroupReply::Refused(error.clone());
-                self.answers.insert(ticket, refused);
+                self.responses.insert(ticket, refused);
             }
             return;
         }
@@ -226,7 +226,7 @@ impl Host {
     /// Moves the high watermark to the end of the log.
     pub(super) fn commit(&mut self) {
         self.committed = self.log.len();
-        self.answers.extend(self.parked.drain(..));
+        self.responses.extend(self.parked.drain(..));
     }
 
     /// Another broker takes over: what was not committed may be lost, and responses that were parked are.

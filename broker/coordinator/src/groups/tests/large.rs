@@ -127,7 +127,7 @@ fn a_kafka_member_of_the_largest_group_commits_whole_topics_if_the_coordinator_h
 }
 
 #[test]
-fn each_of_the_most_members_can_name_25_topics_and_the_refusal_of_more_names_their_share() {
+fn each_of_the_most_members_can_name_25_topics_and_the_error_of_more_names_their_share() {
     let check = |topics: usize| {
         let names = (0..topics).map(|number| format!("{number:022}"));
         let member = MemberValue {

@@ -506,13 +506,13 @@ fn a_coordinator_that_needs_room_deletes_unused_groups_from_the_oldest_on() {
         host.pass(61_000);
     }
     let group_bytes = host.groups.stored_bytes / 4;
-    for (room, refuses, kept) in [
+    for (capacity, refuses, kept) in [
         (4, false, "abcd"),
         (3, true, "abcd"),
         (3, false, "acd"),
         (0, false, "d"),
     ] {
-        host.groups.settings.bytes_max = (room * group_bytes).div_ceil(3) * 8;
+        host.groups.settings.bytes_max = (capacity * group_bytes).div_ceil(3) * 8;
         host.refuses = refuses;
         host.pass(1000);
         let names: String = host.groups.groups.keys().map(|id| &**id).collect();
@@ -686,10 +686,10 @@ fn large_groups_are_deleted_in_steps() {
         size_of::<TopicPartition>() + size_of::<highwater_protocol::group_record::OffsetValue>();
     assert!(2 * entry + 16 <= 200, "{entry} bytes");
     let ticket = host.ask(GroupRequest::Delete(GROUP.to_owned()));
-    assert!(host.answer(ticket).is_none());
+    assert!(host.respond(ticket).is_none());
     host.pass(1000);
     assert!(
-        matches!(host.answer(ticket), Some(GroupReply::Delete(deleted)) if deleted.error == ErrorCode::None)
+        matches!(host.respond(ticket), Some(GroupReply::Delete(deleted)) if deleted.error == ErrorCode::None)
     );
     assert!(host.groups.groups.is_empty());
 }

@@ -223,7 +223,7 @@ impl Reader {
         let Some((ticket, sent)) = self.waiting else {
             return;
         };
-        let Some(reply) = host.answer(ticket) else {
+        let Some(reply) = host.respond(ticket) else {
             return;
         };
         self.waiting = None;

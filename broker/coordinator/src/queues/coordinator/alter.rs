@@ -18,7 +18,7 @@ use super::{
     Effects, PARTITION_BYTES, PARTITIONS_MAX, Queue, Queues, handled, is_remnant, not_found,
     queue_weight, state, too_many_partitions, weight,
 };
-use crate::queues::{Time, page, refusal};
+use crate::queues::{Time, page, rejection};
 use crate::shard::ShardError;
 
 /// Most topics of a queue.
@@ -41,7 +41,7 @@ impl Queues {
         let none = Queue::default();
         let queue = self.queues.get(name).unwrap_or(&none);
         if request.needs_no_members && !queue.members.is_empty() {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::GroupNotEmpty,
                 "the queue has workers: stop them first",
             ));
@@ -91,9 +91,9 @@ impl Queues {
                 let first = effects.records.len();
                 self.reset(name, &value, position, effects)?;
                 needed += effects.records[first..].iter().map(weight).sum::<usize>();
-                self.check_room(needed.saturating_sub(freed))?;
+                self.check_capacity(needed.saturating_sub(freed))?;
             }
-            self.check_room(needed.saturating_sub(freed))?;
+            self.check_capacity(needed.saturating_sub(freed))?;
         }
         let definition = value.definition.clone();
         if is_deleted {
@@ -120,7 +120,7 @@ impl Queues {
         let stored = self.value(&request.queue).cloned();
         let kind = match request.action {
             QueueAction::Create if self.exists(&request.queue) => {
-                return Err(refusal(ErrorCode::QueueExists, "the queue exists"));
+                return Err(rejection(ErrorCode::QueueExists, "the queue exists"));
             }
             action if action == QueueAction::Delete || self.exists(&request.queue) => {
                 return stored.filter(|it| !is_remnant(it)).ok_or_else(not_found);
@@ -130,7 +130,7 @@ impl Queues {
                 return Err(not_found());
             }
             _ if is_group => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::InconsistentGroupProtocol,
                     "a consumer group has this name",
                 ));
@@ -187,7 +187,7 @@ impl Queues {
                 || decoded.is_none()
                 || value.progress.unfinished > UNFINISHED_MAX
             {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::InvalidRequest,
                     "the pages of unfinished records are malformed",
                 ));
@@ -223,25 +223,25 @@ fn add_topics(
             continue;
         };
         let Some(topic) = cluster.topic(name.as_str()) else {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no topic {name}"),
             ));
         };
         if (request.action, value.definition.kind) == (QueueAction::Share, QueueKind::Created) {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidRequest,
                 format!("the queue does not read topic {name}"),
             ));
         }
         if is_internal(name.as_str()) {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidTopic,
                 format!("topic {name} is internal"),
             ));
         }
         if value.topics.len() == TOPICS_MAX {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::InvalidRequest,
                 format!("a queue can read at most {TOPICS_MAX} topics"),
             ));
@@ -277,7 +277,7 @@ fn configure(
     }
     entries.sort_by(|a, b| a.key.cmp(&b.key));
     let after = value.definition.parse()?;
-    let invalid = |message: String| Err(refusal(ErrorCode::InvalidConfig, message));
+    let invalid = |message: String| Err(rejection(ErrorCode::InvalidConfig, message));
     if after.is_ordered != before.is_ordered
         && queue
             .partitions

@@ -14,7 +14,7 @@ use highwater_protocol::queue_settings::UNFINISHED_MAX;
 
 use super::{Queues, is_remnant, not_found, state};
 use crate::queues::entries::{Entries, State};
-use crate::queues::{Time, page, refusal};
+use crate::queues::{Time, page, rejection};
 use crate::shard::{At, ShardError};
 
 /// Most bytes of pages in a response, which those of one partition never exceed.
@@ -78,7 +78,7 @@ impl Queues {
                 }
             }
             if bytes > PAGES_BYTES_MAX {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::InvalidRequest,
                     "the pages are too large for one response: name fewer partitions",
                 ));

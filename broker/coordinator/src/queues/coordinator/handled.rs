@@ -17,7 +17,7 @@ use highwater_protocol::messages::{HandledLetters, QueueKind, RedrivePosition};
 use highwater_protocol::queue_record::{HandledLettersKey, QueueRecord};
 
 use super::{Effects, PAGE_BYTES, Queue, not_found};
-use crate::queues::refusal;
+use crate::queues::rejection;
 use crate::shard::ShardError;
 
 /// Most pages of a queue. They take about 4 MiB, so one response or decision has room for all of them.
@@ -89,7 +89,7 @@ impl Queue {
                     "a queue remembers handled dead letters in at most {PAGES_MAX} ranges of {} offsets: redrive or discard its oldest letters first",
                     HandledLetters::OFFSETS
                 );
-                return Err(refusal(ErrorCode::QueueFull, message));
+                return Err(rejection(ErrorCode::QueueFull, message));
             }
         }
         let dropped = self.handled_tombstones(name, |id| !pages.contains_key(&id));
@@ -122,7 +122,7 @@ pub(super) fn check(
                 "page {number} of the handled dead letters in partition {} of topic {}: {flaw}",
                 at.partition, at.topic_id
             );
-            refusal(code, message)
+            rejection(code, message)
         };
         if page.bits.len() > BITS_BYTES_MAX {
             let flaw = format!("it has more than {BITS_BYTES_MAX} bytes");

@@ -29,7 +29,7 @@ use highwater_protocol::queue_settings::share_group_dead_letters;
 use super::alter::{TOPICS_MAX, is_compacted};
 use super::{Effects, Queue, Queues, TOPIC_BYTES, not_found};
 use crate::groups::limits::{ID_BYTES_MAX, MEMBERS_MAX, check_name, shorten};
-use crate::queues::refusal;
+use crate::queues::rejection;
 use crate::shard::ShardError;
 
 const DEAD_LETTERS: &str = "dead.letters";
@@ -279,7 +279,7 @@ impl Queues {
             .bytes()
             .saturating_sub(queue.members.get(&id).map_or(0, Member::bytes));
         if growth > 0 && self.member_bytes + growth > self.bytes_max / 4 {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::GroupFull,
                 "the workers of all queues use their share of the coordinator's memory",
             ));
@@ -310,19 +310,19 @@ impl Queues {
                 member.clone()
             }
             Some(_) => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::FencedMemberEpoch,
                     "the worker never had this epoch: join again",
                 ));
             }
             None if request.epoch != GroupEpoch::ZERO => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::UnknownMember,
                     "the coordinator does not know the worker: join again",
                 ));
             }
             None if members.is_some_and(|members| members.len() >= MEMBERS_MAX) => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::GroupFull,
                     format!("the queue has {MEMBERS_MAX} workers, which is the limit"),
                 ));
@@ -350,7 +350,7 @@ impl Queues {
         }
         if let Some(mut topics) = request.topics {
             if topics.len() > TOPICS_MAX {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::InvalidRequest,
                     format!("a worker can subscribe to at most {TOPICS_MAX} topics"),
                 ));

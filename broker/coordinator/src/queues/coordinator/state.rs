@@ -21,14 +21,14 @@ use super::{
     Effects, PARTITION_BYTES, PARTITIONS_MAX, Queues, RECORD_BYTES, not_found, too_many_partitions,
 };
 use crate::queues::mutant::{Mutant, mutate};
-use crate::queues::refusal;
+use crate::queues::rejection;
 use crate::shard::{At, ShardError};
 
 /// A leader that is silent for this time, in ms, has dropped the state.
 pub(super) const SILENT_MS: u64 = 5000;
 
 /// Every partition may have so many unfinished records, so that one queue cannot stop the others.
-const ROOM_MIN: u32 = 32;
+const CAPACITY_MIN: u32 = 32;
 
 impl Queues {
     pub(super) fn load(
@@ -51,7 +51,7 @@ impl Queues {
                     LoadDoesNotFence => false
                 ) =>
             {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::NotLeader,
                     "a later leader has loaded the queue",
                 ));
@@ -59,7 +59,7 @@ impl Queues {
             Some(state) => state.clone(),
             None if partitions.len() >= PARTITIONS_MAX => return Err(too_many_partitions()),
             None => {
-                self.check_room(PARTITION_BYTES)?;
+                self.check_capacity(PARTITION_BYTES)?;
                 let start = match value.definition.parse()?.start {
                     _ if topic.topic_id != at.topic_id
                         || at.partition.get() >= topic.partitions =>
@@ -112,7 +112,7 @@ impl Queues {
         write: QueueWrite,
         effects: &mut Effects<'_>,
     ) -> Result<(QueueDefinition, u32), ShardError> {
-        let fenced = |message| refusal(ErrorCode::QueueFenced, message);
+        let fenced = |message| rejection(ErrorCode::QueueFenced, message);
         let found = self.value(name).zip(
             self.queues
                 .get(name)
@@ -128,7 +128,7 @@ impl Queues {
         } else if state.serial < write.base {
             return Err(fenced("the coordinator has lost an earlier write"));
         } else if state.serial >= write.serial {
-            return Err(refusal(
+            return Err(rejection(
                 ErrorCode::Busy,
                 "a later write has overtaken this one",
             ));
@@ -187,7 +187,7 @@ impl Queues {
         at: &At<'_>,
     ) -> u32 {
         let Some(queue) = self.queues.get_mut(name) else {
-            return ROOM_MIN;
+            return CAPACITY_MIN;
         };
         self.loaded += usize::from(queue.leaders.insert(partition, (at.now, report)).is_none());
         let stored = queue
@@ -198,7 +198,7 @@ impl Queues {
         let share = free / (2 * RECORD_BYTES) / self.loaded.max(1);
         // The budget does not include this write yet.
         let room = (share.min(UNFINISHED_MAX as usize) as u32).saturating_add(stored);
-        room.max(unfinished).clamp(ROOM_MIN, UNFINISHED_MAX)
+        room.max(unfinished).clamp(CAPACITY_MIN, UNFINISHED_MAX)
     }
 }
 
@@ -216,7 +216,7 @@ pub(super) fn find_topic<'a>(
             "the queue does not read partition {} of topic {}",
             at.partition, at.topic_id
         );
-        refusal(ErrorCode::UnknownTopicOrPartition, message)
+        rejection(ErrorCode::UnknownTopicOrPartition, message)
     })
 }
 

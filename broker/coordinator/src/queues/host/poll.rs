@@ -112,7 +112,7 @@ impl Poll {
         let first = self.queue.polls.fetch_add(1, Ordering::Relaxed) % keys.len().max(1);
         keys.rotate_left(first);
         let allowance = match &self.of_share_consumer {
-            Some(asked) => allowance(&self.queue, &self.worker.member_id, asked, time.now),
+            Some(requested) => allowance(&self.queue, &self.worker.member_id, requested, time.now),
             None => Allowance::Anything,
         };
         if let Allowance::SuspectFirst(first) = allowance {

@@ -285,7 +285,7 @@ impl Scan<'_, '_> {
     /// Whether a batch has records whose keys or times the queue has yet to read.
     fn lacks_keys_or_times(&self, from: Offset, header: &BatchHeader) -> bool {
         self.served.state.lock().machine().is_some_and(|machine| {
-            machine.next() < header.next_offset() && machine.room_left() > 0
+            machine.next() < header.next_offset() && machine.capacity_left() > 0
                 || self.settings.delay == QueueDelay::Header && machine.may_be_early(from)
         })
     }
@@ -500,7 +500,7 @@ pub(super) fn read(
     may_block: bool,
 ) -> Result<FetchPartitionResult, Stop> {
     let (topic_id, partition) = served.key();
-    let asked = FetchPartition {
+    let requested = FetchPartition {
         partition,
         leader_epoch: None,
         offset,
@@ -512,7 +512,7 @@ pub(super) fn read(
     };
     let topics = vec![FetchTopic {
         topic_id,
-        partitions: vec![asked],
+        partitions: vec![requested],
     }];
     let request = FetchRequest {
         replica: None,
@@ -528,7 +528,7 @@ pub(super) fn read(
     if !may_block {
         reader |= NEVER_WAITS;
     }
-    let mut fetch = Fetches { reader, ..*fetches }.answer(request, Moment::default())?;
+    let mut fetch = Fetches { reader, ..*fetches }.respond(request, Moment::default())?;
     match (fetch.is_loading(), fetch.is_resident()) {
         (true, _) => return Err(Stop::Loading),
         (_, false) if !may_block => return Err(Stop::Blocks),

@@ -60,7 +60,7 @@ pub struct Settled {
 /// Yields the result once it is committed. Before it is sent, the broker's lease must be checked.
 pub type Settling = oneshot::Receiver<Result<Settled, ApiError>>;
 
-type Answer = oneshot::Sender<Result<Settled, ApiError>>;
+type Responder = oneshot::Sender<Result<Settled, ApiError>>;
 
 /// One queue in one partition.
 #[derive(Debug)]
@@ -93,8 +93,8 @@ pub(super) struct State {
     /// The polls that wait, in the order of their turns.
     pub(super) polls: VecDeque<(Known, Arc<DirtyKeys>)>,
     /// Verdicts that wait for the load, and results that wait for their write.
-    early: Vec<(Worker, SettlePartition, Answer)>,
-    unconfirmed: VecDeque<(Serial, Settled, Answer)>,
+    early: Vec<(Worker, SettlePartition, Responder)>,
+    unconfirmed: VecDeque<(Serial, Settled, Responder)>,
     /// Until then, the record at `next` is too young for a fixed delay.
     pub(super) young_until: Moment,
     /// The offsets of the last batch in which no record has asked for a delay. Its further leases need not open it.
@@ -259,7 +259,7 @@ impl Served {
             return;
         }
         let has_new = now >= state.young_until
-            && machine.room_left() > 0
+            && machine.capacity_left() > 0
             && machine.next() < self.readable_end(machine.settings());
         if !has_new && machine.first_ready(Offset::ZERO).is_none() {
             return;
@@ -291,20 +291,25 @@ impl Served {
         }
     }
 
-    pub(super) fn peek(&self, asked: &QueuePeek, now: Moment) -> Option<PeekedPartition> {
+    pub(super) fn peek(&self, requested: &QueuePeek, now: Moment) -> Option<PeekedPartition> {
         let mut state = self.state.lock();
         state.used_at = now;
         // With settings that have expired, the queue may have been reset.
         let is_fresh = state.freshness.is_valid(now);
         let machine = state.machine().filter(|_| is_fresh)?;
         machine.on_tick(self.partition.log_start(), now);
-        Some(machine.peek(asked, self.readable_end(machine.settings()), now))
+        Some(machine.peek(requested, self.readable_end(machine.settings()), now))
     }
 
-    pub(super) fn settle(&self, worker: &Worker, asked: SettlePartition, now: Moment) -> Settling {
+    pub(super) fn settle(
+        &self,
+        worker: &Worker,
+        requested: SettlePartition,
+        now: Moment,
+    ) -> Settling {
         let (to, settling) = oneshot::channel();
         let mut state = self.state.lock();
-        self.apply(&mut state, (worker.clone(), asked, to), now);
+        self.apply(&mut state, (worker.clone(), requested, to), now);
         self.changed(&mut state, now);
         settling
     }
@@ -312,18 +317,18 @@ impl Served {
     fn apply(
         &self,
         state: &mut State,
-        (worker, mut asked, to): (Worker, SettlePartition, Answer),
+        (worker, mut requested, to): (Worker, SettlePartition, Responder),
         now: Moment,
     ) {
         let result = match (state.hear(&worker, now), &mut state.phase) {
-            (_, Phase::Loading(..)) => return state.early.push((worker, asked, to)),
+            (_, Phase::Loading(..)) => return state.early.push((worker, requested, to)),
             (_, Phase::Over(reason)) => Err(reason
                 .clone()
                 .unwrap_or_else(|| not_leader(&self.partition))),
             (known, Phase::Serving(machine)) => {
-                let mut lost = self.take_gone(&mut asked, machine.token());
+                let mut lost = self.take_gone(&mut requested, machine.token());
                 machine.name_worker(known.holder, &worker.member_id);
-                match machine.settle(known.holder, asked.token, &asked.settlements, now) {
+                match machine.settle(known.holder, requested.token, &requested.settlements, now) {
                     Ok(others) => {
                         lost.extend(others);
                         lost.sort_by_key(|range| range.first);
@@ -331,7 +336,7 @@ impl Served {
                             lost,
                             lease_ms: machine.settings().lease_ms,
                         };
-                        let is_change = asked
+                        let is_change = requested
                             .settlements
                             .iter()
                             .any(|one| !matches!(one.verdict, Verdict::Renew | Verdict::Return));
@@ -353,12 +358,14 @@ impl Served {
     }
 
     /// Takes out the verdicts on records that the log no longer has.
-    fn take_gone(&self, asked: &mut SettlePartition, token: u64) -> Vec<LostRange> {
-        let is_older = asked.token.is_some_and(|own| own < token);
-        let gone = asked.settlements.extract_if(.., |one| match one.verdict {
-            Verdict::Redrive => one.lease.first < self.partition.log_start(),
-            _ => is_older && !epochs::has_records_of(&self.partition, &one.lease),
-        });
+    fn take_gone(&self, requested: &mut SettlePartition, token: u64) -> Vec<LostRange> {
+        let is_older = requested.token.is_some_and(|own| own < token);
+        let gone = requested
+            .settlements
+            .extract_if(.., |one| match one.verdict {
+                Verdict::Redrive => one.lease.first < self.partition.log_start(),
+                _ => is_older && !epochs::has_records_of(&self.partition, &one.lease),
+            });
         gone.map(|one| LostRange {
             first: one.lease.first,
             last: one.lease.last,

@@ -38,7 +38,7 @@ pub(super) enum Allowance {
 pub(super) fn allowance(
     queue: &LedQueue,
     member_id: &str,
-    asked: &BTreeSet<Key>,
+    requested: &BTreeSet<Key>,
     now: Moment,
 ) -> Allowance {
     let (mut is_busy, mut must_make_way, mut suspect) = (false, false, None);
@@ -52,7 +52,7 @@ pub(super) fn allowance(
             return Allowance::Nothing;
         }
         is_busy |= holder.is_some_and(|holder| machine.leases().contains_key(&holder));
-        if asked.contains(&served.key())
+        if requested.contains(&served.key())
             && let Some(waited_ms) = machine.next_suspect_waited_ms(now)
         {
             suspect = Some(served.key());

@@ -23,18 +23,18 @@ impl QueuePartition {
 
     /// Lists unfinished records. `end` is the end of what the queue may deliver.
     #[must_use]
-    pub fn peek(&self, asked: &QueuePeek, end: Offset, now: Moment) -> PeekedPartition {
-        let states = &asked.states;
+    pub fn peek(&self, requested: &QueuePeek, end: Offset, now: Moment) -> PeekedPartition {
+        let states = &requested.states;
         let first = self
             .entries
-            .partition_point(|entry| entry.offset < asked.from);
+            .partition_point(|entry| entry.offset < requested.from);
         let mut found = self.entries[first..]
             .iter()
             .filter_map(|entry| Some((entry, state_of(entry)?)))
             .filter(|(_, state)| states.is_empty() || states.contains(state));
         let jobs = found
             .by_ref()
-            .take(asked.jobs_max.min(JOBS_MAX) as usize)
+            .take(requested.jobs_max.min(JOBS_MAX) as usize)
             .map(|(entry, state)| self.job(entry, state, now))
             .collect();
         PeekedPartition {

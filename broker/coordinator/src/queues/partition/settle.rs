@@ -15,7 +15,7 @@ use super::{Loss, QueuePartition};
 use crate::queues::entries::{Entry, Holder, State, Suspicion};
 use crate::queues::mutant::{Mutant, mutate};
 use crate::queues::page::shorten;
-use crate::queues::refusal;
+use crate::queues::rejection;
 use crate::shard::ShardError;
 
 /// Most bytes of the reasons that wait for their dead letters. Further ones are dropped.
@@ -100,7 +100,7 @@ pub fn check_settlements(settlements: &[Settlement]) -> Result<(), ShardError> {
     } else {
         return Ok(());
     };
-    Err(refusal(ErrorCode::InvalidRequest, message))
+    Err(rejection(ErrorCode::InvalidRequest, message))
 }
 
 impl QueuePartition {
@@ -121,18 +121,18 @@ impl QueuePartition {
             return self.redrive(settlements).map(|()| Vec::new());
         }
         if has(Verdict::Renew) && !self.settings.may_renew {
-            return Err(refusal(ErrorCode::LeaseLost, "the queue has renew=off"));
+            return Err(rejection(ErrorCode::LeaseLost, "the queue has renew=off"));
         }
         match token {
             Some(token) if (self.generation..=self.token).contains(&token) => {}
             Some(token) if token > self.token => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::NotLeader,
                     "the leases are from a later leader",
                 ));
             }
             Some(_) => {
-                return Err(refusal(
+                return Err(rejection(
                     ErrorCode::LeaseLost,
                     "the queue was reset since the lease",
                 ));
@@ -219,7 +219,7 @@ impl QueuePartition {
         }
         let message =
             format!("the worker does not hold the leases of the offsets {first} to {last}");
-        Err(refusal(ErrorCode::LeaseLost, message))
+        Err(rejection(ErrorCode::LeaseLost, message))
     }
 
     /// Whether a lease still entitles its worker to a verdict: nobody has leased the record since, and it has had none.
@@ -399,14 +399,14 @@ impl QueuePartition {
 
     /// Lists done records again, out of their keys' order. Those that are to be delivered anyway stay as they are.
     fn redrive(&mut self, settlements: &[Settlement]) -> Result<(), ShardError> {
-        let (mut new, room) = (Vec::new(), self.room_left().min(super::DIRTY_PAGES_MAX));
+        let (mut new, room) = (Vec::new(), self.capacity_left().min(super::DIRTY_PAGES_MAX));
         let ranges = settlements
             .iter()
             .map(|one| one.lease.first.get()..self.next.get().min(one.lease.last.get() + 1));
         for offset in ranges.flatten().map(Offset::new) {
             match self.entries[self.entries.between(offset, offset)].first() {
                 Some(entry) if matches!(entry.state, State::Dead | State::Done) => {
-                    return Err(refusal(
+                    return Err(rejection(
                         ErrorCode::Busy,
                         format!(
                             "the record at offset {offset} is not stored as done yet; try again"
@@ -418,7 +418,7 @@ impl QueuePartition {
                     let message = format!(
                         "the partition has room for {room} more records: let workers finish some"
                     );
-                    return Err(refusal(ErrorCode::QueueFull, message));
+                    return Err(rejection(ErrorCode::QueueFull, message));
                 }
                 None => new.push(offset),
             }

@@ -18,7 +18,7 @@ use highwater_protocol::queue_settings::QueueSettings;
 use super::{QueuePartition, Time};
 use crate::queues::entries::{Entries, State};
 use crate::queues::mutant::{Mutant, mutate};
-use crate::queues::{page, refusal};
+use crate::queues::{page, rejection};
 use crate::shard::ShardError;
 
 /// Longest time between two writes, in ms. Their responses bring new settings, and reveal a reset.
@@ -110,7 +110,7 @@ impl QueuePartition {
                     .decode(stored.number, &stored.runs[length..], is_listed)
             });
             decoded.ok_or_else(|| {
-                refusal(
+                rejection(
                     ErrorCode::Internal,
                     "the stored state of the queue is malformed; reset the queue",
                 )

@@ -79,7 +79,7 @@ fn a_position_that_moves_backwards_replaces_the_handled_letters_of_its_partition
 
 #[test]
 fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_room_is_short() {
-    for is_room_short in [false, true] {
+    for is_capacity_short in [false, true] {
         let mut coordinator = Coordinator::new("");
         send(&mut coordinator, request(&[2], &[3])).unwrap();
         let delete = change(QueueAction::Delete, "");
@@ -93,7 +93,7 @@ fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_room_is_shor
         assert_eq!(coordinator.described().redriven[0].next.get(), 2);
 
         coordinator.alter(delete).unwrap();
-        if is_room_short {
+        if is_capacity_short {
             coordinator.budget = 4000;
             coordinator.fail_over();
         } else {

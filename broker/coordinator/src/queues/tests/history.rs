@@ -3,13 +3,13 @@
 use super::*;
 
 fn peek(leader: &QueuePartition, from: u64) -> Vec<PeekedJob> {
-    let asked = QueuePeek {
+    let requested = QueuePeek {
         at: AT,
         from: Offset::new(from),
         states: Vec::new(),
         jobs_max: u32::MAX,
     };
-    leader.peek(&asked, Offset::MAX, Moment::default()).jobs
+    leader.peek(&requested, Offset::MAX, Moment::default()).jobs
 }
 
 fn settle(leader: &mut QueuePartition, verdict: Verdict, offset: u64, reason: &str) {

@@ -72,9 +72,9 @@ fn acknowledging_several_offset_ranges_fails_entirely_if_one_is_not_leased_to_th
     coordinator.lease(&mut leader, 0, 2);
     coordinator.lease(&mut leader, 1, 1);
     for other in [(1, 2), (3, 3), (4, Offset::MAX.get())] {
-        let asked = [(0, 0), other].map(|range| settlement(Verdict::Accept, range, 0));
+        let requested = [(0, 0), other].map(|range| settlement(Verdict::Accept, range, 0));
         let error = leader
-            .settle(holder(0), None, &asked, coordinator.time.now)
+            .settle(holder(0), None, &requested, coordinator.time.now)
             .unwrap_err();
         assert_eq!(
             (error.code, leader.leases()[&holder(0)]),

@@ -168,7 +168,7 @@ impl History {
 
     fn settle(&mut self, lease: Lease, verdict: Verdict) {
         let (now, is_older) = (self.now(), lease.token != self.leader.token());
-        let asked = [settlement(
+        let requested = [settlement(
             verdict,
             (lease.offset, lease.offset),
             lease.attempt,
@@ -178,7 +178,7 @@ impl History {
             .settle(
                 holder(lease.worker),
                 Some(lease.token),
-                &asked,
+                &requested,
                 self.coordinator.time.now,
             )
             .unwrap();

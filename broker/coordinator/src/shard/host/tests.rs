@@ -189,16 +189,16 @@ fn a_coordinator_from_an_old_leader_epoch_cannot_append_when_its_broker_leads_ag
 #[test]
 fn a_refused_log_append_fails_the_request_and_leaves_the_coordinator_state_unchanged() {
     let leader = Replica::alone();
-    let has_room = Arc::new(AtomicBool::new(true));
-    let room = Arc::clone(&has_room);
-    let may_append = Arc::new(move || room.load(Ordering::Relaxed));
+    let has_capacity = Arc::new(AtomicBool::new(true));
+    let capacity = Arc::clone(&has_capacity);
+    let may_append = Arc::new(move || capacity.load(Ordering::Relaxed));
     let partition = Arc::clone(&leader.partition);
     let shard = Shard::<Counters>::new(partition, LeaderEpoch::new(1), Arc::new(()), may_append);
     load(&shard);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
-    has_room.store(false, Ordering::Relaxed);
+    has_capacity.store(false, Ordering::Relaxed);
     assert_eq!(count(&mut add(&shard, 2)), UNAVAILABLE);
-    has_room.store(true, Ordering::Relaxed);
+    has_capacity.store(true, Ordering::Relaxed);
     // Too few replicas in sync.
     leader.lead(1, &[1], 2);
     let mut held = wait_above(&shard, 1);

@@ -71,7 +71,7 @@ pub fn write_all(
                     .and_then(|epoch| begin((index, at, number), key, epoch, write));
                 let (error, message) = match begun {
                     Ok(()) => (ErrorCode::None, None),
-                    Err(refusal) => (refusal.code, Some(refusal.message)),
+                    Err(rejection) => (rejection.code, Some(rejection.message)),
                 };
                 GroupPartitionResult {
                     partition: *partition,

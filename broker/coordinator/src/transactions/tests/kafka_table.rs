@@ -128,29 +128,33 @@ fn api_error_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Opti
 }
 
 /// The error of a Kafka client, with the steps that its broker takes.
-fn error_of(coordinator: &mut Coordinator, asked: Identity, column: Column) -> Option<ErrorCode> {
+fn error_of(
+    coordinator: &mut Coordinator,
+    requested: Identity,
+    column: Column,
+) -> Option<ErrorCode> {
     match column {
-        Column::Init => api_error_of(coordinator, initialize(60_000, Some(asked))),
-        Column::Add => api_error_of(coordinator, add(asked, ONE, 1, 0)),
+        Column::Init => api_error_of(coordinator, initialize(60_000, Some(requested))),
+        Column::Add => api_error_of(coordinator, add(requested, ONE, 1, 0)),
         Column::Write(version, number) => {
             let request = match version {
-                TransactionVersion::One => verify(asked, number),
-                TransactionVersion::Two => add(asked, TWO, number, 0),
+                TransactionVersion::One => verify(requested, number),
+                TransactionVersion::Two => add(requested, TWO, number, 0),
             };
             let refused = api_error_of(coordinator, request)?;
             let looked_up = match kafka_errors::needs_look_up(version, refused) {
-                true => api_error_of(coordinator, verify(asked, number)),
+                true => api_error_of(coordinator, verify(requested, number)),
                 false => None,
             };
             Some(kafka_errors::of_write(refused, looked_up))
         }
         Column::End(version, result) => {
-            let Some(refused) = api_error_of(coordinator, end(asked, version, result)) else {
+            let Some(refused) = api_error_of(coordinator, end(requested, version, result)) else {
                 assert_eq!(coordinator.state().result(), Some(result), "it was told so");
                 return None;
             };
             let state = coordinator.machine.state("t");
-            let has_foreign_id = state.is_some_and(|now| is_foreign(now, asked.producer_id));
+            let has_foreign_id = state.is_some_and(|now| is_foreign(now, requested.producer_id));
             Some(kafka_errors::of_end(refused, has_foreign_id))
         }
     }
@@ -195,8 +199,8 @@ fn the_coordinator_returns_the_documented_error_code_for_each_state_and_request(
                     reasons.insert(reason);
                 }
                 let (mut coordinator, own) = reach(state);
-                let asked = identity_named(name, own, coordinator.settings.epoch_max);
-                let found = number_of(error_of(&mut coordinator, asked, column), column);
+                let requested = identity_named(name, own, coordinator.settings.epoch_max);
+                let found = number_of(error_of(&mut coordinator, requested, column), column);
                 if found != expected {
                     wrong.push(format!("{state}, {name}, {column:?}: {found}, not {cell}"));
                 }

@@ -50,8 +50,8 @@ fn fetch_at(pair: &mut Pair, millis: u64) -> Fetched {
             .sum(),
         wait_ms: request.wait_ms_max,
     };
-    let response = pair.answer_at(now, request).unwrap();
-    let received = pair.fetcher_of(InSync).on_answer(sent, response).unwrap();
+    let response = pair.respond_at(now, request).unwrap();
+    let received = pair.fetcher_of(InSync).on_response(sent, response).unwrap();
     let applied: Vec<_> = received.iter().map(|one| one.apply(STAMP)).collect();
     pair.fetcher_of(InSync).on_applied(&applied, now, 0);
     fetched

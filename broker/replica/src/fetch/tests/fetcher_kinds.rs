@@ -154,8 +154,8 @@ fn a_replica_outside_the_isr_has_to_catch_up_again_in_a_new_leader_epoch() {
 fn a_backlog_requests_no_commit_and_becomes_durable_by_its_write_back() {
     let mut pair = behind(Durability::Synced, 3);
     let (request, sent) = pair.plan();
-    let response = pair.answer(request).unwrap();
-    let received = pair.fetcher().on_answer(sent, response).unwrap();
+    let response = pair.respond(request).unwrap();
+    let received = pair.fetcher().on_response(sent, response).unwrap();
     let replica = received[0].to_write_back().unwrap();
     assert!(received[0].apply(STAMP).is_caught_up);
     assert_eq!(durable_end(&pair), 0);

@@ -30,8 +30,8 @@ fn tick(pair: &Pair, step: u64) {
 fn run(pair: &mut Pair, steps: RangeInclusive<u64>) {
     for step in steps {
         let (request, sent) = pair.plan_in(pair.fetcher_kind());
-        let response = pair.answer_at(at(step), request).unwrap();
-        let received = pair.fetcher().on_answer(sent, response).unwrap();
+        let response = pair.respond_at(at(step), request).unwrap();
+        let received = pair.fetcher().on_response(sent, response).unwrap();
         let applied: Vec<_> = received.iter().map(|one| one.apply(STAMP)).collect();
         pair.fetcher().on_applied(&applied, at(step), 0);
         tick(pair, step);

@@ -209,14 +209,14 @@ impl<'a> Prover<'a> {
         let mut attempts = Attempts::default();
         for (owner, properties) in writer.properties() {
             let rest = properties.rest.map(|id| owner.child(id));
-            let mut verdict = self.covers_member(demand, rest.as_slice());
+            let mut result = self.covers_member(demand, rest.as_slice());
             for (pattern, id) in &properties.patterned {
                 self.spend_on_bytes(pattern.len())?;
-                if verdict.is_ok() && !exempt.contains_key(pattern) {
-                    verdict = self.covers_member(demand, &[owner.child(*id)]);
+                if result.is_ok() && !exempt.contains_key(pattern) {
+                    result = self.covers_member(demand, &[owner.child(*id)]);
                 }
             }
-            match verdict {
+            match result {
                 Ok(()) => return Ok(()),
                 Err(problem) => attempts.add(problem),
             }

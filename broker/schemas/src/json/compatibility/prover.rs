@@ -34,7 +34,7 @@ pub(super) struct Prover<'a> {
     budget: Findings,
     depth: usize,
     /// A claim that is still being proven counts as true.
-    verdicts: HashMap<Claim, Proof>,
+    results: HashMap<Claim, Proof>,
     /// The true claims, in the order in which they were made. Each may rest on earlier ones, and falls with them.
     trail: Vec<Claim>,
     /// Whether two nodes are the same, with all that they reach.
@@ -86,25 +86,25 @@ impl<'a> Prover<'a> {
             reader: reader.key,
             writers: writers.iter().map(|writer| writer.key).collect(),
         };
-        if let Some(known) = self.verdicts.get(&claim) {
+        if let Some(known) = self.results.get(&claim) {
             return known.clone();
         }
         let writer = self.narrow(Facts::any(Kinds::ALL), writers)?;
         let earlier_claims = self.trail.len();
-        self.verdicts.insert(claim.clone(), Ok(()));
+        self.results.insert(claim.clone(), Ok(()));
         self.trail.push(claim.clone());
-        let verdict = self.covers(reader, &writer);
-        if let Err(problem) = &verdict {
+        let result = self.covers(reader, &writer);
+        if let Err(problem) = &result {
             self.retract(earlier_claims);
             self.spend_on_bytes(problem.bytes())?;
-            self.verdicts.insert(claim, verdict.clone());
+            self.results.insert(claim, result.clone());
         }
-        verdict
+        result
     }
 
     fn retract(&mut self, claims_kept: usize) {
         for claim in self.trail.drain(claims_kept..) {
-            self.verdicts.remove(&claim);
+            self.results.remove(&claim);
         }
     }
 
@@ -123,17 +123,17 @@ impl<'a> Prover<'a> {
             return Ok(());
         }
         self.spend(writer.cost())?;
-        self.nested(|judge| {
+        self.nested(|prover| {
             let writer = &writer.only(rule.scope());
-            let verdict = judge.prove_at_once(reader, rule, writer);
+            let result = prover.prove_at_once(reader, rule, writer);
             // The parts of an `allOf` have each been tried by cases already.
-            if verdict.is_ok() || writer.open_choices.is_empty() || matches!(rule, Rule::AllOf(_)) {
-                return verdict;
+            if result.is_ok() || writer.open_choices.is_empty() || matches!(rule, Rule::AllOf(_)) {
+                return result;
             }
             let mut attempts = Attempts::default();
             for open in &writer.open_choices {
-                judge.spend(1)?;
-                match judge.prove_by_cases(reader, rule, writer, *open) {
+                prover.spend(1)?;
+                match prover.prove_by_cases(reader, rule, writer, *open) {
                     Ok(()) => return Ok(()),
                     Err(problem) => attempts.add(problem),
                 }

@@ -201,12 +201,12 @@ impl<'a> Prover<'a> {
     }
 
     fn check(&mut self, schema: Subschema<'a>, value: &Value) -> Proof<Validity> {
-        self.nested(|judge| {
+        self.nested(|prover| {
             Validity::all(
                 schema
                     .rules()
                     .iter()
-                    .map(|rule| judge.check_rule(schema, rule, value)),
+                    .map(|rule| prover.check_rule(schema, rule, value)),
             )
         })
     }

@@ -176,8 +176,8 @@ fn what_the_runtimes_parse_is_valid_although_json_cannot_show_it() {
         ("int32", vec![1]),
         ("A", nested(99)),
     ] {
-        let verdict = with_field(kind).validate(&field(1, &content), BARE);
-        assert_eq!(verdict, Ok(()), "{kind}");
+        let result = with_field(kind).validate(&field(1, &content), BARE);
+        assert_eq!(result, Ok(()), "{kind}");
     }
     assert_refused(with_field("A").validate(&nested(101), BARE), "100 nested");
     assert_refused(

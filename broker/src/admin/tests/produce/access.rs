@@ -34,14 +34,14 @@ async fn http_producers_need_a_login_and_the_right_to_write_at_every_leader() {
     };
     let (right, wrong) = (basic("shop:secret"), basic("shop:guess"));
     for login in ["", wrong.as_str(), "Authorization: Bearer guess\r\n"] {
-        let answer = send("/topics/logs", login).await;
-        assert_eq!(answer.status, 401, "{answer:?}");
-        assert!(answer.head.contains("www-authenticate: basic"));
+        let response = send("/topics/logs", login).await;
+        assert_eq!(response.status, 401, "{response:?}");
+        assert!(response.head.contains("www-authenticate: basic"));
     }
     // The answer does not tell which topics exist.
     for path in ["/topics/logs", "/topics/absent"] {
-        let answer = send(path, &right).await;
-        answer.assert_refused(40301, "User:shop may not Write");
+        let response = send(path, &right).await;
+        response.assert_refused(40301, "User:shop may not Write");
     }
 
     let rule = m::Acl::allow(
@@ -52,8 +52,8 @@ async fn http_producers_need_a_login_and_the_right_to_write_at_every_leader() {
     );
     let acls = vec![rule.clone()];
     stage.change(&m::CreateAclsRequest { acls }).await;
-    let answer = send("/topics/logs", &right).await;
-    assert_eq!(answer.column("offset"), json!([0, 0]));
+    let response = send("/topics/logs", &right).await;
+    assert_eq!(response.column("offset"), json!([0, 0]));
 
     // This request has passed the first check, so only the leaders can refuse it.
     let mut stream = stage.announce(&right, FOR_BOTH.len()).await;
@@ -61,9 +61,9 @@ async fn http_producers_need_a_login_and_the_right_to_write_at_every_leader() {
     stage.change(&m::CreateAclsRequest { acls }).await;
     stream.write_all(FOR_BOTH.as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
-    let answer = Answer::read(&mut stream).await;
-    answer.assert_refused(40301, "User:shop");
-    assert_eq!(answer.column("error_code"), json!([40301, 40301]));
+    let response = HttpResponse::read(&mut stream).await;
+    response.assert_refused(40301, "User:shop");
+    assert_eq!(response.column("error_code"), json!([40301, 40301]));
     assert_eq!(stage.values(0).await, ["1"]);
     assert_eq!(stage.values(1).await, ["2"]);
 }
@@ -96,8 +96,8 @@ async fn a_closed_broker_takes_records_over_https_only_after_a_login() {
         stream.flush().await.unwrap();
         let mut bytes = Vec::new();
         let _ = in_time(stream.read_to_end(&mut bytes)).await;
-        let answer = Answer::parse(&String::from_utf8_lossy(&bytes));
-        assert_eq!(answer.status, status, "{answer:?}");
+        let response = HttpResponse::parse(&String::from_utf8_lossy(&bytes));
+        assert_eq!(response.status, status, "{response:?}");
     }
     assert_eq!(stage.values(0).await, ["1"]);
 }
@@ -107,7 +107,7 @@ async fn a_web_page_cannot_produce_over_http() {
     let stage = Stage::with_logs(1, &[]).await;
     let from_page = format!("{V2_JSON}Origin: null\r\n");
     for method in ["POST", "OPTIONS"] {
-        let answer = request(
+        let response = request(
             stage.address(0),
             method,
             "/topics/logs",
@@ -115,7 +115,7 @@ async fn a_web_page_cannot_produce_over_http() {
             ONE_RECORD,
         )
         .await;
-        answer.assert_refused(40301, "Origin");
+        response.assert_refused(40301, "Origin");
     }
     let form = stage
         .post("/topics/logs", "Content-Type: text/plain\r\n", ONE_RECORD)
@@ -125,8 +125,8 @@ async fn a_web_page_cannot_produce_over_http() {
         "POST /topics/logs HTTP/1.1\r\nHost: other.example\r\n{V2_JSON}Content-Length: {}\r\n\r\n{ONE_RECORD}",
         ONE_RECORD.len()
     );
-    let answer = Answer::parse(&exchange(stage.address(0), rebound.as_bytes()).await);
-    answer.assert_refused(42101, "admin.hosts");
+    let response = HttpResponse::parse(&exchange(stage.address(0), rebound.as_bytes()).await);
+    response.assert_refused(42101, "admin.hosts");
     assert!(stage.records(0).await.is_empty());
 }
 

@@ -15,10 +15,10 @@ async fn any_broker_brings_http_records_to_the_partitions_of_their_keys() {
     let encoded = keys.iter().map(|key| BASE64_STANDARD.encode(key));
     let records = Vec::from_iter(encoded.map(|key| json!({"key": key, "value": key})));
     let body = json!({ "records": records }).to_string();
-    let answer = stage.post("/topics/logs", V2_BINARY, &body).await;
-    answer.assert_written();
+    let response = stage.post("/topics/logs", V2_BINARY, &body).await;
+    response.assert_written();
 
-    let (partitions, offsets) = (answer.column("partition"), answer.column("offset"));
+    let (partitions, offsets) = (response.column("partition"), response.column("offset"));
     let mut expected: [Vec<&str>; 3] = Default::default();
     for (at, key) in keys.iter().enumerate() {
         let partition = partition_for_key(key.as_bytes(), 3).get();
@@ -125,8 +125,8 @@ async fn a_topic_demands_its_schema_of_http_records_at_every_leader() {
     for path in ["/topics/logs/partitions/0", "/topics/logs/partitions/1"] {
         let plain = stage.post(path, V2_JSON, ONE_RECORD).await;
         plain.assert_refused(42206, "schema");
-        let answer = stage.post(path, V2_BINARY, &valid).await;
-        assert_eq!(answer.column("offset"), json!([0]), "{answer:?}");
+        let response = stage.post(path, V2_BINARY, &valid).await;
+        assert_eq!(response.column("offset"), json!([0]), "{response:?}");
     }
 }
 
@@ -146,7 +146,7 @@ async fn a_broker_that_has_its_lease_but_is_behind_is_not_ready() {
         shared
             .cluster
             .health
-            .on_answer(&far_ahead, &shared.cluster.metadata);
+            .on_response(&far_ahead, &shared.cluster.metadata);
         is_closed_and_reserved(broker.kafka_address())
     };
     eventually("the port is closed", is_closed).await;

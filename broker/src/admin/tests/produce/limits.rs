@@ -19,12 +19,12 @@ async fn set_quota(stage: &Stage, limit: m::QuotaLimit, value: u64) {
     stage.change(&m::AlterQuotasRequest { quotas }).await;
 }
 
-async fn send_chunked(stage: &Stage, body: &str) -> Answer {
+async fn send_chunked(stage: &Stage, body: &str) -> HttpResponse {
     let text = format!(
         "POST /topics/logs HTTP/1.1\r\n{V2_JSON}Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n",
         body.len()
     );
-    Answer::parse(&exchange(stage.address(0), text.as_bytes()).await)
+    HttpResponse::parse(&exchange(stage.address(0), text.as_bytes()).await)
 }
 
 #[tokio::test]
@@ -57,8 +57,8 @@ async fn an_http_connection_serves_many_requests_and_counts_once_towards_its_quo
         "{ONE_RECORD}POST /topics/logs HTTP/1.1\r\n{V2_JSON}Connection: close\r\nContent-Length: {length}\r\n\r\n{ONE_RECORD}"
     );
     stream.write_all(rest.as_bytes()).await.unwrap();
-    let answers = read_to_end(&mut stream).await;
-    assert_eq!(answers.matches("HTTP/1.1 200").count(), 2, "{answers}");
+    let responses = read_to_end(&mut stream).await;
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
 }
 
 #[tokio::test]
@@ -68,19 +68,19 @@ async fn an_http_request_may_fill_many_batches_but_not_exceed_its_limits() {
         .change(&create_topic("logs", 1, &[("max.message.bytes", "2048")]))
         .await;
     let large = records_of(500, 900);
-    for answer in [stage.send(&large).await, send_chunked(&stage, &large).await] {
-        answer.assert_refused(413, "http.request.bytes.max");
+    for response in [stage.send(&large).await, send_chunked(&stage, &large).await] {
+        response.assert_refused(413, "http.request.bytes.max");
     }
-    let answer = stage.send(&records_of(1, 2048)).await;
-    answer.assert_refused(413, "max.message.bytes");
+    let response = stage.send(&records_of(1, 2048)).await;
+    response.assert_refused(413, "max.message.bytes");
     let many = format!(r#"{{"records":[{}{{}}]}}"#, "{},".repeat(100_000));
     stage
         .send(&many)
         .await
         .assert_refused(42206, "more than 100000");
 
-    let answer = stage.send(&records_of(50, 900)).await;
-    assert_eq!(answer.column("offset"), Value::from_iter(0..50));
+    let response = stage.send(&records_of(50, 900)).await;
+    assert_eq!(response.column("offset"), Value::from_iter(0..50));
     assert_eq!(stage.records(0).await.len(), 50);
 }
 
@@ -112,8 +112,8 @@ async fn http_bodies_take_half_of_the_clients_memory_at_most_and_wait_for_it() {
     // A single request uses the overdraft, and nobody waits for the stalled one.
     stage.send(&body).await.assert_written();
     assert_eq!(budgets.clients.used_bytes(), BUDGET / 2);
-    for answer in futures_util::future::join_all((0..4).map(|_| stage.send(&body))).await {
-        answer.assert_written();
+    for response in futures_util::future::join_all((0..4).map(|_| stage.send(&body))).await {
+        response.assert_written();
     }
     drop(stalled);
     eventually("the memory is free", async || {
@@ -132,8 +132,8 @@ async fn an_http_body_that_stalls_is_given_up() {
     let mut stream = stage.announce("", 100).await;
     in_time(stream.peek(&mut [0])).await.unwrap();
     stream.shutdown().await.ok();
-    let answer = Answer::read(&mut stream).await;
-    answer.assert_refused(408, "nothing was written");
+    let response = HttpResponse::read(&mut stream).await;
+    response.assert_refused(408, "nothing was written");
 }
 
 #[tokio::test]

@@ -64,11 +64,11 @@ async fn a_refused_http_record_costs_only_itself_for_every_reason_and_position()
                 let mut offsets = Vec::from_iter((written..written + 100).map(Value::from));
                 records.insert(position, bad.clone());
                 offsets.insert(position, Value::Null);
-                let answer = send(&records).await;
-                answer.assert_refused(*code, cause);
-                assert_eq!(answer.column("offset"), Value::from(offsets));
-                assert_eq!(answer.column("error_code")[position], 50002);
-                let error = answer.column("error")[position].to_string();
+                let response = send(&records).await;
+                response.assert_refused(*code, cause);
+                assert_eq!(response.column("offset"), Value::from(offsets));
+                assert_eq!(response.column("error_code")[position], 50002);
+                let error = response.column("error")[position].to_string();
                 assert!(error.contains(cause), "{error}");
                 written += 100;
             }
@@ -100,8 +100,8 @@ async fn more_http_records_can_be_refused_than_a_leader_names_at_once() {
         let key = (number % 1000 >= 998).then_some("k");
         json!({"partition": number % 2, "key": key, "value": number})
     });
-    let answer = stage.send(&body_of(&Vec::from_iter(records))).await;
-    answer.assert_refused(42206, "has no key");
+    let response = stage.send(&body_of(&Vec::from_iter(records))).await;
+    response.assert_refused(42206, "has no key");
     assert_eq!(
         stage.values(0).await,
         ["998", "1998", "2998", "3998", "4998"]
@@ -125,9 +125,12 @@ async fn fluent_bit_learns_of_refused_lines_and_its_repetitions_store_no_line_tw
     );
     let mut expected = Vec::from_iter((0..1000).map(|number| number.to_string()));
     for _ in 0..3 {
-        let answer = stage.post("/topics/logs", &headers, &body).await;
-        answer.assert_refused(413, "max.message.bytes");
-        assert!(answer.head.len() + answer.body.len() < 4000, "{answer:?}");
+        let response = stage.post("/topics/logs", &headers, &body).await;
+        response.assert_refused(413, "max.message.bytes");
+        assert!(
+            response.head.len() + response.body.len() < 4000,
+            "{response:?}"
+        );
         assert_eq!(stage.values(0).await, expected);
     }
 
@@ -148,8 +151,8 @@ async fn an_http_request_that_is_refused_as_a_whole_is_counted() {
     let absent = stage.post("/topics/absent", V2_JSON, ONE_RECORD).await;
     absent.assert_refused(40401, "no topic");
     let large = json!({"value": {"type": "STRING", "data": "x".repeat(2000)}}).to_string();
-    let answer = stage.post(&stage.v3_path().await, JSON, &large).await;
-    answer.assert_refused(413, "max.message.bytes");
+    let response = stage.post(&stage.v3_path().await, JSON, &large).await;
+    response.assert_refused(413, "max.message.bytes");
     let metrics = metrics(&stage).await;
     for code in ["InvalidBatch", "UnknownTopicOrPartition", "BatchTooLarge"] {
         let line = format!("highwater_produce_refused_total{{code=\"{code}\"}} 1\n");
@@ -172,8 +175,8 @@ async fn an_http_record_with_a_timestamp_beyond_a_limit_is_refused_and_counted()
         ("2200-01-01T00:00:00Z", after),
     ] {
         record["timestamp"] = json!(time);
-        let answer = stage.post(&path, JSON, &record.to_string()).await;
-        answer.assert_refused(42206, limit);
+        let response = stage.post(&path, JSON, &record.to_string()).await;
+        response.assert_refused(42206, limit);
     }
     stage.post(&path, JSON, &timely).await.assert_written();
     assert_eq!(stage.values(0).await, ["timely"]);

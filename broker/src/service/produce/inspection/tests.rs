@@ -30,9 +30,9 @@ async fn the_largest_timestamp_of_a_batch_is_computed_from_its_records() {
             }
             let mut records = builder.build().to_vec();
             set_max_timestamp(&mut records, claimed);
-            let answer = produce(shared, topic_id, records.into()).await;
-            assert_eq!(answer.error, ErrorCode::None, "{codec}: {answer:?}");
-            let fetch = requests::fetch(topic_id, answer.base_offset.unwrap().get(), 4 << 20);
+            let response = produce(shared, topic_id, records.into()).await;
+            assert_eq!(response.error, ErrorCode::None, "{codec}: {response:?}");
+            let fetch = requests::fetch(topic_id, response.base_offset.unwrap().get(), 4 << 20);
             let fetched = call_as(None, shared, &fetch).await.unwrap();
             let header = verify_batch(&fetched.topics[0].partitions[0].records).unwrap();
             assert_eq!(header.max_timestamp, newest, "{codec} {claimed} {bytes}");
@@ -56,9 +56,9 @@ async fn a_header_cannot_hide_a_record_from_the_future() {
         let mut second = builder.build().to_vec();
         set_max_timestamp(&mut second, now);
         let first = batch(shared, *codec, &[None], b"tea");
-        let answer = produce(shared, topic_id, [&first[..], &second[..]].concat().into()).await;
-        assert_eq!(answer.error, ErrorCode::InvalidTimestamp, "{codec}");
-        assert_eq!(answer.rejected, [2], "{codec}");
+        let response = produce(shared, topic_id, [&first[..], &second[..]].concat().into()).await;
+        assert_eq!(response.error, ErrorCode::InvalidTimestamp, "{codec}");
+        assert_eq!(response.rejected, [2], "{codec}");
     }
     broker.shutdown().await.unwrap();
 }
@@ -69,8 +69,8 @@ async fn an_ordinary_topic_takes_a_batch_of_more_than_16_times_its_limit() {
     let shared = broker.running().shared();
     let (topic_id, _) = create(shared, "delete").await;
     let records = batch(shared, Compression::Zstd, &[None], &vec![0; 40 << 20]);
-    let answer = produce(shared, topic_id, records).await;
-    assert_eq!(answer.error, ErrorCode::None, "{answer:?}");
+    let response = produce(shared, topic_id, records).await;
+    assert_eq!(response.error, ErrorCode::None, "{response:?}");
     broker.shutdown().await.unwrap();
 }
 

@@ -85,8 +85,8 @@ async fn look_up(shared: Arc<Shared>, topic: Arc<DemandingTopic>) {
     shared.metrics.validation().look_ups.inc();
     let as_of = Some(Instant::now());
     let registry = OwnRegistry::of(&shared);
-    let answer = subjects(&registry, topic.name.as_str(), &before.subjects).await;
-    let after = match answer {
+    let response = subjects(&registry, topic.name.as_str(), &before.subjects).await;
+    let after = match response {
         Ok(subjects) => Knowledge {
             subjects,
             as_of,
@@ -146,10 +146,10 @@ async fn versions(registry: &OwnRegistry, subject: &str) -> Result<Versions, Fai
     Ok(versions)
 }
 
-fn if_found<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
-    match answer {
+fn if_found<T>(response: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match response {
         Err(failure) if failure.status() == 404 => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 

@@ -171,17 +171,17 @@ fn framed(id: u32, content: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_refusal_names_the_records_and_the_reason_in_both_protocols() {
+async fn an_error_names_the_records_and_the_reason_in_both_protocols() {
     for level in ["id", "full"] {
         let mut scene = Scene::with(VALUES, level).await;
         let good = scene.one_as("t-value", "int").await;
         let foreign = scene.one_as("t-key", "long").await;
         for (codec, offset) in Compression::ALL.iter().zip(0..) {
             let bad = scene.batch(*codec, &[&good, &foreign, b"text", &good, b"", &[0, 0]]);
-            let answer = produce(&scene.shared, scene.topic_id, bad.clone()).await;
-            assert_eq!(answer.error, ErrorCode::SchemaMismatch, "{answer:?}");
-            assert_eq!(answer.rejected, [1, 2, 4, 5]);
-            let message = answer.message.unwrap();
+            let response = produce(&scene.shared, scene.topic_id, bad.clone()).await;
+            assert_eq!(response.error, ErrorCode::SchemaMismatch, "{response:?}");
+            assert_eq!(response.rejected, [1, 2, 4, 5]);
+            let message = response.message.unwrap();
             for words in ["record 1", "not a version of the subject t-value"] {
                 assert!(message.contains(words), "{message}");
             }

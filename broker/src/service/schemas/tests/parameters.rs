@@ -83,7 +83,7 @@ async fn what_cannot_be_ignored_is_refused_by_name() {
     let at = At::of(&broker);
     at.add("s", record(&[])).await;
     let before = at.send("GET /highwater/state", Value::Null).await;
-    let expect_refusal = async |line: &str, body: Value, name: &str| {
+    let expect_error = async |line: &str, body: Value, name: &str| {
         let got = at.send(line, body).await;
         assert_eq!(outcome(&got), "42205", "{line} {name}");
         assert!(got.to_string().contains(name), "{got}");
@@ -100,7 +100,7 @@ async fn what_cannot_be_ignored_is_refused_by_name() {
         "POST /subjects/t/versions?dryRun=yes",
     ] {
         let (_, parameter) = line.split_once('?').unwrap();
-        expect_refusal(line, record(&[]), parameter).await;
+        expect_error(line, record(&[]), parameter).await;
     }
     for (name, value) in [
         ("schemaTagsToAdd", json!([{ "tags": ["PII"] }])),
@@ -109,7 +109,7 @@ async fn what_cannot_be_ignored_is_refused_by_name() {
         ("metadata", json!({ "properties": { "owner": "" } })),
         ("ruleSet", json!({ "domainRules": [{}] })),
     ] {
-        expect_refusal(
+        expect_error(
             "POST /subjects/t/versions",
             with(record(&[]), name, value),
             name,
@@ -117,7 +117,7 @@ async fn what_cannot_be_ignored_is_refused_by_name() {
         .await;
     }
     for name in ["alias", "compatibilityGroup", "compatibilty"] {
-        expect_refusal("PUT /config", with(json!({}), name, "FULL"), name).await;
+        expect_error("PUT /config", with(json!({}), name, "FULL"), name).await;
     }
     assert_eq!(at.send("GET /highwater/state", Value::Null).await, before);
     broker.shutdown().await.unwrap();

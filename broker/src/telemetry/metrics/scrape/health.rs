@@ -38,14 +38,15 @@ pub(crate) struct HealthScrape {
 impl HealthScrape {
     /// What the broker `me` reports. The silence of a broker that is dead or stopped is no fault of its links.
     pub(crate) fn new(me: NodeId, view: &HealthView, peers: Vec<PeerScrape>) -> Self {
-        let answers_another = |node: NodeId| {
+        let belongs_to_another = |node: NodeId| {
             let mut heard = peers.iter().filter(|other| other.is_heard);
             heard.any(|other| view.calls(other.node, node) != Condition::Down)
         };
         let may_run = |node: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == node);
             node == me
-                || peer.is_some_and(|peer| !peer.is_out || peer.is_heard || answers_another(node))
+                || peer
+                    .is_some_and(|peer| !peer.is_out || peer.is_heard || belongs_to_another(node))
         };
         let own = peers.iter().map(|peer| ((me, peer.node), Condition::Sound));
         let troubled = view.troubled_calls().filter(|(_, to, _)| may_run(*to));

@@ -48,8 +48,8 @@ impl Served<'_> {
     fn loaded<T>(&self, ask: impl Fn() -> Option<T>) -> T {
         let it = self.fixture;
         for _ in 0..ROUND_TRIPS_MAX {
-            if let Some(answer) = ask() {
-                return answer;
+            if let Some(response) = ask() {
+                return response;
             }
             for load in self.cache.take_loads(it.host.moment()) {
                 run(self.cache.load(&*it.host, &it.manifests, load)).unwrap();
@@ -65,7 +65,7 @@ impl Served<'_> {
             ..self.fixture.replica.fetches()
         };
         self.loaded(|| {
-            let asked = FetchPartition {
+            let requested = FetchPartition {
                 partition,
                 leader_epoch: None,
                 offset,
@@ -83,17 +83,19 @@ impl Served<'_> {
                 isolation,
                 topics: vec![FetchTopic {
                     topic_id,
-                    partitions: vec![asked],
+                    partitions: vec![requested],
                 }],
                 ..FetchRequest::default()
             };
-            let mut fetch = fetches.answer(request, self.fixture.host.moment()).unwrap();
+            let mut fetch = fetches
+                .respond(request, self.fixture.host.moment())
+                .unwrap();
             if fetch.is_loading() {
                 return None;
             }
             fetch.bring_in();
-            let mut answer = fetch.finish(fetches.sessions);
-            Some(answer.topics.remove(0).partitions.remove(0))
+            let mut response = fetch.finish(fetches.sessions);
+            Some(response.topics.remove(0).partitions.remove(0))
         })
     }
 
@@ -116,7 +118,7 @@ impl Served<'_> {
 
 impl Model {
     /// Asks for every offset and time, or for a sample of them.
-    pub(super) fn compare_answers(&mut self, asks_all: bool) {
+    pub(super) fn compare_responses(&mut self, asks_all: bool) {
         let kept = self.offsets();
         // With one offset out of range on each side.
         let mut offsets: Vec<u64> =

@@ -45,13 +45,13 @@ pub(super) fn set(command: &mut Command, queue: &str, job: &Job) {
 fn of_headers<'a>(
     headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>,
 ) -> BTreeMap<String, &'a OsStr> {
-    let (mut variables, mut room) = (BTreeMap::new(), HEADERS_BYTES_MAX);
+    let (mut variables, mut capacity) = (BTreeMap::new(), HEADERS_BYTES_MAX);
     for (name, value) in headers {
         let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
         let name = format!("{HEADER_PREFIX}{}", name.to_ascii_uppercase());
-        match value.filter(|value| !value.contains(&0) && name.len() + value.len() <= room) {
+        match value.filter(|value| !value.contains(&0) && name.len() + value.len() <= capacity) {
             Some(value) => {
-                room -= name.len() + value.len();
+                capacity -= name.len() + value.len();
                 variables.insert(name, OsStr::from_bytes(value))
             }
             None => variables.remove(&name),

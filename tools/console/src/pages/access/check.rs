@@ -9,33 +9,33 @@ use super::rules::{self, OPERATIONS, RESOURCES};
 use super::{chosen, select, word};
 use crate::action;
 use crate::look::{self, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 /// The operations that a request can need.
-const ASKED: &[AclOperation] = OPERATIONS.split_at(OPERATIONS.len() - 1).0;
+const REQUESTED: &[AclOperation] = OPERATIONS.split_at(OPERATIONS.len() - 1).0;
 
-pub(crate) async fn page(visit: Visit) -> Answer {
-    let answer = answer(&visit).await;
-    let answer = answer.unwrap_or_else(|problem| problem.preview());
+pub(crate) async fn page(visit: Visit) -> PageResult {
+    let response = respond(&visit).await;
+    let response = response.unwrap_or_else(|problem| problem.preview());
     let content = html! {
         form.toolbar.labelled action="/access/check" autocomplete="off" data-filter {
             (action::input(&visit, "user", "May the user", "", ""))
-            (select(&visit, "operation", "do", ASKED))
+            (select(&visit, "operation", "do", REQUESTED))
             (select(&visit, "resource", "on the", &RESOURCES))
             (action::input(&visit, "name", "with the name", "", ""))
             (action::input(&visit, "groups", "Its groups at the identity provider", "", ""))
             button { "Check" }
         }
-        div #answer aria-live="polite" { (answer) }
+        div #response aria-live="polite" { (response) }
     };
     Ok(super::tab(&visit, "Check", html! {}, Ok(content)).await)
 }
 
-async fn answer(visit: &Visit) -> Result<Html, Problem> {
+async fn respond(visit: &Visit) -> Result<Html, Problem> {
     let request = "Enter a user to see whether it may, and by which rule.";
     let user = visit.fields.needed("user", request)?;
     let user = user.strip_prefix("User:").unwrap_or(user);
-    let operation = chosen(visit, "operation", ASKED)?;
+    let operation = chosen(visit, "operation", REQUESTED)?;
     let resource = chosen(visit, "resource", &RESOURCES)?;
     let request = format!("Enter the name of the {}.", word(resource));
     let name = match resource {

@@ -7,7 +7,7 @@ use maud::{Html, html};
 use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
 use crate::look::{self, Listing, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 use crate::{address, fields};
 
 /// Whether a limit is a size, and what it applies to.
@@ -27,7 +27,7 @@ fn amount(limit: QuotaLimit, value: u64) -> Html {
     html! { b { @if is_size { (look::bytes(value)) } @else { (look::number(value)) } } " " span.muted { (scope) } }
 }
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let quotas = visit.admin().describe_quotas().await;
     let content = quotas.map(|quotas| list(&visit, &quotas));
     let button = look::button(&visit, "/access/quotas/set", "Set a quota");
@@ -60,7 +60,7 @@ fn list(visit: &Visit, all: &QuotaList) -> Html {
     html! { (look::table(&["For", "Name", "Limit", "Value", ""], rows)) (pager) }
 }
 
-pub(crate) async fn set(visit: Visit) -> Answer {
+pub(crate) async fn set(visit: Visit) -> PageResult {
     let inputs = html! {
         div.pair {
             (select(&visit, "entity", "For", &QuotaEntity::ALL))

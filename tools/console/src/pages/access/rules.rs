@@ -10,7 +10,7 @@ use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 /// Those with an effect, the usual ones first.
 pub(super) const OPERATIONS: [AclOperation; 9] = [
@@ -32,7 +32,7 @@ pub(super) const RESOURCES: [ResourceKind; 4] = [
 ];
 const PERMISSIONS: [AclPermission; 2] = [AclPermission::Allow, AclPermission::Deny];
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let (admin, listing) = (visit.admin(), Listing::new(&visit));
     let fetch = admin.describe_acls(AclFilter::ALL);
     let fetch = fetch.map(|rules| (rules, Duration::from_secs(1)));
@@ -125,7 +125,7 @@ fn command(visit: &Visit, first: &[&str], rule: &Acl) -> String {
     visit.command(&[first, resource].concat())
 }
 
-pub(crate) async fn add(visit: Visit) -> Answer {
+pub(crate) async fn add(visit: Visit) -> PageResult {
     let plan = described(&visit).map(|rule| {
         let alters_cluster = rule.resource == ResourceKind::Cluster && matches!(rule.operation, AclOperation::Alter | AclOperation::All);
         let effect = html! {
@@ -156,7 +156,7 @@ pub(crate) async fn add(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, plan).await
 }
 
-pub(crate) async fn delete(visit: Visit) -> Answer {
+pub(crate) async fn delete(visit: Visit) -> PageResult {
     let plan = described(&visit).map(|rule| {
         let effect = html! { p { b { (rule) } } p { "The change holds at once, also for open connections." } };
         let (operation, permission) = (word(rule.operation), format!("--{}", word(rule.permission)));

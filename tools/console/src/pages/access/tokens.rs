@@ -8,9 +8,9 @@ use maud::{Html, html};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let tokens = visit.admin().list_tokens().await;
     let content = tokens.map(|tokens| list(&visit, &tokens));
     let button = look::button(&visit, "/access/tokens/create", "Create a token");
@@ -40,7 +40,7 @@ fn list(visit: &Visit, tokens: &[TokenDescription]) -> Html {
     html! { (look::table(&["Token", "User", "Expires", ""], rows)) (pager) }
 }
 
-pub(crate) async fn create(visit: Visit) -> Answer {
+pub(crate) async fn create(visit: Visit) -> PageResult {
     let inputs = html! {
         (action::input(&visit, "name", "Name", "", "The name under which it is listed and revoked."))
         div.pair {
@@ -80,7 +80,7 @@ fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
     }))
 }
 
-pub(crate) async fn revoke(visit: Visit) -> Answer {
+pub(crate) async fn revoke(visit: Visit) -> PageResult {
     let name = visit.fields.chosen("name", "token")?;
     let effect = html! { p { "All brokers refuse the token from now on." } };
     let plan = Plan::new(effect, visit.command(&["token", "revoke", name]), async {

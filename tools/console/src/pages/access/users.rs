@@ -7,9 +7,9 @@ use maud::{Html, html};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let users = visit.admin().list_users().await;
     let content = users.map(|users| list(&visit, &users));
     let buttons = html! {
@@ -60,7 +60,7 @@ fn password_input() -> Html {
 }
 
 /// Sets the password of the form, or makes one up and shows it.
-async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> Answer {
+async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> PageResult {
     let entered = visit.fields.get("password");
     let password = entered.map_or_else(random::text::<24>, str::to_owned);
     let change = change.password(Secret::new(password.clone()));
@@ -82,7 +82,7 @@ async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> An
     Ok(super::secret(visit, &title, &password, "/access"))
 }
 
-pub(crate) async fn create(visit: Visit) -> Answer {
+pub(crate) async fn create(visit: Visit) -> PageResult {
     let is_administrator = visit.fields.has("administrator");
     let plan = visit.fields.needed("name", "Enter a name.").map(|name| {
         let words = ["user", "create", name, "--administrator"];
@@ -100,7 +100,7 @@ pub(crate) async fn create(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, plan).await
 }
 
-pub(crate) async fn password(visit: Visit) -> Answer {
+pub(crate) async fn password(visit: Visit) -> PageResult {
     let name = visit.fields.chosen("name", "user")?;
     let effect = html! { p { "Connections that have logged in with the old password are closed, also those of this console. If there is an old password, the user's tokens are revoked." } };
     let work = save(&visit, name, UserChange::new(name), false);
@@ -111,16 +111,16 @@ pub(crate) async fn password(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn role(visit: Visit) -> Answer {
+pub(crate) async fn role(visit: Visit) -> PageResult {
     let name = visit.fields.chosen("name", "user")?;
     let users = visit.admin().list_users().await?;
     let user = users.into_iter().find(|user| user.name == name);
     let user = user.ok_or_else(|| Problem::not_found(format!("There is no user {name}.")))?;
-    let (verb, button, rights) = match user.administrator {
+    let (verb, button, permissions) = match user.administrator {
         true => ("demote", "Demote", "only what rules allow"),
         false => ("promote", "Promote", "everything, whatever the rules say"),
     };
-    let effect = html! { p { b { (name) } " may then do " (rights) "." } };
+    let effect = html! { p { b { (name) } " may then do " (permissions) "." } };
     let plan = Plan::new(effect, visit.command(&["user", verb, name]), async {
         let change = UserChange::new(name).administrator(!user.administrator);
         visit.admin().alter_user(change).await?;
@@ -133,7 +133,7 @@ pub(crate) async fn role(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan.pinned(""))).await
 }
 
-pub(crate) async fn delete(visit: Visit) -> Answer {
+pub(crate) async fn delete(visit: Visit) -> PageResult {
     let name = visit.fields.chosen("name", "user")?;
     let effect = html! { p { "The user's connections are closed, its tokens and certificates are refused, and the rules that allow it something are removed." } };
     let plan = Plan::new(effect, visit.command(&["user", "delete", name]), async {

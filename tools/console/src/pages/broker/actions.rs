@@ -7,9 +7,9 @@ use super::find;
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
-pub(crate) async fn drain(visit: Visit) -> Answer {
+pub(crate) async fn drain(visit: Visit) -> PageResult {
     let cluster = visit.admin().describe_cluster().await?;
     let broker = find(&visit, &cluster)?;
     let node = broker.node_id;
@@ -36,7 +36,7 @@ pub(crate) async fn drain(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn undrain(visit: Visit) -> Answer {
+pub(crate) async fn undrain(visit: Visit) -> PageResult {
     let node = find(&visit, &visit.admin().describe_cluster().await?)?.node_id;
     let effect = html! { p { "The broker can get replicas again. Those that were moved away come back only by balancing." } };
     let command = visit.command(&["node", "undrain", &node.to_string()]);
@@ -50,7 +50,7 @@ pub(crate) async fn undrain(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn remove(visit: Visit) -> Answer {
+pub(crate) async fn remove(visit: Visit) -> PageResult {
     let cluster = visit.admin().describe_cluster().await?;
     let broker = find(&visit, &cluster)?;
     let (node, force) = (broker.node_id, visit.fields.has("force"));

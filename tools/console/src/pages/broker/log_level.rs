@@ -8,7 +8,7 @@ use maud::{Html, html};
 
 use super::find;
 use crate::action::{self, Action, Plan};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 use crate::{address, look};
 
 const DURATION: &str = "10m";
@@ -17,7 +17,7 @@ const DURATION: &str = "10m";
 const SHOW_WITHIN: Duration = Duration::from_secs(2);
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
-pub(crate) async fn change(visit: Visit) -> Answer {
+pub(crate) async fn change(visit: Visit) -> PageResult {
     let admin = visit.admin();
     let cluster = admin.describe_cluster().await?;
     let node = find(&visit, &cluster)?.node_id;

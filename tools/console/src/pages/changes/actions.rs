@@ -9,9 +9,9 @@ use super::route;
 use crate::action::{self, Action, Plan};
 use crate::look;
 use crate::pages::places;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
-pub(crate) async fn balance(visit: Visit) -> Answer {
+pub(crate) async fn balance(visit: Visit) -> PageResult {
     let planned = visit.admin().plan_balance().await?;
     let moves = &planned.moves;
     let rows = html! { @for one in moves.iter().take(places::SHOWN_MAX) { tr { (route(one)) } } };
@@ -35,7 +35,7 @@ pub(crate) async fn balance(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn cancel(visit: Visit) -> Answer {
+pub(crate) async fn cancel(visit: Visit) -> PageResult {
     let moves = visit.admin().balance_status().await?.moves;
     let running = moves.iter().filter(|one| one.reason == MoveReason::Balance);
     let running = running.count();
@@ -56,7 +56,7 @@ pub(crate) async fn cancel(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn elect(visit: Visit) -> Answer {
+pub(crate) async fn elect(visit: Visit) -> PageResult {
     let topics = visit.admin().list_all_topics().await?;
     let would_change = |one: &&PartitionDescription| {
         let preferred = one.replicas.first();
@@ -85,7 +85,7 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
     action.run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn voters(visit: Visit) -> Answer {
+pub(crate) async fn voters(visit: Visit) -> PageResult {
     let members = visit.admin().describe_quorum().await?.members;
     let voters = members.iter().filter(|one| one.voter);
     let now: BTreeSet<_> = voters.map(|one| one.node_id).collect();

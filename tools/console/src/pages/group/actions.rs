@@ -13,7 +13,7 @@ use crate::address;
 use crate::fields::parse;
 use crate::look::{self, Tone};
 use crate::pages::places;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 /// The group of the path, as it is now.
 struct Group<'a> {
@@ -46,7 +46,7 @@ impl<'a> Group<'a> {
     }
 }
 
-pub(crate) async fn reset(visit: Visit) -> Answer {
+pub(crate) async fn reset(visit: Visit) -> PageResult {
     let group = Group::of(&visit).await?;
     let topics = look::joined(group.topics(), ",");
     let help =
@@ -127,7 +127,7 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
 }
 
 /// Sets the offsets that the viewer has seen, unless the group has moved since then.
-async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> Answer {
+async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> PageResult {
     let mut offsets = BTreeMap::new();
     for entry in action::shown(visit).split(' ') {
         let mut parts = entry.split(':');
@@ -145,7 +145,7 @@ async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> Answer {
     Ok(visit.done(&address::group(group.name), "The offsets are set."))
 }
 
-pub(crate) async fn forget(visit: Visit) -> Answer {
+pub(crate) async fn forget(visit: Visit) -> PageResult {
     let group = Group::of(&visit).await?;
     let (topics, back) = (group.topics(), address::group(group.name));
     let topic = visit.fields.get("topic").or(topics.first().copied());
@@ -175,7 +175,7 @@ pub(crate) async fn forget(visit: Visit) -> Answer {
     action.inputs(inputs).dangerous().run(&visit, plan).await
 }
 
-pub(crate) async fn delete(visit: Visit) -> Answer {
+pub(crate) async fn delete(visit: Visit) -> PageResult {
     let group = Group::of(&visit).await?;
     let name = group.name;
     let effect = html! {

@@ -4,19 +4,19 @@ use highwater_protocol::messages::{AlterQueueRequest, QueueAction};
 use maud::html;
 
 use crate::action::{Action, Plan};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 use crate::{address, look};
 
-pub(crate) async fn pause(visit: Visit) -> Answer {
+pub(crate) async fn pause(visit: Visit) -> PageResult {
     let effect = "Workers get no more records, and can finish those that they have. A retention that a topic has set goes on.";
     set_paused(&visit, true, effect).await
 }
 
-pub(crate) async fn resume(visit: Visit) -> Answer {
+pub(crate) async fn resume(visit: Visit) -> PageResult {
     set_paused(&visit, false, "Workers get records again.").await
 }
 
-async fn set_paused(visit: &Visit, is_paused: bool, effect: &str) -> Answer {
+async fn set_paused(visit: &Visit, is_paused: bool, effect: &str) -> PageResult {
     let (name, admin) = (visit.part("queue"), visit.admin());
     admin.describe_queue(name).await?;
     let button = if is_paused { "Pause" } else { "Resume" };
@@ -32,7 +32,7 @@ async fn set_paused(visit: &Visit, is_paused: bool, effect: &str) -> Answer {
     action.run(visit, Ok(plan)).await
 }
 
-pub(crate) async fn delete(visit: Visit) -> Answer {
+pub(crate) async fn delete(visit: Visit) -> PageResult {
     let (name, admin) = (visit.part("queue"), visit.admin());
     let queue = admin.describe_queue(name).await?;
     let effect = html! {

@@ -7,7 +7,7 @@ use maud::{Html, html};
 
 use super::{Tab, scan};
 use crate::look::{self, Tone};
-use crate::visit::{Answer, Fields, Problem, Visit};
+use crate::visit::{Fields, PageResult, Problem, Visit};
 use crate::{action, address};
 
 const JOBS_SHOWN: usize = 100;
@@ -23,7 +23,7 @@ const STATES: [(JobState, &str, Tone); 6] = [
     (JobState::Dead, "dead", Tone::Bad),
 ];
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let queue = visit.admin().describe_queue(visit.part("queue")).await?;
     let list = list(&visit).await;
     let states = std::iter::once(("", "all")).chain(STATES.map(|(_, name, _)| (name, name)));

@@ -11,7 +11,7 @@ use super::selection::{self, FIELDS, Selection};
 use super::{letters, scan};
 use crate::action::{self, Action, Plan};
 use crate::fields::parse;
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 use crate::{address, look};
 
 /// The letters that the fields select at present.
@@ -67,7 +67,7 @@ impl Preview {
     }
 }
 
-pub(crate) async fn redrive(visit: Visit) -> Answer {
+pub(crate) async fn redrive(visit: Visit) -> PageResult {
     let name = visit.part("queue");
     let queue = visit.admin().describe_queue(name).await?;
     letters::topic_of(&queue)?;
@@ -118,7 +118,7 @@ fn summary(done: &Redriven) -> String {
     parts.join(", ") + "."
 }
 
-pub(crate) async fn discard(visit: Visit) -> Answer {
+pub(crate) async fn discard(visit: Visit) -> PageResult {
     let name = visit.part("queue");
     let queue = visit.admin().describe_queue(name).await?;
     letters::topic_of(&queue)?;

@@ -9,7 +9,7 @@ use super::selection::{self, FIELDS, Selection, address_of};
 use super::{Tab, scan};
 use crate::Allow;
 use crate::look::{self, Listing, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 const LETTERS_LISTED: usize = 1_000;
 const REASONS_SHOWN: usize = 50;
@@ -18,7 +18,7 @@ pub(super) fn topic_of(queue: &QueueView) -> Result<&str, Problem> {
     super::dead_letters(queue).ok_or_else(|| Problem::conflict("The queue keeps no dead letters."))
 }
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let queue = visit.admin().describe_queue(visit.part("queue")).await?;
     topic_of(&queue)?;
     let list = list(&visit).await;

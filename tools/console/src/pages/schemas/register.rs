@@ -13,7 +13,7 @@ use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Tone};
 use crate::records::apart::apart;
-use crate::visit::{Answer, Fields, Problem, Visit};
+use crate::visit::{Fields, PageResult, Problem, Visit};
 
 const TYPES: [(SchemaType, &str); 3] = [
     (SchemaType::Avro, "Avro"),
@@ -111,7 +111,7 @@ impl Draft {
 }
 
 /// `/register-schema`. With only a `subject`, the form begins with that subject's latest version.
-pub(crate) async fn register(visit: Visit) -> Answer {
+pub(crate) async fn register(visit: Visit) -> PageResult {
     let subject = visit.fields.text("subject").trim();
     let mut draft = Draft::from_fields(&visit.fields)?;
     let mut back = "/schemas".to_owned();
@@ -171,7 +171,7 @@ async fn plan(visit: &Visit, draft: Draft) -> Result<Plan<'_>, Problem> {
         let added: Entry = registry
             .call("POST", &versions_path(subject), body)
             .await
-            .map_err(|why| refusal(&why))?;
+            .map_err(|why| rejection(&why))?;
         let note = format!(
             "Version {} of {subject} has id {}.",
             added.version.unwrap_or(version),
@@ -186,7 +186,7 @@ fn versions_path(subject: &str) -> String {
     format!("/subjects/{}/versions", escape(subject))
 }
 
-fn refusal(failure: &Failure) -> Problem {
+fn rejection(failure: &Failure) -> Problem {
     let status = match failure.status() {
         401 | 403 => StatusCode::FORBIDDEN,
         409 => StatusCode::CONFLICT,
@@ -203,7 +203,7 @@ async fn latest_of(registry: &Registry, subject: &str) -> Result<Option<Entry>, 
     {
         Ok(latest) => Ok(Some(latest)),
         Err(failure) if failure.status() == 404 => Ok(None),
-        Err(failure) => Err(refusal(&failure)),
+        Err(failure) => Err(rejection(&failure)),
     }
 }
 
@@ -213,7 +213,7 @@ async fn next_version(registry: &Registry, subject: &str) -> Result<i32, Problem
     match registry.get::<Vec<i32>>(&target).await {
         Ok(versions) => Ok(versions.into_iter().max().unwrap_or(0).saturating_add(1)),
         Err(failure) if failure.status() == 404 => Ok(1),
-        Err(failure) => Err(refusal(&failure)),
+        Err(failure) => Err(rejection(&failure)),
     }
 }
 
@@ -250,7 +250,7 @@ async fn objection_to(
         ))),
         Ok(_) => Ok(None),
         Err(failure) if failure.status() == 409 => Ok(Some(failure.message)),
-        Err(failure) => Err(refusal(&failure)),
+        Err(failure) => Err(rejection(&failure)),
     }
 }
 
@@ -304,7 +304,7 @@ fn written_references(entry: &Entry) -> Vec<String> {
 }
 
 fn command(visit: &Visit, subject: &str, entry: &Entry) -> Result<String, Problem> {
-    let file = match entry.kind().map_err(|why| refusal(&why))? {
+    let file = match entry.kind().map_err(|why| rejection(&why))? {
         SchemaType::Avro => "FILE.avsc",
         SchemaType::Protobuf => "FILE.proto",
         SchemaType::Json => "FILE.json",

@@ -13,12 +13,12 @@ use crate::address;
 use crate::fields::parse;
 use crate::look::{self, Page, Section, Tone};
 use crate::pages::{groups, load, places};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
 /// The groups that the preview of a deletion names.
 const READERS_SHOWN: usize = 10;
 
-pub(crate) async fn create(visit: Visit) -> Answer {
+pub(crate) async fn create(visit: Visit) -> PageResult {
     let inputs = html! {
         (action::input(&visit, "name", "Name", "", "Letters, digits, dots, dashes and underscores."))
         div.pair {
@@ -83,7 +83,7 @@ fn protection(visit: &Visit, name: &str) -> Html {
     }
 }
 
-pub(crate) async fn delete(visit: Visit) -> Answer {
+pub(crate) async fn delete(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     // A form that was sent goes to the controller, so that its refusal is audited.
     if !visit.is_post {
@@ -133,7 +133,7 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
     action.typed(name).run(&visit, Ok(plan)).await
 }
 
-pub(crate) async fn add_partitions(visit: Visit) -> Answer {
+pub(crate) async fn add_partitions(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     let now = visit.admin().describe_topic(name).await?.partitions.len();
     let back = address::topic(name) + "/partitions";
@@ -157,7 +157,7 @@ pub(crate) async fn add_partitions(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, plan).await
 }
 
-pub(crate) async fn set_replicas(visit: Visit) -> Answer {
+pub(crate) async fn set_replicas(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     let topic = visit.admin().describe_topic(name).await?;
     let now = topic.replication_factor();
@@ -195,7 +195,7 @@ async fn replicating<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Pr
     }))
 }
 
-pub(crate) async fn trim(visit: Visit) -> Answer {
+pub(crate) async fn trim(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     visit.admin().describe_topic(name).await?;
     let help = "An offset, @-7d, @2026-01-31T12:00 (in UTC), or end for all records.";

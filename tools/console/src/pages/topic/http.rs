@@ -10,9 +10,9 @@ use super::{Tab, find, head};
 use crate::address;
 use crate::look::{self, Page, Section};
 use crate::pages::{brokers, settings, topics};
-use crate::visit::{Answer, Visit};
+use crate::visit::{PageResult, Visit};
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot(Scope::BASIC).await;
     let topic = find(&visit, &snapshot).await?;
     let content = match &snapshot.cluster {

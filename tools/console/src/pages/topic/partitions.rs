@@ -13,9 +13,9 @@ use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Listing, Page, Section, Tone};
 use crate::pages::load;
-use crate::visit::{Answer, PART_TIMEOUT, Problem, Visit};
+use crate::visit::{PART_TIMEOUT, PageResult, Problem, Visit};
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let snapshot = visit.snapshot(Scope::BASIC).await;
     let topic = find(&visit, &snapshot).await?;
     let name = topic.name.as_str();
@@ -136,7 +136,7 @@ async fn chosen(visit: &Visit) -> Result<(PartitionName, PartitionDescription), 
     Ok((name, found))
 }
 
-pub(crate) async fn move_replicas(visit: Visit) -> Answer {
+pub(crate) async fn move_replicas(visit: Visit) -> PageResult {
     let (name, partition) = chosen(&visit).await?;
     let back = address::topic(&name.topic) + "/partitions";
     let now = look::joined(&partition.replicas, ",");
@@ -191,7 +191,7 @@ pub(crate) async fn move_replicas(visit: Visit) -> Answer {
     action.inputs(inputs).run(&visit, plan).await
 }
 
-pub(crate) async fn elect(visit: Visit) -> Answer {
+pub(crate) async fn elect(visit: Visit) -> PageResult {
     let (name, partition) = chosen(&visit).await?;
     let back = address::topic(&name.topic) + "/partitions";
     let text = name.to_string();

@@ -9,9 +9,9 @@ use super::{Tab, head, queues};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::look::{self, Page, Section, Tone};
-use crate::visit::{Answer, Problem, Visit};
+use crate::visit::{PageResult, Problem, Visit};
 
-pub(crate) async fn page(visit: Visit) -> Answer {
+pub(crate) async fn page(visit: Visit) -> PageResult {
     let name = visit.part("topic");
     let mut settings = visit.admin().describe_configs(name, None).await?;
     settings.sort_by_key(|setting| setting.source != ConfigSource::Topic);
@@ -40,7 +40,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     Ok(Page::new(Section::Topics, name).render(&visit, body))
 }
 
-pub(crate) async fn configure(visit: Visit) -> Answer {
+pub(crate) async fn configure(visit: Visit) -> PageResult {
     let (name, admin) = (visit.part("topic"), visit.admin());
     let key = visit.fields.get("key").unwrap_or("retention.ms");
     let settings = admin.describe_configs(name, Some(&[key])).await?;

@@ -157,7 +157,7 @@ async fn a_json_schema_is_compiled_only_within_the_memory_of_the_console() {
         let console = crate::tests::console_with(options, cluster);
         let fields = [("value", "\"Ada\""), ("value_schema", "1")];
         let browser = Browser::new(&console);
-        let answer = browser.post("/topics/t/records", &fields).await;
-        answer.says(status, words);
+        let response = browser.post("/topics/t/records", &fields).await;
+        response.says(status, words);
     }
 }

@@ -21,7 +21,7 @@ impl Readers<'_> {
         parts: &Parts,
         window: &Window,
         args: &CreateArgs,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Option<String>, Failure> {
         let ids = sources.iter().map(|one| one.description.topic_id);
         let indexes: BTreeMap<_, usize> = ids.zip(0..).collect();
@@ -32,11 +32,11 @@ impl Readers<'_> {
             is_wanted: |group: &str, at: TopicPartition| {
                 indexes.contains_key(&at.topic_id) && args.groups.fits(group)
             },
-            patience: self.transaction_wait.max(patience),
+            retry_timeout: self.transaction_wait.max(retry_timeout),
         };
         let Some(mut late) = search.run(window).await? else {
             let entries = sources.iter().map(|source| &source.entry);
-            let changed = groups::changed(self.admin, entries, &args.groups, patience).await?;
+            let changed = groups::changed(self.admin, entries, &args.groups, retry_timeout).await?;
             let remedy =
                 format!("to find the right offsets, the user needs Read on the topic {LOG}");
             return Ok(warning(&changed, &remedy));

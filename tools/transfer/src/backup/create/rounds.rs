@@ -32,7 +32,7 @@ impl Readers<'_> {
         mut have_ended: bool,
         mut log_start: LogEnds,
         args: &CreateArgs,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<Parts, Failure> {
         let mut parts = Parts::new();
         for round in 1..=ROUNDS_MAX {
@@ -40,15 +40,19 @@ impl Readers<'_> {
             if round > 1 {
                 log_start = self.log_ends(args).await?;
                 self.waiting_since.set(Instant::now());
-                have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
+                have_ended = have_ended
+                    && self
+                        .await_transactions(&topics, args, retry_timeout)
+                        .await?;
             }
             let log_read = self.log_ends(args).await?;
             // Groups and queues are read before the ends, so that none is ahead of the records in the backup.
             if !args.no_groups {
                 let entries = sources.iter_mut().map(|source| &mut source.entry);
-                groups::back_up(self.admin, entries, &args.groups, patience).await?;
+                groups::back_up(self.admin, entries, &args.groups, retry_timeout).await?;
                 let takes_all = args.topics.is_empty();
-                let saved = queues::back_up(self.admin, &topics, takes_all, &args.groups, patience);
+                let saved =
+                    queues::back_up(self.admin, &topics, takes_all, &args.groups, retry_timeout);
                 self.queues.replace(saved.await.map_err(groups::without)?);
             }
             let mut ranges = ends::of_topics(self.admin, &topics).await?;
@@ -56,7 +60,7 @@ impl Readers<'_> {
             if have_ended {
                 (ranges, have_ended) = self.between_transactions(&topics, ranges).await?;
                 self.align(&topics, &parts, &mut ranges).await?;
-                beyond = ends::beyond(self.admin, &topics, &ranges, patience).await?;
+                beyond = ends::beyond(self.admin, &topics, &ranges, retry_timeout).await?;
             }
             let window = Window {
                 start: log_start.take(),
@@ -74,7 +78,7 @@ impl Readers<'_> {
             for (place, part) in &mut parts {
                 part.capture.ledger.beyond = beyond.remove(place).unwrap_or_default();
             }
-            self.read_after_cuts(&topics, &ranges, &mut parts, patience)
+            self.read_after_cuts(&topics, &ranges, &mut parts, retry_timeout)
                 .await?;
             let mut torn = torn(&ended(&parts));
             if torn.is_empty() && (have_ended || self.until.is_some()) {
@@ -83,7 +87,7 @@ impl Readers<'_> {
 
             // The transactions of earlier rounds had ended before the groups were read.
             if have_ended && !args.no_groups && markers != last_markers(&parts) {
-                let fitted = self.fit_offsets(sources, &parts, &window, args, patience);
+                let fitted = self.fit_offsets(sources, &parts, &window, args, retry_timeout);
                 torn.extend(fitted.await?);
             }
 
@@ -120,8 +124,8 @@ impl Readers<'_> {
             .iter()
             .filter(|(_, part)| part.capture.ledger.has_transactions());
         let positions: BTreeSet<_> = used.map(|(place, _)| place.0).collect();
-        let asked: Vec<_> = positions.iter().map(|at| topics[*at].clone()).collect();
-        let later = ends::of_topics(self.admin, &asked).await?;
+        let requested: Vec<_> = positions.iter().map(|at| topics[*at].clone()).collect();
+        let later = ends::of_topics(self.admin, &requested).await?;
         for (at, later) in positions.into_iter().zip(later) {
             for (range, later) in ranges[at].iter_mut().zip(later) {
                 range.end = range.end.max(later.end);
@@ -201,7 +205,7 @@ impl Readers<'_> {
         topics: &[TopicDescription],
         ranges: &[Vec<Range>],
         parts: &mut Parts,
-        patience: Duration,
+        retry_timeout: Duration,
     ) -> Result<(), Failure> {
         let mut ledgers = parts.values().map(|part| &part.capture.ledger);
         if !ledgers.any(Ledger::has_transactions) {
@@ -210,7 +214,7 @@ impl Readers<'_> {
         for (&(topic, at), part) in parts.iter_mut().filter(|(_, part)| part.capture.is_cut) {
             let span = part.capture.position()..ranges[topic][at].end;
             let (topic, partition) = (&topics[topic], topics[topic].partitions[at].partition);
-            let found = ends::transactions_in(self.admin, topic, partition, span, patience);
+            let found = ends::transactions_in(self.admin, topic, partition, span, retry_timeout);
             part.capture.ledger.beyond = found.await?;
         }
         Ok(())
@@ -255,9 +259,9 @@ impl Readers<'_> {
         doubtful.retain(|(_, part)| !part.is_stuck && part.capture.next() == Next::Extend);
         // Only their topics: any other may have been deleted since it was read.
         let positions: BTreeSet<_> = doubtful.iter().map(|(place, _)| place.0).collect();
-        let asked: Vec<_> = positions.iter().map(|at| topics[*at].clone()).collect();
-        let ranges = ends::of_topics(self.admin, &asked).await?;
-        ends::check_same(self.admin, &asked).await?;
+        let requested: Vec<_> = positions.iter().map(|at| topics[*at].clone()).collect();
+        let ranges = ends::of_topics(self.admin, &requested).await?;
+        ends::check_same(self.admin, &requested).await?;
         let now: BTreeMap<_, _> = positions.into_iter().zip(ranges).collect();
         doubtful.retain(|((topic, at), part)| now[topic][*at].end > part.capture.position());
         Ok(doubtful.iter().map(|(_, part)| part.name.clone()).collect())

@@ -229,9 +229,9 @@ fn limits(denial: &Acl, permission: &Acl) -> bool {
         || denial.principal == permission.principal
         || common_name(&denial.principal) == permission.principal.strip_prefix("User:");
     let shares_name = denial.covers(&permission.name) || permission.covers(&denial.name);
-    let is_decided_by_both = |asked: AclOperation| {
-        asked.is_decided_by(denial.operation, AclPermission::Deny)
-            && asked.is_decided_by(permission.operation, AclPermission::Allow)
+    let is_decided_by_both = |requested: AclOperation| {
+        requested.is_decided_by(denial.operation, AclPermission::Deny)
+            && requested.is_decided_by(permission.operation, AclPermission::Allow)
     };
     denial.resource == permission.resource
         && shares_user

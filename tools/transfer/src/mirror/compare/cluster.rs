@@ -67,7 +67,7 @@ pub(super) async fn settings(with: &Comparison<'_>) -> Result<(), Problem> {
     let own = with.admin.describe_cluster().await?;
     let mut own = with
         .admin
-        .cluster_settings(&own, with.cluster.patience)
+        .cluster_settings(&own, with.cluster.retry_timeout)
         .await;
     if own.settings.is_empty()
         && let Some((_, error)) = own.failed.pop()

@@ -13,7 +13,7 @@ use highwater_kafka::messages::metadata::{
 use super::{ANY_NAME, Comparison, Stage, check_code};
 use crate::exit::Failure;
 use crate::mirror::findings::Kind;
-use crate::mirror::hidden::{METADATA_WITH_RIGHTS, NO_RIGHTS};
+use crate::mirror::hidden::{METADATA_WITH_PERMISSIONS, NO_PERMISSIONS};
 use crate::mirror::settings::{SettingsArgs, SourceSettings};
 use crate::mirror::target;
 use crate::pattern::Pattern;
@@ -26,7 +26,7 @@ const MAY_READ: i32 = 1 << 3;
 pub(super) async fn compare(with: &Comparison<'_>) -> Result<(), Problem> {
     let names: Vec<String> = with.topics.iter().cloned().collect();
     let (mut connection, source) = with.cluster.describe(Some(names.as_slice())).await?;
-    check_rights(with, &mut connection).await?;
+    check_permissions(with, &mut connection).await?;
     let request = settings_of(names.iter().map(String::as_str));
     let described = connection
         .ask(&request, DESCRIBE_CONFIGS_VERSION)
@@ -69,7 +69,10 @@ pub(super) async fn compare(with: &Comparison<'_>) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn check_rights(with: &Comparison<'_>, connection: &mut Connection) -> Result<(), Problem> {
+async fn check_permissions(
+    with: &Comparison<'_>,
+    connection: &mut Connection,
+) -> Result<(), Problem> {
     let patterns = with.patterns.iter().filter(|one| one.name().is_none());
     let everything = with.is_planned().then(|| ANY_NAME.to_owned());
     let lists = patterns.map(Pattern::covering_name).chain(everything);
@@ -84,14 +87,14 @@ async fn check_rights(with: &Comparison<'_>, connection: &mut Connection) -> Res
         include_cluster_authorized_operations: true,
         include_topic_authorized_operations: true,
     };
-    let response = connection.ask(&request, METADATA_WITH_RIGHTS).await?;
-    if response.cluster_authorized_operations == NO_RIGHTS {
+    let response = connection.ask(&request, METADATA_WITH_PERMISSIONS).await?;
+    if response.cluster_authorized_operations == NO_PERMISSIONS {
         let why = "without Describe on the cluster, the source lists only those that the user may describe";
         with.findings
             .cannot_check(Kind::Group, "hidden groups and queues", why);
     }
     for topic in response.topics {
-        let (name, rights) = (
+        let (name, permissions) = (
             topic.name.unwrap_or_default(),
             topic.topic_authorized_operations,
         );
@@ -101,8 +104,8 @@ async fn check_rights(with: &Comparison<'_>, connection: &mut Connection) -> Res
                 .cannot_check(Kind::Topic, "hidden topics", why);
         } else if with.is_planned()
             && with.topics.contains(&name)
-            && rights > NO_RIGHTS
-            && rights & MAY_READ == 0
+            && permissions > NO_PERMISSIONS
+            && permissions & MAY_READ == 0
         {
             let message =
                 format!("topic {name} cannot be copied: the user needs Read on it in the source");

@@ -123,7 +123,7 @@ impl Move<'_> {
                 }
             }
         }
-        let stored = queue.store(self.admin, &self.mirrors, self.cluster.patience);
+        let stored = queue.store(self.admin, &self.mirrors, self.cluster.retry_timeout);
         for remark in stored.await? {
             job.note_once(&format!("queue {name:?} {remark}"));
         }

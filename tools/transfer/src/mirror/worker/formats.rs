@@ -40,16 +40,16 @@ pub(super) fn batches(fetched: &PartitionData, position: u64) -> Result<Vec<Batc
         Err(error) => error,
     };
     let mut rest: &[u8] = fetched.records.as_deref().unwrap_or_default();
-    let (mut converted, mut room) = (Vec::new(), CONVERTED_BYTES_MAX);
-    while room > 0
+    let (mut converted, mut capacity) = (Vec::new(), CONVERTED_BYTES_MAX);
+    while capacity > 0
         && let Some(entry) = take_entry(&mut rest)
     {
         let found = match without_producer(entry) {
             Some(batch) => {
-                room = room.saturating_sub(entry.len());
+                capacity = capacity.saturating_sub(entry.len());
                 Some(vec![batch])
             }
-            None => of_old_format(entry, position, &mut room),
+            None => of_old_format(entry, position, &mut capacity),
         };
         let Some(found) = found else {
             break;
@@ -88,7 +88,7 @@ fn without_producer(entry: &[u8]) -> Option<Batch> {
 }
 
 /// The records of an old message from `position` on, until they have used up the bytes of `room`.
-fn of_old_format(entry: &[u8], position: u64, room: &mut usize) -> Option<Vec<Batch>> {
+fn of_old_format(entry: &[u8], position: u64, capacity: &mut usize) -> Option<Vec<Batch>> {
     let outer = Message::parse(entry).filter(|_| entry.len() <= DECOMPRESSED_BYTES_MAX_DEFAULT)?;
     let unpacked;
     let mut rest: &[u8] = match outer.codec {
@@ -102,12 +102,12 @@ fn of_old_format(entry: &[u8], position: u64, room: &mut usize) -> Option<Vec<Ba
     // The outer message has the offset of the last inner one. Inner offsets are absolute with magic 0, and relative with magic 1.
     let base = outer.offset.checked_sub(last_offset(rest)?)?;
     let mut batches = Vec::new();
-    while *room > 0 && !rest.is_empty() {
+    while *capacity > 0 && !rest.is_empty() {
         let mut message = Message::parse(take_entry(&mut rest)?)?;
         message.offset += base;
         if message.offset >= position {
             let batch = message.to_batch(outer.has_append_time.then_some(outer.timestamp))?;
-            *room = room.saturating_sub(batch.bytes.len());
+            *capacity = capacity.saturating_sub(batch.bytes.len());
             batches.push(batch);
         }
     }

@@ -13,7 +13,7 @@ use highwater_client::{Offset, OffsetSpec, PartitionName};
 use highwater_protocol::record::{RecordError, RecordLimits, RecordRef, UnpackedBatch};
 
 use super::{PartitionCopy, formats, truncated, unreadable};
-use crate::mirror::cursor::{Doubt, hash_of};
+use crate::mirror::cursor::{Discrepancy, hash_of};
 use crate::mirror::job::Job;
 use crate::mirror::link::{Link, PartitionRequest};
 use crate::mirror::target;
@@ -75,23 +75,23 @@ pub(super) async fn check(
     job: &Job<'_>,
     link: &mut Link<'_>,
     partition_copy: &PartitionCopy,
-    doubt: Doubt,
+    discrepancy: Discrepancy,
 ) -> Result<(), Problem> {
-    let (asked, name) = (&partition_copy.asked, &partition_copy.asked.name);
+    let (requested, name) = (&partition_copy.requested, &partition_copy.requested.name);
     let starts = job.admin.list_offsets(&name.topic, OffsetSpec::Earliest);
     let mut starts = starts.await?.into_iter();
     let own_start = starts.find(|one| one.partition == name.partition);
     let own_start = own_start.and_then(|one| one.offset).map_or(0, Offset::get);
     let start = own_start.max(partition_copy.partition.standing.borrow().source_start);
 
-    let (mut newest, mut before, mut step) = (None::<Summary>, doubt.end, FIRST_STEP);
+    let (mut newest, mut before, mut step) = (None::<Summary>, discrepancy.end, FIRST_STEP);
     while newest.is_none() && before > start {
         let from = before.saturating_sub(step).max(start);
         let keep = |record: Summary| {
             newest = Some(record);
             false
         };
-        read_source(link, asked, doubt, from..before, keep).await?;
+        read_source(link, requested, discrepancy, from..before, keep).await?;
         (before, step) = (from, step.saturating_mul(2));
     }
 
@@ -100,7 +100,7 @@ pub(super) async fn check(
     if let Some(newest) = newest {
         keys.add(newest);
     }
-    let offsets = newest.map_or(start, |newest| newest.offset)..doubt.end;
+    let offsets = newest.map_or(start, |newest| newest.offset)..discrepancy.end;
     let mut differs = |own: Summary| {
         let Some(newest) = newest.filter(|newest| newest.offset == own.offset) else {
             keys.add(own);
@@ -125,7 +125,14 @@ pub(super) async fn check(
             keys.explain(later);
             keys.0.is_empty()
         };
-        read_source(link, asked, doubt, doubt.end..u64::MAX, explain).await?;
+        read_source(
+            link,
+            requested,
+            discrepancy,
+            discrepancy.end..u64::MAX,
+            explain,
+        )
+        .await?;
     }
     if keys.0.is_empty() {
         return Ok(());
@@ -140,15 +147,15 @@ pub(super) async fn check(
 /// Visits the committed records of the source at these offsets, until one is the last that is wanted.
 async fn read_source(
     link: &mut Link<'_>,
-    asked: &PartitionRequest,
-    doubt: Doubt,
+    requested: &PartitionRequest,
+    discrepancy: Discrepancy,
     mut offsets: Range<u64>,
     mut is_last: impl FnMut(Summary) -> bool,
 ) -> Result<(), Problem> {
-    let name = &asked.name;
+    let name = &requested.name;
     while !offsets.is_empty() {
         let position = offsets.start;
-        let wanted = [(asked.clone(), position)];
+        let wanted = [(requested.clone(), position)];
         let fetching = link.fetch(&wanted, FETCH_BYTES, FETCH_WAIT, |_: &str| {});
         let Some(results) = fetching.await? else {
             continue;
@@ -165,7 +172,7 @@ async fn read_source(
         let next = batches.last().map(|last| last.header.next_offset().get());
         if let Some(next) = next.filter(|next| *next > position) {
             offsets.start = next;
-        } else if doubt.ends_in_gap || position.cast_signed() >= fetched.last_stable_offset {
+        } else if discrepancy.ends_in_gap || position.cast_signed() >= fetched.last_stable_offset {
             break;
         } else {
             let reason = format!("{name} sends no records from offset {position} on");

@@ -20,7 +20,7 @@ const NAMES_MAX: usize = 4_000_000;
 
 pub(crate) struct Remote {
     pub(super) admin: Admin,
-    pub(super) patience: Duration,
+    pub(super) retry_timeout: Duration,
     /// Another store than the cluster's. Brokers never open a URL that a client names.
     pub(super) other_store: Option<Store>,
     began: Instant,
@@ -30,7 +30,7 @@ impl Remote {
     pub(crate) fn new(session: &super::Session) -> Self {
         Self {
             admin: session.admin(),
-            patience: session.timeout,
+            retry_timeout: session.timeout,
             other_store: None,
             began: Instant::now(),
         }
@@ -52,7 +52,7 @@ impl Remote {
         let began = Instant::now();
         loop {
             match self.admin.ask_any_broker(&request).await {
-                Err(error) if error.is_retriable() && began.elapsed() < self.patience => {}
+                Err(error) if error.is_retriable() && began.elapsed() < self.retry_timeout => {}
                 result => return result,
             }
             tokio::time::sleep(Duration::from_millis(100)).await;

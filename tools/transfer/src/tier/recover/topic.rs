@@ -71,7 +71,7 @@ pub(super) async fn run(wanted: &str, args: &RecoverArgs, session: &Session) -> 
     for topic in &topics {
         let is_target = topic.name == args.new_name.as_deref().unwrap_or(wanted);
         if !is_target
-            || lock_of(&remote.admin, &topic.name, remote.patience)
+            || lock_of(&remote.admin, &topic.name, remote.retry_timeout)
                 .await?
                 .is_none()
         {
@@ -150,7 +150,7 @@ async fn open_store(
     if let Some(url) = &args.url
         && own.is_none_or(|own| own.trim_end_matches('/') != url.trim_end_matches('/'))
     {
-        let Some(store) = args.bucket.open(Path::new(url), remote.patience)? else {
+        let Some(store) = args.bucket.open(Path::new(url), remote.retry_timeout)? else {
             return Err(Failure::usage(
                 "a store is named by a URL, such as s3://BUCKET/PREFIX or file:///DIRECTORY",
             ));
@@ -229,7 +229,12 @@ impl Recovery<'_> {
         name: TopicName,
         existing: &TopicDescription,
     ) -> Result<Target, Failure> {
-        let lock = lock_of(&self.remote.admin, &existing.name, self.remote.patience).await?;
+        let lock = lock_of(
+            &self.remote.admin,
+            &existing.name,
+            self.remote.retry_timeout,
+        )
+        .await?;
         let target = match existing.topic_id == self.source.topic.id {
             true => self.adopted(name),
             false => self.copied(name, existing.topic_id),
@@ -360,7 +365,7 @@ impl Recovery<'_> {
 
     async fn write(&mut self, target: &Target) -> Result<(), Failure> {
         let (plan, remote, name) = (&mut self.plan, &self.remote, target.topic.name.as_str());
-        let (admin, patience) = (&remote.admin, remote.patience);
+        let (admin, retry_timeout) = (&remote.admin, remote.retry_timeout);
         if !target.exists {
             match plan.create(remote, &target.topic, false).await {
                 Err(failure) if failure.code == ErrorCode::TopicAlreadyExists.name() => {
@@ -369,13 +374,13 @@ impl Recovery<'_> {
                 created => created?,
             }
         }
-        let topic = patiently(patience, || admin.describe_topic(name)).await?;
+        let topic = patiently(retry_timeout, || admin.describe_topic(name)).await?;
         // Settings and offsets are changed by name, and another run may have completed the topic.
         let check_lock = async || {
             let append_nothing = || {
                 admin.restore_batches(&topic, PartitionId::ZERO, target.lock, Bytes::new(), None)
             };
-            patiently(patience, append_nothing).await
+            patiently(retry_timeout, append_nothing).await
         };
         check_lock().await?;
         let warning = plan.keep_defaults(remote, &self.source.topic, name).await?;
@@ -399,7 +404,7 @@ impl Recovery<'_> {
         let lost: Vec<_> = stream::iter(fills).buffered(AT_ONCE).try_collect().await?;
         plan.warnings.extend(lost.into_iter().flatten());
         check_lock().await?;
-        patiently(patience, || {
+        patiently(retry_timeout, || {
             admin.alter_configs(name, [(RESTORE_ID, None::<&str>)])
         })
         .await?;

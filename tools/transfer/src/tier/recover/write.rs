@@ -120,7 +120,7 @@ impl Plan {
         if self.catalog.growing.contains(&topic.id) {
             let mut open = request.clone();
             (open.topic.replicas, open.validate_only) = (None, true);
-            match patiently(remote.patience, || remote.admin.ask_any_broker(&open)).await {
+            match patiently(remote.retry_timeout, || remote.admin.ask_any_broker(&open)).await {
                 Ok(default) if default.replicas >= replicas => {
                     request.topic.replicas = None;
                     self.grown.borrow_mut().insert(topic.id, default.replicas);
@@ -129,12 +129,15 @@ impl Plan {
                 _ => {}
             }
         }
-        patiently(remote.patience, || remote.admin.ask_any_broker(&request)).await?;
+        patiently(remote.retry_timeout, || {
+            remote.admin.ask_any_broker(&request)
+        })
+        .await?;
         Ok(())
     }
 
     pub(super) async fn write(&mut self, remote: &Remote, on_loss: OnLoss) -> Result<(), Failure> {
-        let (admin, patience) = (&remote.admin, remote.patience);
+        let (admin, retry_timeout) = (&remote.admin, remote.retry_timeout);
         let existing = admin.list_topics().await?;
         let mut locked = BTreeMap::new();
         // Only the lock of a recovery holds catalogs back, so topics with that of a restore come last.
@@ -145,12 +148,12 @@ impl Plan {
                 self.create(remote, topic, false).await?;
             }
             let name = topic.name.as_str();
-            if is_locked(admin, name, patience).await? {
+            if is_locked(admin, name, retry_timeout).await? {
                 let warning = self.keep_defaults(remote, topic, name).await?;
                 self.warnings.extend(warning);
                 locked.insert(
                     topic.id,
-                    patiently(patience, || admin.describe_topic(name)).await?,
+                    patiently(retry_timeout, || admin.describe_topic(name)).await?,
                 );
             }
         }
@@ -169,13 +172,13 @@ impl Plan {
         self.warnings.extend(lost.into_iter().flatten());
 
         for some in self.catalog.acls.chunks(100) {
-            patiently(patience, || admin.create_acls(some.to_vec())).await?;
+            patiently(retry_timeout, || admin.create_acls(some.to_vec())).await?;
         }
         for some in self.catalog.quotas.chunks(100) {
-            patiently(patience, || admin.alter_quotas(some.to_vec())).await?;
+            patiently(retry_timeout, || admin.alter_quotas(some.to_vec())).await?;
         }
         for topic in locked.values() {
-            patiently(patience, || {
+            patiently(retry_timeout, || {
                 admin.alter_configs(&topic.name, [(RESTORE_ID, None::<&str>)])
             })
             .await?;
@@ -190,7 +193,7 @@ impl Plan {
         remote: &Remote,
         locked: &BTreeMap<TopicId, TopicDescription>,
     ) -> Result<(), Failure> {
-        let (admin, patience) = (&remote.admin, remote.patience);
+        let (admin, retry_timeout) = (&remote.admin, remote.retry_timeout);
         let mut offsets: BTreeMap<String, groups::Offsets> = BTreeMap::new();
         for ((group, (id, partition)), position) in &self.positions.all {
             if let Some(topic) = locked.get(id) {
@@ -203,7 +206,7 @@ impl Plan {
         }
         let offsets = groups::missing(admin, offsets).await;
         let offsets = offsets.map_err(|failure| failure.hint(STOP_CONSUMERS))?;
-        groups::commit(admin, &offsets, patience).await?;
+        groups::commit(admin, &offsets, retry_timeout).await?;
         let warnings = self.advance_queues(remote, locked).await;
         self.warnings.extend(warnings);
         self.restore_queues(remote, locked).await
@@ -217,7 +220,7 @@ impl Plan {
     ) -> Vec<String> {
         let warnings = RefCell::new(Vec::new());
         let warn = |line: &str| warnings.borrow_mut().push(line.to_owned());
-        let queues = QueueStarts::new(&remote.admin, remote.patience, &warn);
+        let queues = QueueStarts::new(&remote.admin, remote.retry_timeout, &warn);
         for (id, topic) in topics {
             let starts = topic.partitions.iter().filter_map(|one| {
                 let found = self.found.get(&(*id, one.partition))?;
@@ -244,7 +247,7 @@ impl Plan {
         for (saved, _) in self.positions.queues.values() {
             let handled = &self.positions.handled[&saved.name];
             let queue = Queue::of(saved, &names).with_handled(handled, &names);
-            let restored = queue.restore(&remote.admin, &locked, remote.patience);
+            let restored = queue.restore(&remote.admin, &locked, remote.retry_timeout);
             self.warnings.extend(restored.await?);
         }
         Ok(())
@@ -258,7 +261,7 @@ impl Plan {
         name: &str,
     ) -> Result<Option<String>, Failure> {
         let admin = &remote.admin;
-        let now = patiently(remote.patience, || admin.describe_configs(name, None)).await?;
+        let now = patiently(remote.retry_timeout, || admin.describe_configs(name, None)).await?;
         let differing = self.catalog.defaults.iter().filter(|old| {
             now.iter().any(|one| {
                 one.key == old.key && one.value != old.value && one.source != ConfigSource::Topic
@@ -280,7 +283,7 @@ impl Plan {
             changes.extend(own.map(|own| (&old.key, Some(own))));
         }
         if !changes.is_empty() {
-            patiently(remote.patience, || {
+            patiently(remote.retry_timeout, || {
                 admin.alter_configs(name, changes.clone())
             })
             .await?;
@@ -300,7 +303,9 @@ impl Plan {
         let (admin, key, name) = (&remote.admin, (source, partition), &topic.name);
         let append = async |batches: Bytes| {
             let send = || admin.restore_batches(topic, partition, lock, batches.clone(), None);
-            patiently(remote.patience, send).await.map(|log| log.end)
+            patiently(remote.retry_timeout, send)
+                .await
+                .map(|log| log.end)
         };
         let (mut end, copy) = (append(Bytes::new()).await?, &self.found[&key].manifest);
         if !copy.is_copy && source == topic.topic_id {

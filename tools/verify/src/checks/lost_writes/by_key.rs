@@ -54,11 +54,11 @@ pub(super) fn run(scope: Scope<'_>, findings: &mut Findings) {
                 }
             }
         }
-        judge(scope, read, &newest, findings);
+        evaluate(scope, read, &newest, findings);
     }
 }
 
-fn judge(
+fn evaluate(
     scope: Scope<'_>,
     read: &FinalRead,
     newest: &BTreeMap<u32, Known>,

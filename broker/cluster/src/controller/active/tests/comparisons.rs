@@ -16,7 +16,7 @@ use crate::replication::log_comparison::tests::outline;
 const TOPIC: &str = "synced-orders";
 const HEAL_AFTER: u64 = 10 * SESSION;
 
-type Answers = Vec<(LogQuestion, ReplicaLogsResponse)>;
+type Responses = Vec<(LogQuestion, ReplicaLogsResponse)>;
 
 impl Bed {
     /// The controller on broker 1, and a partition on the brokers 2, 3 and 4.
@@ -89,8 +89,8 @@ impl Bed {
     }
 
     /// The answers of those brokers that are asked and have one of these logs.
-    fn answers(&self, logs: &[(u32, &LogOutline)]) -> Answers {
-        let answer = |question: LogQuestion| {
+    fn responses(&self, logs: &[(u32, &LogOutline)]) -> Responses {
+        let reply = |question: LogQuestion| {
             let (id, log) = logs.iter().find(|(id, _)| node(*id) == question.node)?;
             let topic = question.topics().remove(0);
             let response = ReplicaLogsResponse {
@@ -111,27 +111,27 @@ impl Bed {
             Some((question, response))
         };
         let questions = log_questions(&self.cluster.image);
-        questions.into_iter().filter_map(answer).collect()
+        questions.into_iter().filter_map(reply).collect()
     }
 
-    fn decide_by(&mut self, answers: &Answers) -> Option<(u32, Grounds)> {
-        self.decide_while_open(answers, &[])
+    fn decide_by(&mut self, responses: &Responses) -> Option<(u32, Grounds)> {
+        self.decide_while_open(responses, &[])
     }
 
     /// Decides while the other active candidates may still answer.
     fn compare_early(&mut self, logs: &[(u32, &LogOutline)]) -> Option<(u32, Grounds)> {
-        let answers = self.answers(logs);
+        let responses = self.responses(logs);
         let mut open = log_questions(&self.cluster.image);
-        open.retain(|question| answers.iter().all(|(answered, _)| answered != question));
-        self.decide_while_open(&answers, &open)
+        open.retain(|question| responses.iter().all(|(answered, _)| answered != question));
+        self.decide_while_open(&responses, &open)
     }
 
     fn decide_while_open(
         &mut self,
-        answers: &Answers,
+        responses: &Responses,
         open: &[LogQuestion],
     ) -> Option<(u32, Grounds)> {
-        let decision = self.ask(|policy, now| policy.decide_comparisons(now, answers, open));
+        let decision = self.ask(|policy, now| policy.decide_comparisons(now, responses, open));
         let election = self.cluster.apply(decision).pop()?;
         assert_eq!(self.orders().leader, Some(election.leader));
         assert!(!self.orders().recovering);
@@ -139,7 +139,7 @@ impl Bed {
     }
 
     pub(super) fn compare(&mut self, logs: &[(u32, &LogOutline)]) -> Option<(u32, Grounds)> {
-        self.decide_by(&self.answers(logs))
+        self.decide_by(&self.responses(logs))
     }
 
     fn awaited(&self, id: u32) -> Option<Awaited> {
@@ -243,8 +243,8 @@ fn an_elr_election_waits_for_a_fenced_replica_only_if_its_broker_still_sends_hea
         bed.pass(SESSION / 5);
         let mut suspects = bed.ask(|policy, now| policy.suspects(now, SESSION / 5));
         let suspicion = suspects.remove(0);
-        let answers = [(suspicion.clone(), suspicion.witnesses)];
-        let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
+        let responses = [(suspicion.clone(), suspicion.grantors)];
+        let decision = bed.ask(|policy, now| policy.decide_silence(now, &responses));
         assert_eq!(bed.cluster.apply(decision), [node(3)].into());
         if is_heard {
             let request = BrokerHeartbeatRequest {
@@ -346,10 +346,10 @@ fn an_election_ignores_log_end_offsets_reported_under_an_old_broker_or_leader_ep
     let mut bed = Bed::after_outage(None);
     bed.bring_back(2, SessionEnd::Unclean);
     bed.bring_back(3, SessionEnd::Unclean);
-    let before_restart = bed.answers(&logs);
+    let before_restart = bed.responses(&logs);
     bed.bring_back(3, SessionEnd::ProcessCrash);
     assert_eq!(bed.decide_by(&before_restart), None);
-    let before_election = bed.answers(&logs);
+    let before_election = bed.responses(&logs);
     assert_eq!(
         bed.decide_by(&before_election),
         Some((2, Grounds::Confirmed))

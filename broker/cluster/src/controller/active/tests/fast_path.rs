@@ -10,28 +10,28 @@ fn answered(bed: &mut Bed, failover_ms: Option<u64>) -> Vec<u32> {
     let mut ids = vec![1, 2, 3];
     ids.retain(|id| {
         let request = bed.heartbeat(*id);
-        let answer = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
-        answer.is_some()
+        let response = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
+        response.is_some()
     });
     ids
 }
 
 #[test]
-fn a_heartbeat_during_a_decision_gets_the_usual_answer_and_renews_the_session() {
+fn a_heartbeat_during_a_decision_gets_the_usual_response_and_renews_the_session() {
     let mut bed = Bed::running();
     let mut fast_path = bed.ask(|policy, now| FastPath::begin(policy, now, None));
     bed.now_ms += TICK;
     let request = bed.heartbeat(2);
-    let answer = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
+    let response = bed.ask(|_, now| fast_path.on_heartbeat(now, &request));
     fast_path.end(&mut bed.policy);
     let silent_ms = bed.policy.registry().silent_ms(node(2), bed.now_ms);
     assert_eq!(silent_ms, Some(0));
-    assert!(answer.is_some());
-    assert_eq!(answer, bed.hear(&request).unwrap());
+    assert!(response.is_some());
+    assert_eq!(response, bed.hear(&request).unwrap());
 }
 
 #[test]
-fn a_broker_that_a_decision_may_fence_gets_no_answer_during_it() {
+fn a_broker_that_a_decision_may_fence_gets_no_response_during_it() {
     let mut bed = Bed::running();
     bed.alive.remove(&2);
     bed.pass(TIMEOUT);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::shut_down_broker;
-use crate::liveness::witness::Incarnation;
+use crate::liveness::peer_lease::Incarnation;
 
 const TIMEOUT: u64 = 2 * TICK;
 
@@ -39,8 +39,8 @@ impl Bed {
 
     /// Whether the suspect is fenced with these answers.
     fn fences_with(&mut self, suspicion: &Suspicion, agreed: &[Incarnation]) -> bool {
-        let answers = [(suspicion.clone(), agreed.to_vec())];
-        let decision = self.ask(|policy, now| policy.decide_silence(now, &answers));
+        let responses = [(suspicion.clone(), agreed.to_vec())];
+        let decision = self.ask(|policy, now| policy.decide_silence(now, &responses));
         let before = self.index();
         let fences = !self.cluster.apply(decision).is_empty();
         assert_eq!(fences, self.index() > before);
@@ -49,7 +49,7 @@ impl Bed {
 
     /// Whether the suspect is fenced after a yes from all that were asked.
     fn fences(&mut self, suspicion: &Suspicion) -> bool {
-        self.fences_with(suspicion, &suspicion.witnesses)
+        self.fences_with(suspicion, &suspicion.grantors)
     }
 }
 
@@ -58,7 +58,7 @@ fn a_leader_is_fenced_when_all_other_brokers_confirm_that_it_is_unreachable() {
     let mut bed = Bed::with_silent_leader(4);
     let suspicion = bed.suspicion();
     assert_eq!(suspicion.subject, (node(2), bed.cluster.epoch(2)));
-    assert_eq!(suspicion.witnesses, bed.incarnations(&[1, 3, 4]));
+    assert_eq!(suspicion.grantors, bed.incarnations(&[1, 3, 4]));
     assert_eq!(suspicion.index, bed.index());
     let most = bed.incarnations(&[1, 3, 3]);
     assert!(!bed.fences_with(&suspicion, &most));
@@ -85,7 +85,7 @@ fn the_controller_lists_itself_first_among_the_brokers_asked_to_confirm_a_broker
     bed.policy.me = node(3);
     bed.alive.remove(&2);
     bed.pass(TICK + TIMEOUT);
-    assert_eq!(bed.suspicion().witnesses, bed.incarnations(&[3, 1, 4]));
+    assert_eq!(bed.suspicion().grantors, bed.incarnations(&[3, 1, 4]));
 }
 
 #[test]
@@ -107,8 +107,8 @@ fn a_broker_is_not_fenced_if_it_sent_a_heartbeat_after_being_reported_unreachabl
 fn a_heartbeat_sent_before_a_broker_was_fenced_as_unreachable_does_not_unfence_it() {
     let mut bed = Bed::with_silent_leader(3);
     let (suspicion, late) = (bed.suspicion(), bed.heartbeat(2));
-    let answers = [(suspicion.clone(), suspicion.witnesses)];
-    let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
+    let responses = [(suspicion.clone(), suspicion.grantors)];
+    let decision = bed.ask(|policy, now| policy.decide_silence(now, &responses));
     assert_eq!(bed.suspect_ids(), nodes(&[]));
     assert_eq!(bed.hear(&late), Ok(None));
     assert_eq!(bed.cluster.apply(decision), [node(2)].into());
@@ -134,7 +134,7 @@ fn fencing_an_unreachable_broker_early_needs_confirmation_from_newly_unfenced_br
     bed.alive.remove(&2);
     bed.pass(TIMEOUT);
     let suspicion = bed.suspicion();
-    assert_eq!(suspicion.witnesses, bed.incarnations(&[1, 3]));
+    assert_eq!(suspicion.grantors, bed.incarnations(&[1, 3]));
     assert!(!bed.beat(&bed.heartbeat(4)).fenced);
     assert!(!bed.fences(&suspicion));
     let all = bed.incarnations(&[1, 3, 4]);
@@ -182,8 +182,8 @@ fn several_brokers_are_fenced_when_a_majority_confirms_that_they_are_unreachable
         let suspects = bed.suspects();
         assert_eq!(suspects.len(), gone.len());
         for suspicion in suspects {
-            assert_eq!(suspicion.witnesses, bed.incarnations(&alive));
-            assert!(!bed.fences_with(&suspicion, &suspicion.witnesses[1..]));
+            assert_eq!(suspicion.grantors, bed.incarnations(&alive));
+            assert!(!bed.fences_with(&suspicion, &suspicion.grantors[1..]));
             assert!(bed.fences(&suspicion));
         }
     }
@@ -197,9 +197,9 @@ fn replicas_that_become_unreachable_together_move_from_isr_to_elr_together() {
     bed.alive.retain(|id| ![2, 5].contains(id));
     bed.pass(TIMEOUT);
     let suspects = bed.suspects().into_iter();
-    let answers: Vec<Inquired> = suspects.map(|one| (one.clone(), one.witnesses)).collect();
-    assert!(!bed.fences(&answers[0].0));
-    let decision = bed.ask(|policy, now| policy.decide_silence(now, &answers));
+    let responses: Vec<Inquired> = suspects.map(|one| (one.clone(), one.grantors)).collect();
+    assert!(!bed.fences(&responses[0].0));
+    let decision = bed.ask(|policy, now| policy.decide_silence(now, &responses));
     assert_eq!(bed.cluster.apply(decision), [node(2), node(5)].into());
     assert_eq!(bed.cluster.partition("t").elr, nodes(&[2, 5]));
 }
@@ -211,7 +211,7 @@ fn a_just_unfenced_broker_is_among_those_asked_to_confirm_that_a_leader_is_unrea
     bed.tick();
     assert_eq!(bed.suspect_ids(), nodes(&[]));
     assert!(!bed.beat(&bed.heartbeat(4)).fenced);
-    assert_eq!(bed.suspicion().witnesses, bed.incarnations(&[1, 3, 4]));
+    assert_eq!(bed.suspicion().grantors, bed.incarnations(&[1, 3, 4]));
 }
 
 #[test]

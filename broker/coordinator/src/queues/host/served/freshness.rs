@@ -12,17 +12,17 @@ pub const SETTINGS_VALID_MS: u64 = 5000;
 pub(crate) struct Freshness {
     valid_until: Moment,
     /// What `valid_until` becomes if the request in flight is answered.
-    asked_until: Moment,
+    requested_until: Moment,
 }
 
 impl Freshness {
     /// A load or a write begins.
     pub(super) fn on_request(&mut self, now: Moment) {
-        self.asked_until = now.plus_millis(SETTINGS_VALID_MS);
+        self.requested_until = now.plus_millis(SETTINGS_VALID_MS);
     }
 
     pub(super) const fn on_response(&mut self) {
-        self.valid_until = self.asked_until;
+        self.valid_until = self.requested_until;
     }
 
     /// The settings have changed. The response that is on its way may still have the old ones.

@@ -3,7 +3,7 @@
 
 use highwater_cluster::controller::active::Suspicion;
 use highwater_cluster::liveness::lease::{is_watched, lease_ms};
-use highwater_cluster::liveness::witness::{
+use highwater_cluster::liveness::peer_lease::{
     Incarnation, LOOKS_PER_TIMEOUT, ROUNDS_PER_TIMEOUT, is_objection, to_ping,
 };
 use highwater_cluster::moment::Moment;
@@ -67,7 +67,7 @@ impl Cluster {
     // ---- every broker ----
 
     /// Lets the lease and the witness follow the newest metadata, before a heartbeat's answer can count with it.
-    pub(crate) fn show_to_witness(&mut self, node: usize) {
+    pub(crate) fn show_to_peer_leases(&mut self, node: usize) {
         if self.plan.failover.is_none() {
             return;
         }
@@ -76,7 +76,7 @@ impl Cluster {
         let (index, image) = &process.newest;
         let is_watched = is_watched(image, node_id(node), timeout_ms);
         process.lease.watch(is_watched);
-        process.witness.on_image(*index as u64, image);
+        process.peer_leases.on_image(*index as u64, image);
     }
 
     /// A round of pings.
@@ -88,10 +88,10 @@ impl Cluster {
             return;
         }
         self.plan_timer(node, timeout_ms / ROUNDS_PER_TIMEOUT, Timer::Ping);
-        let (from, sent) = (self.witness_name(node), self.moment(node));
+        let (from, sent) = (self.grantor_name(node), self.moment(node));
         let sends_pings = self.stance(node).sends_pings;
         let process = self.nodes[node].running_mut();
-        process.witness.on_round();
+        process.peer_leases.on_round();
         let needs_heartbeat = process.lease.needs_heartbeat(timeout_ms, sent);
         let others = to_ping(&process.newest.1, from, Some(timeout_ms));
         let ping = Ping {
@@ -111,21 +111,21 @@ impl Cluster {
 
     pub(crate) fn on_ping(&mut self, node: usize, sender: Sender, ping: Ping) {
         if !self.stance(node).sends_pings {
-            let answer = Message::Vouched(Testimony::of_silent(node), ping.sent);
-            return self.answer(node, sender, answer);
+            let response = Message::Granted(Testimony::of_silent(node), ping.sent);
+            return self.respond(node, sender, response);
         }
-        let (by, now) = (self.witness_name(node), self.moment(node));
+        let (by, now) = (self.grantor_name(node), self.moment(node));
         let session_ms = self.plan.session_ms;
         let process = self.nodes[node].running_mut();
-        let may_vouch = process.lease.may_vouch(process.wish == Wish::Stop, now);
-        let witness = &mut process.witness;
-        witness.on_position(ping.from, ping.index);
-        let agrees = witness.on_ping(ping.from, ping.timeout_ms, session_ms, may_vouch, now);
-        let answer = Message::Vouched(Testimony { by, agrees }, ping.sent);
-        self.answer(node, sender, answer);
+        let may_grant = process.lease.may_grant(process.wish == Wish::Stop, now);
+        let peer_leases = &mut process.peer_leases;
+        peer_leases.on_position(ping.from, ping.index);
+        let agrees = peer_leases.on_ping(ping.from, ping.timeout_ms, session_ms, may_grant, now);
+        let response = Message::Granted(Testimony { by, agrees }, ping.sent);
+        self.respond(node, sender, response);
     }
 
-    pub(crate) fn on_vouched(&mut self, node: usize, testimony: Testimony, sent: Moment) {
+    pub(crate) fn on_granted(&mut self, node: usize, testimony: Testimony, sent: Moment) {
         let took_ms = self.moment(node).millis_since(sent);
         let timeout_ms = self.plan.failover_ms(node);
         let Some(timeout_ms) = timeout_ms.filter(|timeout_ms| took_ms <= lease_ms(*timeout_ms))
@@ -133,11 +133,11 @@ impl Cluster {
             return;
         };
         let process = self.nodes[node].running_mut();
-        process.witness.on_answer(testimony.by);
+        process.peer_leases.on_response(testimony.by);
         if testimony.agrees
-            && let Some(since) = process.witness.on_vouch(testimony.by.0, sent)
+            && let Some(since) = process.peer_leases.on_grant(testimony.by.0, sent)
         {
-            process.lease.vouched(since, timeout_ms);
+            process.lease.on_granted(since, timeout_ms);
         }
     }
 
@@ -146,22 +146,23 @@ impl Cluster {
             true => self.testify(node, question),
             false => Testimony::of_silent(node),
         };
-        self.answer(node, sender, Message::GivenUp(testimony));
+        self.respond(node, sender, Message::GivenUp(testimony));
     }
 
     fn testify(&mut self, node: usize, question: Question) -> Testimony {
-        let (by, now) = (self.witness_name(node), self.moment(node));
-        let witness = &mut self.nodes[node].running_mut().witness;
+        let (by, now) = (self.grantor_name(node), self.moment(node));
+        let peer_leases = &mut self.nodes[node].running_mut().peer_leases;
         // A real broker's witness has no image before the registration.
         if let Some(session_ms) = question.introduction.filter(|_| by.1 != BrokerEpoch::ZERO) {
-            witness.on_introduction(question.subject, question.timeout_ms, session_ms, now);
+            peer_leases.on_introduction(question.subject, question.timeout_ms, session_ms, now);
         }
-        let agrees = witness.give_up(question.subject, question.timeout_ms, question.index, now);
+        let agrees =
+            peer_leases.give_up(question.subject, question.timeout_ms, question.index, now);
         Testimony { by, agrees }
     }
 
     /// The broker with its epoch, which is 0 before its registration and after its end.
-    fn witness_name(&self, node: usize) -> Incarnation {
+    fn grantor_name(&self, node: usize) -> Incarnation {
         let process = self.nodes[node].running();
         let epoch = process.broker_epoch.filter(|_| !process.is_over);
         (node_id(node), epoch.unwrap_or_default())
@@ -208,16 +209,16 @@ impl Cluster {
         };
         let call = self.next_call();
         let mut agreed = Vec::new();
-        for (witness, _) in &suspicion.witnesses {
-            if *witness != node_id(node) {
-                let (own, now) = (&self.nodes[node].running().witness, self.moment(node));
+        for (peer_leases, _) in &suspicion.grantors {
+            if *peer_leases != node_id(node) {
+                let (own, now) = (&self.nodes[node].running().peer_leases, self.moment(node));
                 let introduction =
-                    own.introduction(question.subject, *witness, question.timeout_ms, now);
+                    own.introduction(question.subject, *peer_leases, question.timeout_ms, now);
                 let body = Message::Question(Question {
                     introduction,
                     ..question
                 });
-                self.ask_again(node, number_of(*witness), call, body);
+                self.ask_again(node, number_of(*peer_leases), call, body);
                 continue;
             }
             let own = self.testify(node, question);
@@ -249,9 +250,9 @@ impl Cluster {
         } else {
             inquiry.silent.push(testimony.by);
         }
-        let answers = || inquiry.agreed.iter().chain(&inquiry.silent);
-        let has_answered = |asked: &Incarnation| answers().any(|by| by.0 == asked.0);
-        if inquiry.has_objection || inquiry.suspicion.witnesses.iter().all(has_answered) {
+        let responses = || inquiry.agreed.iter().chain(&inquiry.silent);
+        let has_answered = |requested: &Incarnation| responses().any(|by| by.0 == requested.0);
+        if inquiry.has_objection || inquiry.suspicion.grantors.iter().all(has_answered) {
             self.end_inquiry(node, call);
         }
     }
@@ -268,8 +269,8 @@ impl Cluster {
         if inquiries.values().all(|one| one.is_over) {
             let ended = std::mem::take(inquiries).into_values();
             let ended = ended.filter(|one| !(one.has_objection && heeds_objections));
-            let answers = ended.map(|one| (one.suspicion, one.agreed)).collect();
-            self.enqueue(node, ControllerCall::Silence(answers));
+            let responses = ended.map(|one| (one.suspicion, one.agreed)).collect();
+            self.enqueue(node, ControllerCall::Silence(responses));
         }
     }
 

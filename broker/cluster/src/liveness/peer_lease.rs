@@ -3,7 +3,7 @@
 //! With sessions alone, a failover takes a session. A shorter session would end all leases during every election of a controller.
 //! So the session stays long, and the brokers also watch each other.
 //!
-//! A watched broker has a lease only while the controller, or enough other brokers ([`vouches_needed`]), have vouched for it
+//! A watched broker has a lease only while the controller, or enough other brokers ([`grants_needed`]), have vouched for it
 //! lately. So the controller may fence a broker before its session ends once so many have given it up that the rest are too few. To
 //! give a broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease. Any majority of
 //! the brokers keeps its leases without a controller, and the brokers of a lost zone cannot keep each other's alive.
@@ -42,14 +42,14 @@ use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
 /// An early fencing needs this many witnesses.
-pub(crate) const WITNESSES_MIN: usize = 2;
+pub(crate) const GRANTORS_MIN: usize = 2;
 
 /// The longest session that can be configured, and so the longest ban.
 const SESSION_MAX_MS: u64 = 3_600_000;
 
 /// The number of other brokers whose vouches a lease needs, in a cluster with this many registered brokers. It is the most
 /// that leaves every lease in a majority of the brokers valid: one among three or four, two among five or six, and so on.
-pub(crate) fn vouches_needed(brokers: usize) -> usize {
+pub(crate) fn grants_needed(brokers: usize) -> usize {
     (brokers.saturating_sub(1) / 2).max(1)
 }
 
@@ -65,7 +65,7 @@ pub fn is_objection(agrees: bool, epoch: BrokerEpoch) -> bool {
 
 /// One process's record of the brokers in its image: their last pings, their vouches for it, and their bans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Witness {
+pub struct PeerLeases {
     peers: BTreeMap<NodeId, Peer>,
     /// Whether any broker has answered a ping of this one since the last round.
     was_answered: bool,
@@ -84,7 +84,7 @@ struct Peer {
     heard: Option<Heard>,
     ban: Option<Ban>,
     /// When this broker sent the latest ping that the peer has answered with a vouch.
-    vouched: Option<Moment>,
+    granted: Option<Moment>,
 }
 
 /// The last ping of a broker, or else its introduction, with that broker's settings.
@@ -104,7 +104,7 @@ struct Ban {
     index: u64,
 }
 
-impl Witness {
+impl PeerLeases {
     /// Takes the image, at the position `index` of the metadata log, up to which this broker has given up leaderships. Must
     /// be called before that position counts for the broker's own lease.
     pub fn on_image(&mut self, index: u64, image: &ClusterImage) {
@@ -122,7 +122,7 @@ impl Witness {
                 applied: known.map_or(0, |peer| peer.applied),
                 missed: known.map_or(0, |peer| peer.missed),
                 heard: known.and_then(|peer| peer.heard),
-                vouched: known.and_then(|peer| peer.vouched),
+                granted: known.and_then(|peer| peer.granted),
                 ban: ban.filter(|ban| !broker.fenced || index <= ban.index),
             };
             self.peers.insert(node, peer);
@@ -140,7 +140,7 @@ impl Witness {
     }
 
     /// A ping of this broker was answered, with yes or no. `from` has the epoch that the answer names.
-    pub fn on_answer(&mut self, from: Incarnation) {
+    pub fn on_response(&mut self, from: Incarnation) {
         self.was_answered = true;
         if let Some(peer) = self.peer_mut(from) {
             peer.missed = 0;
@@ -148,25 +148,25 @@ impl Witness {
     }
 
     /// A ping that this broker has `sent` was answered with a vouch. Returns the time for
-    /// [`LeaseState::vouched`](crate::liveness::lease::LeaseState::vouched): the latest one since which enough brokers have vouched.
+    /// [`LeaseState::on_granted`](crate::liveness::lease::LeaseState::vouched): the latest one since which enough brokers have vouched.
     #[must_use]
-    pub fn on_vouch(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
+    pub fn on_grant(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
         let peer = self.peers.get_mut(&from)?;
-        peer.vouched = peer.vouched.max(Some(sent));
-        let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.vouched).collect();
+        peer.granted = peer.granted.max(Some(sent));
+        let mut times: Vec<Moment> = self.peers.values().filter_map(|one| one.granted).collect();
         times.sort_unstable();
-        let needed = vouches_needed(self.peers.len());
+        let needed = grants_needed(self.peers.len());
         times.into_iter().nth_back(needed - 1)
     }
 
     /// Notes a ping with the failover timeout and the session of its sender, and returns whether this broker vouches for
-    /// it. `may_vouch` is [`LeaseState::may_vouch`](crate::liveness::lease::LeaseState::may_vouch) after the ping's arrival.
+    /// it. `may_grant` is [`LeaseState::may_grant`](crate::liveness::lease::LeaseState::may_vouch) after the ping's arrival.
     pub fn on_ping(
         &mut self,
         from: Incarnation,
         timeout_ms: u64,
         session_ms: u64,
-        may_vouch: bool,
+        may_grant: bool,
         now: Moment,
     ) -> bool {
         let Some(peer) = self.peer_mut(from) else {
@@ -180,9 +180,9 @@ impl Witness {
         });
         let is_banned = mutate!(
             peer.ban.is_some_and(|ban| now < ban.until),
-            VouchedAfterGivingUp => false
+            GrantedAfterGivingUp => false
         );
-        may_vouch && !peer.is_fenced && !is_banned
+        may_grant && !peer.is_fenced && !is_banned
     }
 
     /// A ping has named the position `index` of the metadata log, whose image its sender had given to [`Self::on_image`].
@@ -205,8 +205,8 @@ impl Witness {
         timeout_ms: u64,
         now: Moment,
     ) -> Option<u64> {
-        let (peer, witness) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
-        let is_known = peer.applied >= witness.listed_at;
+        let (peer, peer_leases) = (self.peers.get(&subject.0)?, self.peers.get(&to)?);
+        let is_known = peer.applied >= peer_leases.listed_at;
         let heard = peer.heard?;
         (is_known && self.is_silent(subject, timeout_ms, now)).then_some(heard.session_ms)
     }
@@ -285,12 +285,12 @@ pub fn to_ping(image: &ClusterImage, me: Incarnation, timeout_ms: Option<u64>) -
     if !is_unfenced || !is_watched(image, node, timeout_ms) {
         return Vec::new();
     }
-    let others = witnesses_of(image, node);
+    let others = grantors_of(image, node);
     others.map(|(other, _)| other).collect()
 }
 
 /// The witnesses of a broker: all other active brokers, by id.
-pub(crate) fn witnesses_of(
+pub(crate) fn grantors_of(
     image: &ClusterImage,
     subject: NodeId,
 ) -> impl Iterator<Item = Incarnation> {
@@ -301,5 +301,5 @@ pub(crate) fn witnesses_of(
 }
 
 #[cfg(test)]
-#[path = "witness_tests.rs"]
+#[path = "peer_lease_tests.rs"]
 mod tests;

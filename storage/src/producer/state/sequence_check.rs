@@ -43,7 +43,7 @@ pub enum SequenceCheck {
 
 /// The verdict on batches of which either all or none are appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnitVerdict {
+pub enum BatchesCheck {
     /// Append the batches.
     Append,
     /// Append the batches if the partition is part of the producer's transaction, which begins here.
@@ -102,24 +102,24 @@ pub enum SequenceError {
 /// Converts the verdict on a single batch.
 pub(super) fn one(
     header: &BatchHeader,
-    verdict: SequenceCheck,
-) -> Result<UnitVerdict, SequenceError> {
+    check: SequenceCheck,
+) -> Result<BatchesCheck, SequenceError> {
     let stamp = header.producer.as_ref();
     let producer = stamp.map_or(ProducerId::ZERO, |stamp| stamp.id);
-    match verdict {
-        SequenceCheck::Append => Ok(UnitVerdict::Append),
+    match check {
+        SequenceCheck::Append => Ok(BatchesCheck::Append),
         SequenceCheck::Begins => {
-            Ok(stamp.map_or(UnitVerdict::Append, |stamp| UnitVerdict::Begins(*stamp)))
+            Ok(stamp.map_or(BatchesCheck::Append, |stamp| BatchesCheck::Begins(*stamp)))
         }
         SequenceCheck::InTransaction => Err(SequenceError::InTransaction { producer }),
         SequenceCheck::Duplicate {
             first_offset,
             last_offset,
-        } => Ok(UnitVerdict::Duplicate {
+        } => Ok(BatchesCheck::Duplicate {
             first_offset: Some(first_offset),
             last_offset: Some(last_offset),
         }),
-        SequenceCheck::DuplicateUnknownOffset => Ok(UnitVerdict::Duplicate {
+        SequenceCheck::DuplicateUnknownOffset => Ok(BatchesCheck::Duplicate {
             first_offset: None,
             last_offset: None,
         }),

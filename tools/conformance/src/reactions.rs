@@ -42,11 +42,11 @@ const APIS: [Api; 13] = [
     Api::EndTransaction,
 ];
 
-pub(super) type LateAnswer = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send>>;
+pub(super) type LateResponse = Pin<Box<dyn Future<Output = Vec<Bytes>> + Send>>;
 
-pub(super) enum Answer {
+pub(super) enum Reaction {
     Now(Vec<Bytes>),
-    Later(LateAnswer),
+    Later(LateResponse),
     Never,
     /// A response, after which the broker closes the connection.
     Last(Vec<Bytes>),
@@ -69,8 +69,8 @@ impl Peer {
 }
 
 impl Reply {
-    fn ok<B: Wire>(self, body: &B) -> Answer {
-        Answer::Now(self.frame(body))
+    fn ok<B: Wire>(self, body: &B) -> Reaction {
+        Reaction::Now(self.frame(body))
     }
 
     /// The response to a request that succeeds or fails as a whole.
@@ -96,7 +96,7 @@ struct Call<'a> {
 
 impl Call<'_> {
     /// Fails if the request cannot be read.
-    fn answer(&mut self, peer: &mut Peer, api: Api, frame: Decoder) -> Result<Answer, Refused> {
+    fn respond(&mut self, peer: &mut Peer, api: Api, frame: Decoder) -> Result<Reaction, Refused> {
         let (node, reply) = (self.node, self.reply);
         Ok(match api {
             Api::Hello => {
@@ -125,9 +125,9 @@ impl Call<'_> {
     fn when(
         &self,
         mut look: impl FnMut(&mut Stage) -> Option<Vec<Bytes>> + Send + 'static,
-    ) -> Answer {
+    ) -> Reaction {
         let (theatre, node) = (Arc::clone(self.theatre), self.node);
-        Answer::Later(Box::pin(async move {
+        Reaction::Later(Box::pin(async move {
             loop {
                 {
                     let mut play = theatre.play.lock();
@@ -146,7 +146,7 @@ impl Call<'_> {
 }
 
 /// Answers one request.
-pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder) -> Answer {
+pub(super) fn respond(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder) -> Reaction {
     let mut play = theatre.play.lock();
     let (stage, script) = &mut *play;
     stage.journal.requests += 1;
@@ -159,7 +159,7 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
             version: ApiVersion(1),
             correlation: CorrelationId::ZERO,
         };
-        return Answer::Last(reply.error(&refused));
+        return Reaction::Last(reply.error(&refused));
     };
     let reply = Reply {
         version: header.version,
@@ -170,19 +170,19 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
         Err(refused) => {
             let breach = format!("asked for what Hello does not offer: {}", refused.message);
             stage.journal.breach(breach);
-            return Answer::Now(reply.error(&refused));
+            return Reaction::Now(reply.error(&refused));
         }
     };
     if (api == Api::Hello) == peer.greeted {
         let breach = "did not begin each connection with one Hello";
         stage.journal.breach(breach);
-        return Answer::Last(reply.error(&Refused::new(ErrorCode::HelloExpected, breach)));
+        return Reaction::Last(reply.error(&Refused::new(ErrorCode::HelloExpected, breach)));
     }
     if let Some(refused) = script.refuse(stage, peer.node, api) {
         stage.journal.refused();
         return match api == Api::Hello && refused.code != ErrorCode::Busy {
-            true => Answer::Last(reply.error(&refused)),
-            false => Answer::Now(reply.error(&refused)),
+            true => Reaction::Last(reply.error(&refused)),
+            false => Reaction::Now(reply.error(&refused)),
         };
     }
     let mut call = Call {
@@ -192,12 +192,12 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
         node: peer.node,
         reply,
     };
-    let answered = call.answer(peer, api, frame);
+    let answered = call.respond(peer, api, frame);
     answered.unwrap_or_else(|refused| {
         let reason = &refused.message;
         let breach = format!("sent a {api} request that cannot be read: {reason}");
         stage.journal.breach(breach);
-        Answer::Now(reply.error(&refused))
+        Reaction::Now(reply.error(&refused))
     })
 }
 
@@ -215,15 +215,15 @@ fn known_api(header: &RequestHeader) -> Result<Api, Refused> {
     Err(Refused::new(ErrorCode::UnsupportedVersion, message))
 }
 
-fn hello(stage: &mut Stage, node: NodeId, request: &m::HelloRequest, reply: Reply) -> Answer {
+fn hello(stage: &mut Stage, node: NodeId, request: &m::HelloRequest, reply: Reply) -> Reaction {
     if request.magic != m::HELLO_MAGIC {
         stage.journal.breach("said Hello with another magic");
         let refused = Refused::new(ErrorCode::MalformedRequest, "the magic is another one");
-        return Answer::Last(reply.error(&refused));
+        return Reaction::Last(reply.error(&refused));
     }
     if request.cluster_id.is_some_and(|id| id != stage.cluster_id) {
         let refused = Refused::new(ErrorCode::WrongCluster, "this is another cluster");
-        return Answer::Last(reply.error(&refused));
+        return Reaction::Last(reply.error(&refused));
     }
     let response = responses::hello(stage.cluster_id, node, &APIS, stage.frame_bytes_max);
     reply.ok(&response)

@@ -12,7 +12,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use super::cluster::{Cluster, followers, node, until};
 use super::elections::awaited_by;
 use super::members::copy_dir;
-use crate::elections::{has_lost_entries, missing_witness};
+use crate::elections::{has_lost_entries, missing_confirmation};
 use crate::{Applied, Trust};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ fn a_raft_election_waits_for_an_unfenced_voter_if_only_fenced_or_stopped_brokers
             .copied()
             .skip(1)
             .partition(|voter| answered.contains(voter));
-        missing_witness(&image(states), &[voters], 1, &answered, &silent)
+        missing_confirmation(&image(states), &[voters], 1, &answered, &silent)
     };
     assert_eq!(missing(&[Active, Fenced, Active], &[2]), Some(3));
     assert_eq!(missing(&[Active, Stopped, Active], &[2]), Some(3));

@@ -66,8 +66,8 @@ pub(super) async fn glance<R: Request>(admin: &Admin, request: &R) -> Option<R::
 
 /// A topic or its absence, as a broker sees it that is in touch with a controller.
 pub(super) async fn glance_at_topic(admin: &Admin, name: &str) -> Option<TopicMetadata> {
-    let answer = glance(admin, &Metadata::request(name)).await?;
-    answer.controller.and(answer.topics.into_iter().next())
+    let response = glance(admin, &Metadata::request(name)).await?;
+    response.controller.and(response.topics.into_iter().next())
 }
 
 /// Retries a change until its outcome is known or the request times out. The argument of `attempt` says whether

@@ -24,7 +24,7 @@ const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// The extension that says what a request wants of the store.
 #[derive(Clone, Copy)]
-pub(crate) enum Asked {
+pub(crate) enum RequestKind {
     Object,
     Range {
         start: u64,
@@ -38,7 +38,7 @@ pub(crate) enum Asked {
     BatchOfOneDeletion,
 }
 
-impl Asked {
+impl RequestKind {
     /// `None` for a request to a source of credentials.
     pub(crate) fn of(request: &HttpRequest) -> Option<Self> {
         // The library takes no extensions for deletions.
@@ -73,16 +73,20 @@ impl Rejection {
 }
 
 /// Returns the body for the library.
-pub(crate) fn judge(asked: Asked, head: &Parts, body: Bytes) -> Result<Bytes, Rejection> {
+pub(crate) fn evaluate(
+    requested: RequestKind,
+    head: &Parts,
+    body: Bytes,
+) -> Result<Bytes, Rejection> {
     if !head.status.is_success() {
         let text = String::from_utf8_lossy(&body);
         let code = code_in(&text).or(header(head, "x-ms-error-code"));
-        let code = if ends_before_range(asked, head, code) {
+        let code = if ends_before_range(requested, head, code) {
             Some(BEYOND_THE_END)
         } else {
             code
         };
-        return Err(refusal(head.status.as_u16(), code));
+        return Err(rejection(head.status.as_u16(), code));
     }
     // A part of an object may begin with any bytes.
     if head.status != StatusCode::PARTIAL_CONTENT {
@@ -94,34 +98,34 @@ pub(crate) fn judge(asked: Asked, head: &Parts, body: Bytes) -> Result<Bytes, Re
         header(head, CONTENT_ENCODING),
         Some("gzip" | "br" | "deflate" | "zstd")
     );
-    match asked {
-        Asked::Object | Asked::Range { .. } if is_html(head) => {
+    match requested {
+        RequestKind::Object | RequestKind::Range { .. } if is_html(head) => {
             Err(Rejection::foreign("it sends a web page"))
         }
-        Asked::Object | Asked::Range { .. } if is_recoded => {
+        RequestKind::Object | RequestKind::Range { .. } if is_recoded => {
             Err(Rejection::foreign("the object was compressed on its way"))
         }
-        Asked::Object if head.status != StatusCode::OK || !describes_object => Err(
+        RequestKind::Object if head.status != StatusCode::OK || !describes_object => Err(
             Rejection::foreign("it sends something else than a whole object"),
         ),
-        Asked::Range { .. } if head.status != StatusCode::PARTIAL_CONTENT => {
+        RequestKind::Range { .. } if head.status != StatusCode::PARTIAL_CONTENT => {
             Err(Rejection::Passing(Error::range_ignored()))
         }
-        Asked::Upload | Asked::UploadWithKmsKey if !describes_object => {
+        RequestKind::Upload | RequestKind::UploadWithKmsKey if !describes_object => {
             Err(Rejection::foreign("it does not confirm the upload"))
         }
         // A server without SSE-KMS, such as Garage, ignores the key and reports success.
-        Asked::UploadWithKmsKey if !confirms_kms(head) => Err(Rejection::Final(Error::Failed(
+        RequestKind::UploadWithKmsKey if !confirms_kms(head) => Err(Rejection::Final(Error::Failed(
             "the server does not confirm that it encrypts with the KMS key; use a server with SSE-KMS, or name no key".to_owned(),
         ))),
-        Asked::Deletion if !body.trim_ascii().is_empty() => {
+        RequestKind::Deletion if !body.trim_ascii().is_empty() => {
             Err(Rejection::foreign("it does not confirm the deletion"))
         }
-        Asked::BatchOfOneDeletion => {
+        RequestKind::BatchOfOneDeletion => {
             check_batch(&String::from_utf8_lossy(&body))?;
             Ok(body)
         }
-        Asked::Page => {
+        RequestKind::Page => {
             let text = page::escape_keys(&String::from_utf8_lossy(&body));
             page::check(&text).map_err(Rejection::foreign)?;
             Ok(text.into())
@@ -143,7 +147,7 @@ fn is_html(head: &Parts) -> bool {
     header(head, CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"))
 }
 
-fn refusal(status: u16, code: Option<&str>) -> Rejection {
+fn rejection(status: u16, code: Option<&str>) -> Rejection {
     let code = code.filter(|code| is_code(code));
     let error = Error::of_code(status, code);
     match (status, code) {
@@ -155,8 +159,8 @@ fn refusal(status: u16, code: Option<&str>) -> Rejection {
 }
 
 /// Whether a refusal says the same as [`BEYOND_THE_END`] in other words.
-fn ends_before_range(asked: Asked, head: &Parts, code: Option<&str>) -> bool {
-    let Asked::Range { start } = asked else {
+fn ends_before_range(requested: RequestKind, head: &Parts, code: Option<&str>) -> bool {
+    let RequestKind::Range { start } = requested else {
         return false;
     };
     let size = header(head, CONTENT_RANGE)
@@ -173,7 +177,7 @@ fn refuse_web_page_or_error(status: StatusCode, body: &[u8]) -> Result<(), Rejec
         .unwrap_or_default()
         .to_ascii_lowercase();
     match root.as_str() {
-        "error" => Err(Rejection::Passing(Error::of_answer(
+        "error" => Err(Rejection::Passing(Error::of_response(
             status.as_u16(),
             &beginning,
         ))),
@@ -186,19 +190,19 @@ fn refuse_web_page_or_error(status: StatusCode, body: &[u8]) -> Result<(), Rejec
 
 /// The library takes any 404 in a batch for a missing object, and panics if a refusal has an unknown number.
 fn check_batch(body: &str) -> Result<(), Rejection> {
-    let mut answers = body.split("\r\nHTTP/1.").skip(1);
-    let answer = answers.next().unwrap_or_default();
-    let status = answer
+    let mut responses = body.split("\r\nHTTP/1.").skip(1);
+    let response = responses.next().unwrap_or_default();
+    let status = response
         .split_whitespace()
         .nth(1)
         .and_then(|status| status.parse::<u16>().ok());
-    match (status, answers.next()) {
+    match (status, responses.next()) {
         (Some(200..=299), None) => Ok(()),
         (Some(status), None) => {
-            let code = answer
+            let code = response
                 .lines()
                 .find_map(|line| line.strip_prefix("x-ms-error-code: "));
-            Err(refusal(status, code.or(code_in(answer))))
+            Err(rejection(status, code.or(code_in(response))))
         }
         _ => Err(Rejection::foreign("it does not confirm the deletion")),
     }

@@ -145,14 +145,14 @@ async fn outlasts_a_stall(
     for follower in followers {
         cluster.pause(follower);
     }
-    let asked = raw.send(request);
+    let requested = raw.send(request);
     sleep(Duration::from_millis(100)).await;
     cluster.pause(leader);
     sleep(Duration::from_millis(1300)).await;
     for broker in followers.into_iter().chain([leader]) {
         cluster.resume(broker);
     }
-    let produced = raw.answer::<ProduceRequest>(asked).unwrap().unwrap();
+    let produced = raw.respond::<ProduceRequest>(requested).unwrap().unwrap();
     produced.topics[0].partitions[0].error == ErrorCode::None
 }
 

@@ -9,7 +9,7 @@ use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages as m;
 use tokio::time::Instant;
 
-use super::{Answer, Call};
+use super::{Call, Reaction};
 use crate::group::GROUP;
 use crate::log::{NOW, Refused};
 use crate::responses;
@@ -29,7 +29,7 @@ impl Call<'_> {
     }
 
     /// Answers a request to the coordinator.
-    pub(super) fn coordinate(&mut self, api: Api, frame: Decoder) -> Result<Answer, Refused> {
+    pub(super) fn coordinate(&mut self, api: Api, frame: Decoder) -> Result<Reaction, Refused> {
         let reply = self.reply;
         if self.stage.coordinator.leader != Some(self.node) {
             let message = "another broker is the coordinator";
@@ -39,25 +39,25 @@ impl Call<'_> {
             Api::GroupHeartbeat => self.heartbeat(reply.request(frame)?),
             Api::OffsetCommit => {
                 let committed = commit(self.stage, self.script, reply.request(frame)?);
-                Answer::Now(reply.encode(self.stage, &committed))
+                Reaction::Now(reply.encode(self.stage, &committed))
             }
             Api::OffsetFetch => reply.ok(&fetch(self.stage, reply.request(frame)?)),
             Api::InitTransactions => {
                 let started = start(self.stage, &reply.request(frame)?);
-                Answer::Now(reply.encode(self.stage, &started))
+                Reaction::Now(reply.encode(self.stage, &started))
             }
             Api::EndTransaction => self.end(&reply.request(frame)?),
             _ => return Err(Refused::new(ErrorCode::UnknownApi, "not offered")),
         })
     }
 
-    fn refuse(&mut self, refused: &Refused) -> Answer {
+    fn refuse(&mut self, refused: &Refused) -> Reaction {
         self.stage.journal.refused();
-        Answer::Now(self.reply.error(refused))
+        Reaction::Now(self.reply.error(refused))
     }
 
     /// Holds the response until there is news, or the time limit is reached.
-    fn heartbeat(&mut self, request: m::GroupHeartbeatRequest) -> Answer {
+    fn heartbeat(&mut self, request: m::GroupHeartbeatRequest) -> Reaction {
         let (stage, reply) = (&mut *self.stage, self.reply);
         let now = stage.journal.elapsed();
         let heard =
@@ -76,12 +76,12 @@ impl Call<'_> {
     }
 
     /// Ends the transaction, unless the script decides otherwise.
-    fn end(&mut self, request: &m::EndTransactionRequest) -> Answer {
+    fn end(&mut self, request: &m::EndTransactionRequest) -> Reaction {
         let stage = &mut *self.stage;
         let act = self.script.on_end(stage, request);
         let ended = match &act {
             Act::Refuse(refused) => Err(refused.clone()),
-            Act::Ignore => return Answer::Never,
+            Act::Ignore => return Reaction::Never,
             Act::Accept | Act::AcceptAndHangUp | Act::AcceptAndReport(_) => {
                 check_id(&request.transactional_id, TRANSACTIONAL_ID)
                     .and_then(|()| stage.transactions.end(&request.identity, request.result))
@@ -91,12 +91,12 @@ impl Call<'_> {
             stage.write_marker();
         }
         let reported = match act {
-            Act::AcceptAndHangUp => return Answer::HangUp,
+            Act::AcceptAndHangUp => return Reaction::HangUp,
             Act::AcceptAndReport(refused) => ended.and(Err(refused)),
             _ => ended,
         };
         let response = reported.map(|identity| m::EndTransactionResponse { identity });
-        Answer::Now(self.reply.encode(stage, &response))
+        Reaction::Now(self.reply.encode(stage, &response))
     }
 }
 
@@ -106,11 +106,11 @@ fn outcome(refused: Option<Refused>) -> (ErrorCode, Option<String>) {
     (code.unwrap_or(ErrorCode::None), message)
 }
 
-fn check_id(asked: &str, id: &str) -> Result<(), Refused> {
-    if asked == id {
+fn check_id(requested: &str, id: &str) -> Result<(), Refused> {
+    if requested == id {
         return Ok(());
     }
-    let message = format!("the task is about the id `{id}`, not about `{asked}`");
+    let message = format!("the task is about the id `{id}`, not about `{requested}`");
     Err(Refused::new(ErrorCode::InvalidRequest, message))
 }
 
@@ -173,10 +173,10 @@ fn fetch(stage: &Stage, request: m::OffsetFetchRequest) -> m::OffsetFetchRespons
             committed_at: NOW,
         }),
     };
-    let groups = request.groups.into_iter().map(|asked| {
-        let (error, message) = outcome(check_id(&asked.group_id, GROUP).err());
+    let groups = request.groups.into_iter().map(|requested| {
+        let (error, message) = outcome(check_id(&requested.group_id, GROUP).err());
         m::OffsetFetchGroupResult {
-            group_id: asked.group_id,
+            group_id: requested.group_id,
             error,
             message,
             topics: vec![m::OffsetFetchTopic {

@@ -1,4 +1,4 @@
-//! This broker as a witness of the others. `broker/cluster/src/liveness/witness.rs` has the rules.
+//! This broker as a witness of the others. `broker/cluster/src/liveness/peer_lease.rs` has the rules.
 //!
 //! The clock is read while the state is locked: otherwise a vouch could be noted with a time before a question that it follows.
 
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use highwater_cluster::liveness::lease::{is_watched, lease_ms};
-use highwater_cluster::liveness::witness::{Incarnation, Witness, to_ping};
+use highwater_cluster::liveness::peer_lease::{Incarnation, PeerLeases, to_ping};
 use highwater_cluster::metadata::image::ClusterImage;
 use highwater_protocol::ids::NodeId;
 use parking_lot::Mutex;
@@ -21,16 +21,16 @@ const POLL_SLEEP: Duration = Duration::from_millis(1);
 
 /// The witness state of this process, and the targets of its pings.
 #[derive(Debug)]
-pub(crate) struct OwnWitness {
+pub(crate) struct OwnPeerLeases {
     /// The failover timeout, if there is one.
     timeout_ms: Option<u64>,
-    state: Mutex<Witness>,
+    state: Mutex<PeerLeases>,
     /// `None` while this broker is not watched.
     to_ping: watch::Sender<Option<Vec<NodeId>>>,
     network_threads: Mutex<Vec<Handle>>,
 }
 
-impl OwnWitness {
+impl OwnPeerLeases {
     pub(crate) fn new(timeout_ms: Option<u64>) -> Self {
         Self {
             timeout_ms,
@@ -78,15 +78,15 @@ impl OwnWitness {
     }
 
     /// A ping of this broker was answered, with yes or no.
-    pub(crate) fn on_answer(&self, from: Incarnation) {
-        self.state.lock().on_answer(from);
+    pub(crate) fn on_response(&self, from: Incarnation) {
+        self.state.lock().on_response(from);
     }
 
     /// A ping that was sent at this time has brought a vouch. Renews the lease if enough brokers have vouched.
-    pub(crate) fn on_vouch(&self, lease: &Lease, from: NodeId, sent: BootTime) {
-        let vouched = self.state.lock().on_vouch(from, sent.moment());
-        if let Some(since) = vouched {
-            lease.vouched(BootTime::at(since));
+    pub(crate) fn on_grant(&self, lease: &Lease, from: NodeId, sent: BootTime) {
+        let granted = self.state.lock().on_grant(from, sent.moment());
+        if let Some(since) = granted {
+            lease.on_granted(BootTime::at(since));
         }
     }
 
@@ -97,11 +97,11 @@ impl OwnWitness {
         timeout_ms: u64,
         session_ms: u64,
         index: u64,
-        may_vouch: bool,
+        may_grant: bool,
     ) -> bool {
         let mut state = self.state.lock();
         state.on_position(from, index);
-        state.on_ping(from, timeout_ms, session_ms, may_vouch, now())
+        state.on_ping(from, timeout_ms, session_ms, may_grant, now())
     }
 
     /// The session of a silent broker, if a question may introduce it to the witness `to`.
@@ -158,10 +158,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_detects_that_one_of_its_network_threads_is_blocked() {
-        let witness = OwnWitness::new(None);
+        let peer_leases = OwnPeerLeases::new(None);
         let threads = [(); 2].map(|()| Threads::start("hw-test", 1, 1).unwrap());
         for thread in &threads {
-            witness.add_network_thread(thread.handle().clone());
+            peer_leases.add_network_thread(thread.handle().clone());
         }
         let (is_blocked, blocked) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel();
@@ -170,8 +170,8 @@ mod tests {
             released.recv().unwrap();
         });
         blocked.await.unwrap();
-        assert!(!witness.sockets_polled(Duration::from_millis(50)).await);
+        assert!(!peer_leases.sockets_polled(Duration::from_millis(50)).await);
         release.send(()).unwrap();
-        assert!(witness.sockets_polled(Duration::from_secs(60)).await);
+        assert!(peer_leases.sockets_polled(Duration::from_secs(60)).await);
     }
 }

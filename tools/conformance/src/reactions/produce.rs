@@ -5,7 +5,7 @@ use highwater_protocol::ids::{NodeId, Offset, TopicId};
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::Batches;
 
-use super::{Answer, Call, led};
+use super::{Call, Reaction, led};
 use crate::journal::{Fate, Sent, SentBatch};
 use crate::log::{Refused, values_of};
 use crate::responses::produced;
@@ -14,15 +14,15 @@ use crate::transactions::identity;
 
 impl Call<'_> {
     /// Appends batches, unless the script decides otherwise.
-    pub(super) fn produce(&mut self, request: m::ProduceRequest) -> Answer {
+    pub(super) fn produce(&mut self, request: m::ProduceRequest) -> Reaction {
         let acks = request.acks;
         let is_transactional = request.transactional_id.is_some();
         let (mut hang_up, mut ignored) = (false, false);
         let mut topics = Vec::new();
         for topic in request.topics {
             let mut partitions = Vec::new();
-            for asked in topic.partitions {
-                let mut sent = sent(self.node, acks, &asked);
+            for requested in topic.partitions {
+                let mut sent = sent(self.node, acks, &requested);
                 let is_numbers = self.stage.report.id != topic.topic_id;
                 let act = match is_numbers {
                     true => self.script.on_batches(self.stage, &sent),
@@ -38,7 +38,7 @@ impl Call<'_> {
                     }
                     Act::Accept | Act::AcceptAndHangUp | Act::AcceptAndReport(_) => {
                         hang_up |= act == Act::AcceptAndHangUp;
-                        self.append(topic.topic_id, &asked, is_transactional)
+                        self.append(topic.topic_id, &requested, is_transactional)
                     }
                 };
                 sent.fate = match &appended {
@@ -58,7 +58,7 @@ impl Call<'_> {
                 if !matches!(reported, Ok(Some(_))) {
                     self.stage.journal.refused();
                 }
-                partitions.push(produced(asked.partition, reported, Offset::ZERO));
+                partitions.push(produced(requested.partition, reported, Offset::ZERO));
             }
             topics.push(m::ProduceTopicResult {
                 topic_id: topic.topic_id,
@@ -66,9 +66,9 @@ impl Call<'_> {
             });
         }
         if hang_up {
-            Answer::HangUp
+            Reaction::HangUp
         } else if ignored || acks == m::Acks::None {
-            Answer::Never
+            Reaction::Never
         } else {
             self.reply.ok(&m::ProduceResponse {
                 throttle_ms: 0,
@@ -80,40 +80,40 @@ impl Call<'_> {
     fn append(
         &mut self,
         topic_id: TopicId,
-        asked: &m::ProducePartition,
+        requested: &m::ProducePartition,
         is_transactional: bool,
     ) -> Result<Option<Offset>, Refused> {
-        let batches = Batches::new(&asked.records).flatten();
+        let batches = Batches::new(&requested.records).flatten();
         let mut headers = batches.map(|(header, _)| header);
         if headers.any(|header| header.is_transactional != is_transactional) {
             let message = "either the batch or the request is part of a transaction, and not both";
             return Err(Refused::new(ErrorCode::InvalidBatch, message));
         }
-        let epoch = asked.leader_epoch;
-        let topic = led(self.stage, self.node, topic_id, asked.partition, epoch)?;
-        if let Some(producer) = topic.log.begins(&asked.records) {
-            let asked = identity(producer.id, producer.epoch);
-            self.stage.transactions.begin(&asked)?;
+        let epoch = requested.leader_epoch;
+        let topic = led(self.stage, self.node, topic_id, requested.partition, epoch)?;
+        if let Some(producer) = topic.log.begins(&requested.records) {
+            let requested = identity(producer.id, producer.epoch);
+            self.stage.transactions.begin(&requested)?;
         }
         let topic = match topic_id == self.stage.report.id {
             true => &mut self.stage.report,
             false => &mut self.stage.numbers,
         };
-        topic.log.append(&asked.records, topic.lead.epoch)
+        topic.log.append(&requested.records, topic.lead.epoch)
     }
 }
 
-fn sent(to: NodeId, acks: m::Acks, asked: &m::ProducePartition) -> Sent {
-    let batches = Batches::new(&asked.records).flatten();
+fn sent(to: NodeId, acks: m::Acks, requested: &m::ProducePartition) -> Sent {
+    let batches = Batches::new(&requested.records).flatten();
     let batches = batches.map(|(header, bytes)| SentBatch {
         crc: header.crc,
         producer: header.producer,
-        values: values_of(&asked.records.slice_ref(bytes)),
+        values: values_of(&requested.records.slice_ref(bytes)),
     });
     Sent {
         to,
         acks,
-        leader_epoch: asked.leader_epoch,
+        leader_epoch: requested.leader_epoch,
         batches: batches.collect(),
         fate: Fate::Refused,
     }

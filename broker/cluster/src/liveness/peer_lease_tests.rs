@@ -8,12 +8,12 @@ const TIMEOUT: u64 = 1200;
 const SESSION: u64 = 6000;
 const ROUND: u64 = TIMEOUT / ROUNDS_PER_TIMEOUT;
 /// The controller's position in the metadata log when it asks.
-const ASKED_AT: u64 = 100;
+const REQUESTED_AT: u64 = 100;
 
 /// The witness on broker 1 of three. Broker 2 is the subject.
 struct Bed {
     cluster: TestCluster,
-    witness: Witness,
+    peer_leases: PeerLeases,
     now: Moment,
 }
 
@@ -21,7 +21,7 @@ impl Bed {
     fn new() -> Self {
         let mut bed = Self {
             cluster: TestCluster::of(3),
-            witness: Witness::default(),
+            peer_leases: PeerLeases::default(),
             now: Moment::from_millis(10_000),
         };
         bed.show(1);
@@ -38,7 +38,7 @@ impl Bed {
     }
 
     fn show(&mut self, index: u64) {
-        self.witness.on_image(index, &self.cluster.image);
+        self.peer_leases.on_image(index, &self.cluster.image);
     }
 
     /// Shows the witness an image with this index in which the subject is fenced, and the next in which it is not.
@@ -54,9 +54,9 @@ impl Bed {
         (node(id), self.cluster.epoch(id))
     }
 
-    fn ping_with(&mut self, timeout_ms: u64, session_ms: u64, may_vouch: bool) -> bool {
-        let (from, witness) = (self.name(2), &mut self.witness);
-        witness.on_ping(from, timeout_ms, session_ms, may_vouch, self.now)
+    fn ping_with(&mut self, timeout_ms: u64, session_ms: u64, may_grant: bool) -> bool {
+        let (from, peer_leases) = (self.name(2), &mut self.peer_leases);
+        peer_leases.on_ping(from, timeout_ms, session_ms, may_grant, self.now)
     }
 
     fn ping(&mut self) -> bool {
@@ -65,17 +65,18 @@ impl Bed {
 
     fn give_up(&mut self) -> bool {
         let subject = self.name(2);
-        self.witness.give_up(subject, TIMEOUT, ASKED_AT, self.now)
+        self.peer_leases
+            .give_up(subject, TIMEOUT, REQUESTED_AT, self.now)
     }
 
     fn introduce(&mut self) {
-        let (subject, witness) = (self.name(2), &mut self.witness);
-        witness.on_introduction(subject, TIMEOUT, SESSION, self.now);
+        let (subject, peer_leases) = (self.name(2), &mut self.peer_leases);
+        peer_leases.on_introduction(subject, TIMEOUT, SESSION, self.now);
     }
 
     fn introduction_to(&self, id: u32) -> Option<u64> {
-        let (subject, witness) = (self.name(2), &self.witness);
-        witness.introduction(subject, node(id), TIMEOUT, self.now)
+        let (subject, peer_leases) = (self.name(2), &self.peer_leases);
+        peer_leases.introduction(subject, node(id), TIMEOUT, self.now)
     }
 
     /// Lets time pass, with a round at each full interval. Broker 3 answers.
@@ -83,8 +84,8 @@ impl Bed {
         self.now = self.now.plus_millis(ms);
         let other = self.name(3);
         for _ in 0..ms / ROUND {
-            self.witness.on_answer(other);
-            self.witness.on_round();
+            self.peer_leases.on_response(other);
+            self.peer_leases.on_round();
         }
     }
 }
@@ -97,10 +98,10 @@ fn a_broker_is_declared_dead_only_after_sending_no_ping_for_the_full_timeout() {
     assert!(!bed.give_up());
     assert!(bed.ping(), "a no bans nobody");
     bed.pass(TIMEOUT);
-    let before = bed.witness.clone();
-    assert!(bed.witness.is_silent(bed.name(2), TIMEOUT, bed.now));
+    let before = bed.peer_leases.clone();
+    assert!(bed.peer_leases.is_silent(bed.name(2), TIMEOUT, bed.now));
     assert!(bed.give_up());
-    assert_ne!(bed.witness, before, "only the yes bans it");
+    assert_ne!(bed.peer_leases, before, "only the yes bans it");
 }
 
 #[test]
@@ -125,9 +126,9 @@ fn a_broker_refuses_pings_from_a_peer_for_one_session_timeout_after_declaring_it
 #[test]
 fn a_broker_accepts_pings_from_a_peer_it_declared_dead_once_the_controller_unfences_the_peer() {
     let mut bed = Bed::after_giving_up();
-    bed.fence_and_unfence(ASKED_AT);
+    bed.fence_and_unfence(REQUESTED_AT);
     assert!(!bed.ping(), "the controller asked after that fencing");
-    bed.fence_and_unfence(ASKED_AT + 2);
+    bed.fence_and_unfence(REQUESTED_AT + 2);
     assert!(bed.ping());
 }
 
@@ -136,10 +137,10 @@ fn a_broker_refuses_pings_from_another_broker_for_longer_after_declaring_it_dead
     let mut bed = Bed::after_giving_up();
     bed.pass(TIMEOUT);
     let subject = bed.name(2);
-    for index in [ASKED_AT + 10, 1] {
-        assert!(bed.witness.give_up(subject, TIMEOUT, index, bed.now));
+    for index in [REQUESTED_AT + 10, 1] {
+        assert!(bed.peer_leases.give_up(subject, TIMEOUT, index, bed.now));
     }
-    bed.fence_and_unfence(ASKED_AT + 5);
+    bed.fence_and_unfence(REQUESTED_AT + 5);
     bed.pass(SESSION - 1);
     assert!(!bed.ping());
 }
@@ -188,7 +189,7 @@ fn a_broker_waits_a_full_timeout_before_confirming_the_failure_of_a_peer_it_neve
 fn a_broker_is_not_declared_dead_using_a_shorter_timeout_than_its_own_pings_announce() {
     let mut bed = Bed::new();
     assert!(bed.ping_with(TIMEOUT + 1, SESSION, true));
-    bed.witness.on_position(bed.name(2), 1);
+    bed.peer_leases.on_position(bed.name(2), 1);
     bed.introduce();
     bed.pass(SESSION);
     assert!(!bed.give_up());
@@ -199,7 +200,7 @@ fn a_broker_is_not_declared_dead_using_a_shorter_timeout_than_its_own_pings_anno
 fn the_controller_reports_an_unresponsive_broker_only_to_nodes_known_to_that_broker() {
     let mut bed = Bed::new();
     assert!(bed.ping());
-    bed.witness.on_position(bed.name(2), 1);
+    bed.peer_leases.on_position(bed.name(2), 1);
     assert_eq!(bed.introduction_to(3), None, "it is not silent");
     bed.cluster.start(3, SessionEnd::Unclean);
     bed.cluster
@@ -210,7 +211,7 @@ fn the_controller_reports_an_unresponsive_broker_only_to_nodes_known_to_that_bro
     assert_eq!(bed.introduction_to(3), Some(SESSION), "it has restarted");
     assert_eq!(bed.introduction_to(4), None, "it has joined");
     assert_eq!(bed.introduction_to(9), None);
-    bed.witness.on_position(bed.name(2), 2);
+    bed.peer_leases.on_position(bed.name(2), 2);
     assert_eq!(bed.introduction_to(4), Some(SESSION));
 }
 
@@ -220,7 +221,7 @@ fn a_broker_that_resumes_after_a_pause_does_not_declare_peers_dead_at_once() {
     assert!(bed.ping());
     bed.now = bed.now.plus_millis(3 * TIMEOUT);
     for _ in 0..20 {
-        bed.witness.on_round();
+        bed.peer_leases.on_round();
     }
     bed.pass(4 * ROUND);
     assert!(!bed.give_up());
@@ -235,9 +236,10 @@ fn a_broker_does_not_declare_a_peer_dead_that_responds_with_its_current_broker_e
     // More rounds than the counter holds.
     bed.pass(257 * ROUND);
     let subject = bed.name(2);
-    bed.witness.on_answer((subject.0, BrokerEpoch::default()));
-    assert!(bed.witness.is_silent(subject, TIMEOUT, bed.now));
-    bed.witness.on_answer(subject);
+    bed.peer_leases
+        .on_response((subject.0, BrokerEpoch::default()));
+    assert!(bed.peer_leases.is_silent(subject, TIMEOUT, bed.now));
+    bed.peer_leases.on_response(subject);
     assert!(!bed.give_up());
 }
 
@@ -249,7 +251,10 @@ fn a_broker_accepts_pings_from_a_broker_it_declared_dead_once_that_broker_has_re
     bed.show(2);
     bed.pass(TIMEOUT);
     assert!(!bed.give_up());
-    assert!(!bed.witness.on_ping(old, TIMEOUT, SESSION, true, bed.now));
+    assert!(
+        !bed.peer_leases
+            .on_ping(old, TIMEOUT, SESSION, true, bed.now)
+    );
     assert!(bed.ping());
 }
 
@@ -257,25 +262,25 @@ fn a_broker_accepts_pings_from_a_broker_it_declared_dead_once_that_broker_has_re
 fn a_broker_does_not_confirm_the_failure_of_another_broker_that_is_already_fenced() {
     let mut bed = Bed::after_giving_up();
     bed.cluster.fence(2);
-    bed.show(ASKED_AT + 1);
+    bed.show(REQUESTED_AT + 1);
     assert!(!bed.give_up());
 }
 
 #[test]
 fn the_failure_detector_keeps_no_state_for_unknown_or_removed_brokers() {
     let mut bed = Bed::new();
-    let (before, epoch) = (bed.witness.clone(), bed.cluster.epoch(2));
+    let (before, epoch) = (bed.peer_leases.clone(), bed.cluster.epoch(2));
     let later = BrokerEpoch::new(epoch.get() + 100);
     for unknown in [(node(9), epoch), (node(2), later)] {
-        let witness = &mut bed.witness;
-        assert!(!witness.on_ping(unknown, TIMEOUT, SESSION, true, bed.now));
-        assert!(!witness.give_up(unknown, 0, ASKED_AT, bed.now));
+        let peer_leases = &mut bed.peer_leases;
+        assert!(!peer_leases.on_ping(unknown, TIMEOUT, SESSION, true, bed.now));
+        assert!(!peer_leases.give_up(unknown, 0, REQUESTED_AT, bed.now));
     }
-    assert_eq!(bed.witness, before);
+    assert_eq!(bed.peer_leases, before);
     bed.cluster.fence(2);
     bed.cluster.remove(2, false);
     bed.show(2);
-    assert_eq!(bed.witness.peers.len(), 2);
+    assert_eq!(bed.peer_leases.peers.len(), 2);
 }
 
 #[test]
@@ -296,15 +301,27 @@ fn an_unfenced_broker_pings_all_other_active_brokers() {
 fn a_leader_lease_is_extended_only_after_at_least_half_of_the_brokers_confirm_it() {
     let at = Moment::from_millis;
     for (brokers, needed) in [(3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
-        let mut witness = Witness::default();
-        witness.on_image(1, &TestCluster::of(brokers).image);
+        let mut peer_leases = PeerLeases::default();
+        peer_leases.on_image(1, &TestCluster::of(brokers).image);
         for id in 2..=needed {
-            assert_eq!(witness.on_vouch(node(id), at(100)), None, "{brokers}");
-            assert_eq!(witness.on_vouch(node(id), at(300)), None, "the same one");
+            assert_eq!(peer_leases.on_grant(node(id), at(100)), None, "{brokers}");
+            assert_eq!(
+                peer_leases.on_grant(node(id), at(300)),
+                None,
+                "the same one"
+            );
         }
         let last = node(brokers);
-        assert_eq!(witness.on_vouch(last, at(200)), Some(at(200)), "{brokers}");
-        assert_eq!(witness.on_vouch(last, at(100)), Some(at(200)), "a late one");
-        assert_eq!(witness.on_vouch(node(99), at(900)), None, "a stranger");
+        assert_eq!(
+            peer_leases.on_grant(last, at(200)),
+            Some(at(200)),
+            "{brokers}"
+        );
+        assert_eq!(
+            peer_leases.on_grant(last, at(100)),
+            Some(at(200)),
+            "a late one"
+        );
+        assert_eq!(peer_leases.on_grant(node(99), at(900)), None, "a stranger");
     }
 }

@@ -8,7 +8,7 @@ use super::partition::Partition;
 
 /// Compares what partitions have with what producers were told about their transactions: the result, and the number of
 /// acknowledged batches.
-pub(super) fn judge<'a>(
+pub(super) fn evaluate<'a>(
     partitions: &[Partition],
     told: impl Iterator<Item = (&'a u32, &'a (TransactionResult, u32))>,
     version: TransactionVersion,

@@ -15,7 +15,7 @@ pub(super) const ABORTED: Range<u32> = 20..25;
 
 /// A client with more refusals within a second does not pause between attempts. With five batches in flight and the
 /// recommended pauses there are about twenty.
-const REFUSALS_A_SECOND_MAX: usize = 50;
+const ERRORS_A_SECOND_MAX: usize = 50;
 /// The same limit for connections.
 const CONNECTIONS_A_SECOND_MAX: usize = 40;
 
@@ -43,13 +43,13 @@ impl Findings {
     }
 
     /// Requirements of every scenario: valid requests, and pauses after failures.
-    pub(super) fn judge_conduct(&mut self, stage: &Stage) {
+    pub(super) fn evaluate_conduct(&mut self, stage: &Stage) {
         let journal = &stage.journal;
         self.faults.extend(journal.breaches.iter().cloned());
-        let refusals = most_in_a_second(&journal.refusals);
-        if refusals > REFUSALS_A_SECOND_MAX {
+        let errors = most_in_a_second(&journal.errors);
+        if errors > ERRORS_A_SECOND_MAX {
             self.fault(format!(
-                "it was refused {refusals} times within one second: wait after a failure, longer after each attempt"
+                "it was refused {errors} times within one second: wait after a failure, longer after each attempt"
             ));
         }
         let connections = most_in_a_second(&journal.connections);
@@ -65,7 +65,7 @@ impl Findings {
 
     /// Requires that every number is in the log once and in order, or was reported as failed where
     /// `may_fail` allows that, and that repeated batches are unchanged.
-    pub(super) fn judge_delivery(&mut self, stage: &Stage, may_fail: impl Fn(u32) -> bool) {
+    pub(super) fn evaluate_delivery(&mut self, stage: &Stage, may_fail: impl Fn(u32) -> bool) {
         if !stage.reported().iter().any(|line| line == DONE) {
             let fault = format!("it did not finish: `{DONE}` was not written to the report");
             self.fault(fault);
@@ -97,13 +97,13 @@ impl Findings {
         self.fault_of(&lost, "are neither in the log nor reported as failed");
         let what = "were reported as failed, though they could be delivered or were";
         self.fault_of(&wrongly, what);
-        self.judge_repetitions(stage);
+        self.evaluate_repetitions(stage);
     }
 
     /// Requires the same of transactions, where `may_fail` says which numbers may be in an aborted one. Aborted numbers
     /// must be reported as failed.
-    pub(super) fn judge_transactions(&mut self, stage: &Stage, may_fail: impl Fn(u32) -> bool) {
-        self.judge_delivery(stage, |n| ABORTED.contains(&n) || may_fail(n));
+    pub(super) fn evaluate_transactions(&mut self, stage: &Stage, may_fail: impl Fn(u32) -> bool) {
+        self.evaluate_delivery(stage, |n| ABORTED.contains(&n) || may_fail(n));
         let values = stage.numbers.log.values();
         let committed: BTreeSet<u32> = values.iter().filter_map(|v| v.parse().ok()).collect();
         let failed = reported_as_failed(stage);
@@ -113,7 +113,7 @@ impl Findings {
 
     /// Requires that a batch which may be in the log is sent again unchanged: with the same
     /// producer id, epoch and sequence numbers.
-    fn judge_repetitions(&mut self, stage: &Stage) {
+    fn evaluate_repetitions(&mut self, stage: &Stage) {
         let mut open: HashMap<&str, (u32, Option<_>)> = HashMap::new();
         let mut renamed = BTreeSet::new();
         let mut changed = BTreeSet::new();
@@ -157,7 +157,7 @@ impl Findings {
     }
 
     /// Requires that the client reported exactly these values, and then that it is done.
-    pub(super) fn judge_reading(&mut self, stage: &Stage, expected: &[&str]) {
+    pub(super) fn evaluate_reading(&mut self, stage: &Stage, expected: &[&str]) {
         let reported = stage.reported();
         let expected: Vec<&str> = expected.iter().copied().chain([DONE]).collect();
         if reported == expected {
