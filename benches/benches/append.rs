@@ -54,6 +54,6 @@ fn append(bencher: Bencher<'_, '_>, batch_bytes: usize) {
             fresh = Fresh::new();
         }
         let appended = fresh.log.append(&batch, LeaderEpoch::new(0), TIME);
-        appended.expect("room on the disk")
+        appended.expect("space on the disk")
     });
 }

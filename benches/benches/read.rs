@@ -21,7 +21,7 @@ fn filled(directory: &TempDir) -> (Arc<Engine>, Arc<Log>) {
     let batch = batch(Compression::None, 1024, 16 << 10);
     while log.size_bytes() < LOG_BYTES {
         log.append(&batch, LeaderEpoch::new(0), TIME)
-            .expect("room on the disk");
+            .expect("space on the disk");
     }
     (engine, log)
 }

@@ -4,7 +4,7 @@
 //! request -> rules.rs: the rule of its API -> Permissions -> the rules in the metadata (the crate cluster)
 //!   refused as a whole, or the parts that are not allowed are taken out (parts.rs)
 //!  -> the handler, which knows nothing of permissions
-//!  <- the refusals are put into the response, and what the caller may not see is taken out
+//!  <- the denials are put into the response, and what the caller may not see is taken out
 //! ```
 //!
 //! The dispatcher demands a rule of every API. Requests with Kafka's protocol have a table of their own
@@ -40,10 +40,10 @@ pub(crate) type Resource<'a> = (ResourceKind, &'a str);
 
 pub(crate) const CLUSTER: Resource<'static> = (ResourceKind::Cluster, Acl::ANY);
 
-/// A name in a refusal is cut to this length: it is repeated for each partition, and logged.
+/// A name in a denial is cut to this length: it is repeated for each partition, and logged.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Refusals of one request that have a message. Otherwise a short name could cost a hundred times its size.
+/// Denials of one request that have a message. Otherwise a short name could cost a hundred times its size.
 pub(crate) const MESSAGES_MAX: usize = 100;
 
 /// Changes of one request that get a line each in the audit log. Further ones are counted.
@@ -55,7 +55,7 @@ pub(crate) trait Guarded: Request {
     fn guard(&mut self, permissions: &Permissions<'_>) -> Guard<Self::Response>;
 }
 
-/// The refusal of a whole request, or what has to be changed in its response.
+/// The denial of a whole request, or what has to be changed in its response.
 pub(crate) type Guard<T> = Result<Option<Amend<T>>, ApiError>;
 
 /// Changes a response, with the permissions that the caller has when it is sent.
@@ -66,12 +66,12 @@ pub(crate) struct Permissions<'a> {
     shared: &'a Shared,
     origin: &'a Origin,
     api: &'static str,
-    /// `None` in the mode `off`. Not the metadata that requests see, which waits for logs to be created: a right that was
+    /// `None` in the mode `off`. Not the metadata that requests see, which waits for logs to be created: a permission that was
     /// withdrawn must not wait for that.
     applied: Option<Arc<Applied>>,
     /// Number of changes that were recorded.
     changes: AtomicUsize,
-    /// Bytes of the refusals that wait for the rest of the response.
+    /// Bytes of the denials that wait for the rest of the response.
     held: AtomicUsize,
     /// The request was allowed before, and is in the audit log.
     is_recheck: bool,
@@ -173,7 +173,7 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    /// Whether the caller may still make all of a request that was allowed earlier. Only a refusal is recorded.
+    /// Whether the caller may still make all of a request that was allowed earlier. Only a denial is recorded.
     pub(crate) fn still_allow<R: Guarded>(
         shared: &'a Shared,
         origin: &'a Origin,
@@ -251,12 +251,12 @@ impl<'a> Permissions<'a> {
         ruling.map_or(Ground::NoRule, Ground::Rule)
     }
 
-    /// Whether the caller may do this, for filtering lists: a refusal is neither counted nor logged.
+    /// Whether the caller may do this, for filtering lists: a denial is neither counted nor logged.
     pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         !self.is_enforced() || self.ground(operation, resource).allows()
     }
 
-    /// Whether a rule hides a name from the caller, even in a list to which a right on the cluster entitles it.
+    /// Whether a rule hides a name from the caller, even in a list to which a permission on the cluster entitles it.
     pub(crate) fn is_hidden(&self, resource: Resource<'_>) -> bool {
         let ground = self.ground(AclOperation::Describe, resource);
         self.is_enforced() && matches!(ground, Ground::Rule(ruling) if !ruling.allows())
@@ -282,7 +282,7 @@ impl<'a> Permissions<'a> {
         Some(topic.name.as_str())
     }
 
-    /// Refuses an operation that the caller may not do. The answer does not depend on whether the resource exists.
+    /// Refuses an operation that the caller may not do. The result does not depend on whether the resource exists.
     pub(crate) fn check(
         &self,
         operation: AclOperation,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request -> turn (one at a time) -> decide on the applied image (the crate cluster) -> propose
-//!         -> committed and applied here -> answer
+//!         -> committed and applied here -> respond
 //! ```
 //!
 //! A decision is based on an image with all earlier decisions, and its records are valid only in

@@ -12,7 +12,7 @@
 //! | `resources` | the clock, threads, and the limits of memory, disk and callers |
 //! | `telemetry` | metrics, the load of the last hour, the last log lines |
 //! | `auth` | certificates, passwords, the identity provider, the audit log |
-//! | `cluster` | this node's identity, lease and witness, the metadata, connections to other brokers |
+//! | `cluster` | this node's identity, lease and peer leases, the metadata, connections to other brokers |
 //! | `controller` | the active controller, and the client for requests to it |
 //! | `shared` | `Shared`, the state that all tasks hold. The types in it do not import it |
 //! | `access` | authorization: a rule for each API |

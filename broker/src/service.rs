@@ -20,7 +20,7 @@ pub(crate) mod transactions;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::api_error::ApiError;
 
-/// The refusal with this code, and this reason for people.
+/// The error with this code, and this reason for people.
 pub(crate) fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
     let message = message.into();
     ApiError { code, message }

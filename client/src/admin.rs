@@ -86,7 +86,7 @@ pub use types::{
 ///
 /// Read requests are retried after a pause while that is useful, for at most the client's request
 /// timeout. Changes are only retried if they were certainly not made, or if repeating them has no
-/// further effect. A creation or deletion whose answer was lost is finished if the client has seen
+/// further effect. A creation or deletion whose response was lost is finished if the client has seen
 /// what existed before. Otherwise the error's [`AdminError::may_have_committed`] is true.
 ///
 /// Each call sees a topic as it is at the time of the call, however long the client has existed. An `Admin` may be kept, and
@@ -111,7 +111,7 @@ impl Admin {
     }
 
     /// Sends a request to any broker, which forwards it to the controller. Retries for at most the
-    /// request timeout while the controller is unreachable or busy. `code` finds such a refusal in
+    /// request timeout while the controller is unreachable or busy. `code` finds such an error in
     /// a response.
     async fn ask<R: Request>(
         &self,

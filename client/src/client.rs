@@ -451,7 +451,7 @@ impl ClientCore {
         Ok(response)
     }
 
-    /// Like [`Self::ask_any`], but also retries temporary refusals inside the response. Brokers in
+    /// Like [`Self::ask_any`], but also retries temporary errors inside the response. Brokers in
     /// `last` are asked after the others. Also returns the broker that responded.
     pub(crate) async fn ask_until<R: Request>(
         &self,
@@ -673,7 +673,7 @@ impl<'a> Attempts<'a> {
         doubt.unwrap_or(last)
     }
 
-    /// Whether another attempt follows. `Ok(true)` stands for a response with a temporary refusal.
+    /// Whether another attempt follows. `Ok(true)` stands for a response with a temporary error.
     fn goes_on(&mut self, outcome: Result<bool, &RequestError>) -> bool {
         if let Err(error) = outcome
             && error.may_have_committed()

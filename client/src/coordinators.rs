@@ -260,7 +260,7 @@ impl ClientCore {
     }
 
     /// Sends a request to the coordinator. Retries after a pause while that can help, for at most one request timeout.
-    /// `request` makes the request of each attempt; `refused` finds a refusal inside of a response.
+    /// `request` makes the request of each attempt; `refused` finds an error inside of a response.
     pub(crate) async fn ask_coordinator<R: Request>(
         &self,
         subject: &Coordinated,

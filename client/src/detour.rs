@@ -14,7 +14,7 @@ use crate::error::RequestError;
 /// Time limit of a request; then another broker is asked.
 const RESPONSE_WITHIN: Duration = Duration::from_millis(500);
 
-/// Time limit for asking the others. Without a quorum no broker knows the leaders, and tools still need their answer.
+/// Time limit for asking the others. Without a quorum no broker knows the leaders, and tools still need a response.
 const DETOUR_MAX: Duration = Duration::from_secs(1);
 
 /// Whether another broker may know more: this one says so, or misses a topic and has no controller to refer to.

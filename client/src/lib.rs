@@ -88,7 +88,7 @@
 //! skips records because of a new leader.
 //!
 //! **Errors** are one enum per operation, with `is_retriable`, `may_have_committed`, a stable
-//! `code` for scripts and metrics, and the broker's error code after a refusal.
+//! `code` for scripts and metrics, and the broker's error code if it refused the request.
 //!
 //! **Cancel safety** is stated on every async function. Unless it says otherwise, dropping a future
 //! loses neither records nor buffer space nor order.

@@ -216,7 +216,7 @@ impl Producer {
     /// # Errors
     /// [`Rejected`] returns the record, with one of these errors: `BufferFull`; `MetadataPending`,
     /// while the metadata of a new topic is being requested; or the reason why the record cannot be
-    /// sent. `UnknownTopic` and `UnknownPartition` are the last answer of the cluster. The call has
+    /// sent. `UnknownTopic` and `UnknownPartition` are the last response of the cluster. The call has
     /// it asked again, so a later call finds what was created meanwhile.
     pub fn try_enqueue(&self, record: ProducerRecord) -> Result<PendingAck, Rejected> {
         self.try_enqueue_ref(&record).map_err(|error| Rejected {

@@ -76,7 +76,7 @@ impl JobsBuilder {
     /// Joins the queue, and begins to lease.
     ///
     /// # Errors
-    /// [`QueueError`] if there is no such queue, a right is missing, or the coordinator does not respond within
+    /// [`QueueError`] if there is no such queue, a permission is missing, or the coordinator does not respond within
     /// [`Self::retry_timeout`].
     ///
     /// # Cancel safety

@@ -19,7 +19,7 @@ pub(crate) fn bounded(time: Duration) -> Duration {
     time.min(FOR_EVER)
 }
 
-/// Whether another broker may be the one to ask after this refusal of a whole request. A broker that was started again
+/// Whether another broker may be the one to ask after this error for a whole request. A broker that was started again
 /// is `Busy` until it has recovered its partitions, while others lead them already.
 pub(crate) fn may_have_moved(error: &RequestError) -> bool {
     matches!(error, RequestError::Refused { code, .. }
@@ -57,7 +57,7 @@ impl Backoff {
 }
 
 impl ClientCore {
-    /// Repeats an attempt that takes up to a request timeout, if `limit` leaves room for more.
+    /// Repeats an attempt that takes up to a request timeout, if `limit` leaves time for more.
     pub(crate) async fn persist<T, E, F: Future<Output = Result<T, E>>>(
         &self,
         limit: Duration,

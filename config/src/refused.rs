@@ -1,4 +1,4 @@
-//! Settings of other products that are recognised so that they can be refused with an answer,
+//! Settings of other products that are recognised so that they can be refused with an explanation,
 //! instead of being ignored or called unknown.
 
 const CLEANER: &str = "compaction runs by itself, for the topics whose `cleanup.policy` asks for it; remove the setting";

@@ -16,7 +16,7 @@ use crate::table::SETTINGS;
 use crate::topic::{Durability, TopicConfig};
 use crate::units::{format_duration, format_size};
 
-/// Room in a frame for everything around the largest batch: header, topic name, partition.
+/// Space in a frame for everything around the largest batch: header, topic name, partition.
 pub(crate) const FRAME_OVERHEAD_BYTES: u32 = 64 << 10;
 
 /// Ranges and relations of a configuration that was put together in code.

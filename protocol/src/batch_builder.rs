@@ -31,7 +31,7 @@ pub struct BatchBuilder {
     level: Option<i32>,
     producer: Option<ProducerStamp>,
     is_transactional: bool,
-    /// Empty, or the room of the header and the records so far.
+    /// Empty, or the space for the header and the records so far.
     buffer: BytesMut,
     /// How much to reserve at a time.
     chunk_bytes: usize,

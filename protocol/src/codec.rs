@@ -116,7 +116,7 @@ pub const fn is_shared(bytes: &Bytes) -> bool {
 }
 
 impl Encoder {
-    /// An encoder with room for a small message.
+    /// An encoder with capacity for a small message.
     #[must_use]
     pub fn new() -> Self {
         Self {

@@ -87,7 +87,7 @@ pub fn encode_response<B: Wire>(
     })
 }
 
-/// The answer to a request that failed as a whole, as a frame: slices to write in order.
+/// The response to a request that failed as a whole, as a frame: slices to write in order.
 #[must_use]
 pub fn encode_error_response(
     error: ErrorCode,

@@ -10,7 +10,7 @@ pub const BATCH_BYTES_MAX_DEFAULT: u32 = 2 << 20;
 pub const PRODUCER_BATCH_BYTES_DEFAULT: u32 = 1 << 20;
 /// Largest record batch that can be configured, in bytes.
 pub const BATCH_BYTES_MAX_LIMIT: u32 = 256 << 20;
-/// Room that a dead-letter topic gets for the headers which a queue adds to a record, in bytes.
+/// Space that a dead-letter topic gets for the headers which a queue adds to a record, in bytes.
 pub const DEAD_LETTER_HEADERS_BYTES: u64 = 64 << 10;
 /// Most partitions of one topic.
 pub const PARTITIONS_PER_TOPIC_MAX: u32 = 100_000;

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::units::format_size;
 
-/// Room for a password or a key. A buffer that grows leaves copies that the caller cannot wipe.
+/// Capacity for a password or a key. A buffer that grows leaves copies that the caller cannot wipe.
 const FIRST_CAPACITY: usize = 16 << 10;
 
 /// Why there is no text. Reads well after `PATH: `.

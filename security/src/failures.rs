@@ -56,7 +56,7 @@ impl Failures {
         }
     }
 
-    /// Whether a login may be judged now.
+    /// Whether a login may be checked now.
     pub fn allows(&self, address: IpAddr, user: &str, now: Instant) -> bool {
         let state = self.state.lock();
         let forgiven = state.forgiven.get(&self.key(&state, address, user));
@@ -114,7 +114,7 @@ pub fn origin(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    /// The number of guesses that are judged at one moment.
+    /// The number of guesses that are checked at one moment.
     fn guesses(failures: &Failures, address: &str, user: &str, now: Instant) -> usize {
         let address = address.parse().unwrap();
         let evaluated = (0..100).take_while(|_| failures.allows(address, user, now));

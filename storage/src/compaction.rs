@@ -430,7 +430,7 @@ impl Compaction {
         now: Timestamp,
     ) -> Result<(), Stop> {
         self.rules.known_batches = known_batches;
-        // Without its marker, a witness could still be aborted.
+        // Without its marker, a record below the evidence end could still be aborted.
         let end = self.rules.end.max(self.markers_known_to);
         self.note(now, |cleaned| cleaned.rely_on(end))?;
         self.phase = Phase::Copying(Offset::ZERO, None);

@@ -314,7 +314,7 @@ impl Engine {
     ///
     /// Does not replay the journal, so the log must never use
     /// [`Log::request_durable`]. The log may change before [`Engine::begin_life`], so it is compared only with what the
-    /// previous engine session has closed. Nobody judges its marks, so it is refused if damage was found in it earlier.
+    /// previous engine session has closed. Nobody evaluates its marks, so it is refused if damage was found in it earlier.
     pub fn open_log(&self, meta: &PartitionMeta, options: &LogOptions) -> Option<OpenedLog> {
         let (disk, dir) = (self.shared.disk(), self.dir.join(meta.dir_name()));
         let mut opened = match partition_meta::read(disk, &dir) {

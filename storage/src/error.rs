@@ -271,7 +271,7 @@ pub enum AppendError {
         /// The number of open transactions.
         open: usize,
     },
-    /// The producer is new to the partition, and there is no room to remember it until others fall silent. Retriable.
+    /// The producer is new to the partition, and there is no capacity to remember it until others fall silent. Retriable.
     #[error(
         "a new producer must wait for memory: the partition remembers {known} producers, and their retries may still come"
     )]

@@ -195,7 +195,7 @@ impl Journal {
         }
     }
 
-    /// Notes an append as a leader. It is urgent for followers, unless its gathering ends with a patient request.
+    /// Notes an append as a leader. It is urgent for followers, unless its gathering ends with a deferrable request.
     pub(crate) fn on_leader_append(&self) {
         if GATHERS_FOR.get() == self.address() {
             HAS_LED.set(true);
@@ -291,7 +291,7 @@ impl Gathering<'_> {
     }
 
     /// Lets all gathered requests wait up to [`EngineOptions::journal_linger_max`] for others to share their commit. Call this
-    /// only for a writer with a pace of its own, whose rate a later answer does not lower. It has no effect on a nested gathering.
+    /// only for a writer with a pace of its own, whose rate a later response does not lower. It has no effect on a nested gathering.
     pub fn allow_commit_delay(&self) {
         self.may_linger.set(true);
     }

@@ -157,7 +157,7 @@ async fn a_fetch_response_is_capped_and_does_not_wait_for_min_bytes_when_full() 
     let response = client.call(&request).unwrap();
     assert!(!response.topics[0].partitions[0].records.is_empty());
 
-    // The response has no room for another batch, although it is smaller than requested.
+    // The response has no capacity for another batch, although it is smaller than requested.
     for _ in 0..2 {
         client.append_value(topic, &value[..]);
     }

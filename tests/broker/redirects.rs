@@ -20,7 +20,7 @@ const TOPIC: &str = "orders";
 const NEAR: &str = "rack2";
 const KAFKA_VERSION: i16 = 12;
 
-/// Consumers wait this long, and followers twice as long. An answer that comes sooner was not sent at the end of either wait.
+/// Consumers wait this long, and followers twice as long. A response that comes sooner was not sent at the end of either wait.
 const WAIT_MS: u16 = 20_000;
 const WAIT: Duration = Duration::from_millis(WAIT_MS as u64);
 

@@ -61,7 +61,7 @@ pub(crate) fn deleting_needs_the_name_and_the_permission(browser: &Browser, site
     browser.click_text("Delete topic");
     browser.wait("$('main [role=alert]') || !$('[name=confirm]').validity.valid");
     assert!(site.has_topic("precious"));
-    // The browser logs the status of the refusal.
+    // The browser logs the status of the error.
     browser.complaints();
     browser.fill("confirm", "precious");
     browser.click_text("Delete topic");

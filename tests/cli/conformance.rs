@@ -29,7 +29,7 @@ fn scenarios() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Runs a client in a scenario. Returns the exit status and the verdict.
+/// Runs a client in a scenario. Returns the exit status and the result.
 fn evaluate(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> (i32, Value) {
     let line = format!("conformance run {scenario} -o json --timeout {timeout}");
     let mut brokers = command(&line);
@@ -48,7 +48,7 @@ fn evaluate(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> 
     (status, verdicts[0].clone())
 }
 
-/// Runs a client in all scenarios with these tasks at once. Returns the verdicts without the expected exit status.
+/// Runs a client in all scenarios with these tasks at once. Returns the results without the expected exit status.
 fn evaluate_all(
     tasks: &[&str],
     expected: i32,
@@ -162,7 +162,7 @@ fn the_conformance_suite_detects_bugs_injected_into_group_and_transaction_client
     assert_eq!(evaluated, all.map(|(name, _)| name).collect());
 }
 
-/// Requires that a client passes, or that the verdict names its fault.
+/// Requires that a client passes, or that the result names its fault.
 fn check(scenario: &str, fault: &str, found: Option<&str>, client: impl FnOnce(Vec<String>)) {
     let (status, verdict) = evaluate(scenario, "50s", client);
     let expected = if found.is_some() { 2 } else { 0 };

@@ -96,7 +96,7 @@ async fn the_log_of_a_broker_has_the_reason_for_a_refused_batch() {
     let log = || String::from_utf8_lossy(&fs::read(&file).unwrap()).into_owned();
     let reason = "refused a batch: topic t is compacted, and a record has no key";
     let is_error = |line: &str| line.contains(reason) && line.contains("KeyRequired");
-    until("the refusal is logged", || log().lines().any(is_error));
+    until("the error is logged", || log().lines().any(is_error));
 }
 
 #[test]

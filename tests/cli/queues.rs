@@ -1,4 +1,4 @@
-//! `highwater queue`, and queues in the other verbs.
+//! `highwater queue`, and queues in the other subcommands.
 
 mod delays;
 mod listings;

@@ -170,7 +170,7 @@ fn a_broker_that_has_no_controller_when_old_volumes_come_back_names_the_cause_an
     });
 }
 
-/// The patient quorum usually lets the third broker stay the controller until it has told the old volumes that they were replaced.
+/// The long election timeout usually lets the third broker stay the controller until it has told the old volumes that they were replaced.
 fn assert_third_broker_explains(while_the_others_are_down: fn(&ClusterProcess)) {
     let mut cluster = ClusterProcess::start(3, &quick_but(&[LONG_ELECTION_TIMEOUT]));
     until_healthy(&cluster);

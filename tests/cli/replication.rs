@@ -143,7 +143,7 @@ fn set_replicas_rejects_an_invalid_replication_factor_or_topic() {
         ("__offsets", "1", 1, "internal", 400),
         ("missing", "1", 5, "does not exist", 404),
     ] {
-        // A refusal that is repeated until this limit would outlast the test's own.
+        // An error that is repeated until this limit would outlast the test's own.
         let line = format!("topic set-replicas {topic} --to {replicas} --timeout 10m");
         broker.refuses(&line, status, cause);
         let path = format!("/v1/topics/{topic}/replicas");

@@ -132,7 +132,7 @@ fn a_broker_starts_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let _disk = SmallDisk::require(dir.path(), 48);
     let settings = ["storage.min.free.bytes=0", "segment.bytes=8MiB"];
-    // Removing this file makes room for a segment, however little space was left.
+    // Removing this file frees enough space for a segment, however little space was left.
     let filler = dir.path().join("filler");
     let mut file = fs::File::create(&filler).unwrap();
     file.write_all(&vec![1; 16 << 20]).unwrap();

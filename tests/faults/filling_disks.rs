@@ -62,7 +62,7 @@ async fn free_bytes(admin: &Admin) -> Vec<u64> {
         .collect()
 }
 
-/// A partition, and a producer that sees every refusal. The usual one would hide `DiskFull` by its retries.
+/// A partition, and a producer that sees every error. The usual one would hide `DiskFull` by its retries.
 struct Writer {
     partition: PartitionId,
     value_bytes: usize,

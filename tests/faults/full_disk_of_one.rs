@@ -154,7 +154,7 @@ async fn a_full_disk_on_one_broker_does_not_block_partitions_led_by_other_broker
             make_space(&scene.cluster, full, &disks);
             let capacity = Instant::now();
             scene.health.whole(TOPIC).await;
-            println!("in sync {:?} after there was room", capacity.elapsed());
+            println!("in sync {:?} after there was space", capacity.elapsed());
             scene.progress(30).await;
         }
     }

@@ -173,7 +173,7 @@ async fn short_pauses_of_one_or_all_brokers_cause_no_fencing_or_leader_change() 
     let leader = health.leader(TOPIC, 0).await;
     let records = batch_of([b"once".as_slice()]);
     let request = produce_request(before.topic_id, PartitionId::ZERO, Acks::All, records);
-    // The leader waits 0.4 s for a vouch, which a busy machine may exceed now and then.
+    // The leader waits 0.4 s for a grant, which a busy machine may exceed now and then.
     let (mut acknowledged, mut refused) = (0, 0);
     while acknowledged < 2 * rounds() {
         until_pinged(&cluster).await;

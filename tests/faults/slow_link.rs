@@ -96,7 +96,7 @@ async fn a_slow_link_of_one_broker_causes_few_elections_and_isr_changes() {
     slow_down(QUICK, &[(false, false), (true, false), (false, true)]).await;
 }
 
-/// With the default session, leases need vouches, whose pings wait in the link's queue.
+/// With the default session, leases need grants, whose pings wait in the link's queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_on_a_slow_link_is_not_fenced_repeatedly() {
     slow_down(

@@ -154,7 +154,7 @@ async fn requested<T: fmt::Debug, E: fmt::Display>(request: impl Future<Output =
     match tokio::time::timeout(WAIT_TIMEOUT, request).await {
         Ok(Ok(done)) => println!("      {done:?}"),
         Ok(Err(error)) => println!("      {error}"),
-        Err(_) => println!("      no answer"),
+        Err(_) => println!("      no response"),
     }
 }
 

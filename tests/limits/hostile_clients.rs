@@ -166,7 +166,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
     assert!(sent > 10);
     let mut other = broker.client();
     other.assert_served();
-    assert_grown_less(&broker, before, 160 << 20, "unread answers");
+    assert_grown_less(&broker, before, 160 << 20, "unread responses");
     // The shutdown would wait for it to read.
     drop(deaf);
     broker.terminate();

@@ -104,7 +104,7 @@ async fn fake_nodes_that_request_to_join_do_not_become_voters_or_get_replicas() 
     let refused = admin.alter_voters(&[invented[0].node], &[]).await;
     assert_fails(refused, &["not active"]);
 
-    // The number of such nodes is limited. Each makes room after a session, so the session must outlast all these joins.
+    // The number of such nodes is limited. Each can be displaced after a session, so the session must outlast all these joins.
     restart_with_session(&mut cluster, 10 * DEADLINE).await;
     for _ in invented.len()..NEWCOMERS_MAX {
         Invented::join(address).unwrap();
@@ -120,7 +120,7 @@ async fn fake_nodes_that_request_to_join_do_not_become_voters_or_get_replicas() 
     let added = timeout(DEADLINE, added).await;
     added.expect("a real node joins").unwrap();
 
-    // The first of them had to make room. Its id is free for a node that is configured with it.
+    // The first of them was displaced. Its id is free for a node that is configured with it.
     let claim = || join_request(DirectoryId::random(), Some(invented[0].node), 1);
     retry("its id is free", || {
         let response = RawClient::hello(address).call(&claim());
@@ -129,7 +129,7 @@ async fn fake_nodes_that_request_to_join_do_not_become_voters_or_get_replicas() 
     cluster.shutdown().await.unwrap();
 }
 
-/// A real node that stores no metadata after it has joined has to make room, too. It joins again under its id.
+/// A real node that stores no metadata after it has joined is displaced, too. It joins again under its id.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joining_broker_evicted_by_a_flood_of_fake_join_requests_can_rejoin_with_its_node_id() {
     let cluster = EmbeddedCluster::start_with(1, quick).await.unwrap();
@@ -148,7 +148,7 @@ async fn a_joining_broker_evicted_by_a_flood_of_fake_join_requests_can_rejoin_wi
     unreachable.kill().unwrap();
     unreachable.wait().unwrap();
 
-    // It has been known for the longest time, so it makes room for the last of them.
+    // It has been known for the longest time, so it is displaced by the last of them.
     for _ in 0..NEWCOMERS_MAX {
         while let Err(refused) = Invented::join(address) {
             assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");

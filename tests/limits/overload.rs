@@ -28,7 +28,7 @@ const LITTLE_MEMORY: [&str; 4] = [
     "network.connection.in.flight.bytes.max=2MiB",
     "network.in.flight.bytes.max=8MiB",
 ];
-/// This leaves room for the buffers of each connection, and is less than the fleet sends.
+/// This leaves capacity for the buffers of each connection, and is less than the fleet sends.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// With `-D`, the broker is still our child. With `--seccomp-bpf`, its other system calls keep their speed.

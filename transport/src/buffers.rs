@@ -30,7 +30,7 @@ struct Lent {
 }
 
 impl ReceiveBuffers {
-    /// A buffer with room for `bytes`, of which the first [`LEAD_BYTES`] are used up.
+    /// A buffer with capacity for `bytes`, of which the first [`LEAD_BYTES`] are used up.
     pub(crate) fn take(&mut self, bytes: usize) -> BytesMut {
         let mut buffer = self.take_empty(bytes);
         buffer.put_bytes(0, LEAD_BYTES);

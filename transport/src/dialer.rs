@@ -291,7 +291,7 @@ pub async fn ask<R: Request>(
     }
 }
 
-/// A broker whose `security.mode` is `permissive` must learn of this refusal, to try again with TLS.
+/// A broker whose `security.mode` is `permissive` must learn of this error, to try again with TLS.
 fn asks_for_tls(error: &ConnectError) -> bool {
     matches!(
         error,

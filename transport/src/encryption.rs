@@ -24,7 +24,7 @@ pub const CIPHERTEXT_BYTES_MAX: usize = 128 << 10;
 /// The same for a client, which has few connections. With the headers of its records, this just fills four packets of 64 KiB.
 const CLIENT_CIPHERTEXT_BYTES_MAX: usize = 255 << 10;
 
-/// Size of a read from the socket: what the caller has room for, within these limits. rustls itself reads 4 KiB at a time.
+/// Size of a read from the socket: what the caller has capacity for, within these limits. rustls itself reads 4 KiB at a time.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 256 << 10;
 
@@ -45,7 +45,7 @@ pub struct Encryption(Mutex<State>);
 #[derive(Debug)]
 struct State {
     tls: rustls::Connection,
-    /// Plain text for which the reader had no room: at most a record and a small read.
+    /// Plain text for which the reader had no capacity: at most a record and a small read.
     surplus: VecDeque<u8>,
     /// Bytes of plain text that are encrypted, and that the socket has not accepted completely.
     unreported: usize,
@@ -131,13 +131,13 @@ impl Encryption {
         Ok(std::mem::take(&mut state.unreported))
     }
 
-    /// Memory for ciphertext that waits for room in the socket, in bytes.
+    /// Memory for ciphertext that waits for capacity in the socket, in bytes.
     #[must_use]
     pub fn held(&self) -> usize {
         self.0.lock().unreported
     }
 
-    /// Announces the end of the connection, if the socket has room.
+    /// Announces the end of the connection, if the socket has capacity.
     pub fn close(&self, socket: &TcpStream) {
         let mut state = self.0.lock();
         state.tls.send_close_notify();

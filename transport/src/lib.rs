@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! dialer         address -> stream -> TLS -> Hello -> login -> Connection
-//! names          look-ups, their last good answers, and staggered attempts at the addresses of a name
+//! names          look-ups, their last good responses, and staggered attempts at the addresses of a name
 //! stretch        built-in time limits that grow with a setting
 //! stream         the byte stream of a connection: the only module that opens sockets
 //! platform       what differs between operating systems

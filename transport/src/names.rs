@@ -1,4 +1,4 @@
-//! Host names: the look-ups of this process, their last good answers (RFC 8767), and connections to their addresses.
+//! Host names: the look-ups of this process, their last good responses (RFC 8767), and connections to their addresses.
 //!
 //! A name has at most one look-up in flight, which all callers share. It runs on a thread of its own, because the system's
 //! resolver cannot be interrupted: so it outlives an impatient caller, and neither occupies a runtime nor delays its end.
@@ -23,10 +23,10 @@ pub use self::race::connect;
 /// A look-up that takes longer counts as failing.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// How long a look-up may delay a caller that has an earlier answer, and checks who is at an address.
+/// How long a look-up may delay a caller that has an earlier response, and checks who is at an address.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// An answer is used for this long without another look-up.
+/// A response is used for this long without another look-up.
 const FRESH: Duration = Duration::from_millis(250);
 
 /// A name is in use for this long after a look-up.
@@ -42,7 +42,7 @@ const NAMES_MAX: usize = 1024;
 pub(crate) static NAMES: LazyLock<Names> =
     LazyLock::new(|| Names::new(|host| Ok((host, 0_u16).to_socket_addrs()?.collect())));
 
-/// The addresses of `HOST:PORT`, which are those of the last good answer if DNS is slow or fails. The caller must check who
+/// The addresses of `HOST:PORT`, which are those of the last good response if DNS is slow or fails. The caller must check who
 /// is there.
 ///
 /// # Errors
@@ -84,7 +84,7 @@ pub(crate) struct Names {
 /// What is known about a name. The ports of its addresses mean nothing.
 #[derive(Debug, Default)]
 struct Name {
-    /// The last good answer.
+    /// The last good response.
     response: Vec<SocketAddr>,
     answered: Option<Instant>,
     /// Where the peer was last found.
@@ -180,7 +180,7 @@ impl Names {
             let idle = known
                 .iter()
                 .filter(|(_, name)| name.borrow().asking.is_none());
-            // Names that have never resolved go first, so they cannot displace good answers.
+            // Names that have never resolved go first, so they cannot displace good responses.
             let oldest = idle.min_by_key(|(_, name)| name.borrow().answered);
             let oldest = oldest.map(|(host, _)| host.clone());
             let busy = || unresolved(host, "too many look-ups are in flight");
@@ -273,7 +273,7 @@ impl Query {
         address
     }
 
-    /// The last good answer.
+    /// The last good response.
     fn addresses(&self) -> Vec<SocketAddr> {
         let name = self.name.borrow();
         name.response.iter().map(|at| self.with_port(*at)).collect()
@@ -282,7 +282,7 @@ impl Query {
     /// Why [`Self::addresses`] may be out of date.
     fn failure(&self) -> Option<io::Error> {
         let reason = match self.asking {
-            Some(began) => format!("no answer after {} ms", began.elapsed().as_millis()),
+            Some(began) => format!("no response after {} ms", began.elapsed().as_millis()),
             None => self.name.borrow().error.clone()?,
         };
         Some(unresolved(&self.host, &reason))

@@ -149,7 +149,7 @@ mod tests {
         let sizes = [0, 1, 100, large - 1, large, 300_000, 5, 1 << 20, 17];
         let frames: Vec<Vec<u8>> = sizes.iter().zip(0u8..).map(|(n, i)| vec![i; *n]).collect();
         let stream = framed(&frames);
-        // A pipe with little room hands out the stream in odd pieces.
+        // A pipe with little capacity hands out the stream in odd pieces.
         let (mut near, mut far) = tokio::io::duplex(4093);
         let sender = tokio::spawn(async move { far.write_all(&stream).await.unwrap() });
         let mut receiver = Receiver::new(2 << 20);

@@ -90,7 +90,7 @@ impl AsyncRead for Incoming {
 
 impl Outgoing {
     /// Writes as many bytes as the socket accepts without waiting; [`io::ErrorKind::WouldBlock`] if
-    /// there is no room. The next call must then begin with the same bytes.
+    /// there is no capacity. The next call must then begin with the same bytes.
     #[inline]
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.1 {

@@ -139,7 +139,7 @@ async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
     assert!(gone.await.is_err());
 
     let error = connection.call(&QUESTION, Duration::from_millis(10)).await;
-    let error = error.expect_err("there is no room");
+    let error = error.expect_err("there is no capacity");
     assert_eq!(error.code(), "NotSent", "{error}");
     assert!(!error.may_have_committed());
 
@@ -156,7 +156,7 @@ async fn a_request_waits_while_the_in_flight_limit_of_the_broker_is_reached() {
     let (next, _) = broker.request().await;
     broker.respond(next, &response).await;
     let reply = waiting.await.expect("no panic");
-    assert_eq!(reply.expect("an answer").term, term);
+    assert_eq!(reply.expect("a response").term, term);
 }
 
 #[tokio::test]
@@ -221,7 +221,7 @@ async fn an_error_response_with_correlation_id_zero_fails_pending_and_later_requ
     let complaint =
         encode_error_response(ErrorCode::FrameTooLarge, "too long", CorrelationId::ZERO);
     broker.send(complaint).await;
-    let error = call.await.expect("no panic").expect_err("no answer");
+    let error = call.await.expect("no panic").expect_err("no response");
     assert!(error.may_have_committed());
     assert!(error.to_string().contains("too long"), "{error}");
     let error = connection.call(&QUESTION, WAIT_TIMEOUT).await;

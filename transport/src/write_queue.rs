@@ -3,7 +3,7 @@
 //! One writer at a time owns the socket. A task that finds the socket free writes immediately,
 //! without handing over to another task. Other tasks append to the queue, which the owner writes
 //! after its own bytes. When the socket is full, the write task becomes the owner and waits for
-//! room. No lock is held while the kernel copies bytes.
+//! capacity. No lock is held while the kernel copies bytes.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

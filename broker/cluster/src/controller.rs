@@ -10,7 +10,7 @@
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
 //! - [`replace_directory`] another data directory under a node's id
 //! - [`acls`] adding and removing rules of who may do what
-//! - [`quotas`] setting quotas, and judging the storage of topics
+//! - [`quotas`] setting quotas, and evaluating the storage of topics
 //! - [`metadata_version`] newer formats for the cluster
 //! - [`identities`] users and tokens
 //! - [`isr`] proposals of leaders

@@ -42,13 +42,13 @@ highwater_protocol::mutants! {
     StampsByOwnClock,
     /// A broker deletes and releases by its own wall clock.
     ExpiresByOwnClock,
-    /// A broker that no other vouches for keeps its lease until its session ends.
+    /// A broker to which no other grants a peer lease keeps its lease until its session ends.
     LeaseOutlastsGrant,
-    /// A witness vouches for a broker that it has given up.
+    /// A grantor grants a peer lease to a broker that it has given up.
     GrantedAfterGivingUp,
-    /// A broker is fenced early although only some witnesses have given it up.
+    /// A broker is fenced early although only some grantors have given it up.
     OneGrantorSuffices,
-    /// A witness counts the time in which it stood still itself as the silence of others.
+    /// A grantor counts the time in which it stood still itself as the silence of others.
     OwnPauseCounts,
     /// A former leader may move the pointer to the tier.
     TierCommitUnfenced,

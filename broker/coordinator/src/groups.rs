@@ -671,7 +671,7 @@ impl Machine for Groups {
             self.drop_if_empty(&group_id);
             self.last_decided.push(group_id);
         }
-        // Only a decision that is not full has room for their tombstones.
+        // Only a decision that is not full has capacity for their tombstones.
         if !effects.is_full(0) {
             effects.queue_records = self.queues.tick(at);
         }

@@ -9,7 +9,7 @@
 //! - **C2: Registering is idempotent.** A known schema is found by its hash, and keeps the id that it got first.
 //! - **C3: Every version was checked against its real predecessors, at the level in force.** The check runs outside the machine,
 //!   which therefore compares what the check has seen with its present state. If they differ, the check begins again.
-//! - **C4: An acknowledged schema can be read at every broker.** Reads and refusals wait for the high watermark and the lease just
+//! - **C4: An acknowledged schema can be read at every broker.** Reads and error responses wait for the high watermark and the lease just
 //!   as changes do. A broker that does not know the topic asks the controller before it says that the registry is empty.
 //! - **C5: Every reference resolves.** If a registration races with the deletion of a version that it refers to, the machine
 //!   refuses whichever comes second.

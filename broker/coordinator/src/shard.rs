@@ -88,7 +88,7 @@ pub struct Decision<M: Machine> {
 pub enum Expired {
     /// The committed offsets of this group, all of which were below the starts of their logs.
     Offsets(String),
-    /// The committed offsets of this group, whose room the coordinator needed.
+    /// The committed offsets of this group, whose memory the coordinator needed.
     Displaced(String),
     /// This transactional id.
     TransactionalId(String),
@@ -176,7 +176,7 @@ pub trait ShardRecord: Sized {
     fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Self, UnreadableRecord>;
 }
 
-/// A refusal: a machine's response to a request that it does not carry out.
+/// An error: a machine's response to a request that it does not carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardError {
     /// The error code.

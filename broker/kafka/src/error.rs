@@ -213,7 +213,7 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
 }
 
 /// Kafka has a code for each kind of resource. This is the one for the entries of the API's response. Where a request needs
-/// rights on a second kind, the broker names that code itself.
+/// permissions on a second kind, the broker names that code itself.
 const fn not_authorized(api: ApiKey) -> i16 {
     match api {
         ApiKey::FindCoordinator
@@ -396,7 +396,7 @@ const fn in_transactions(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
 
 const fn in_groups(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
     match (api, error) {
-        // A member whose coordinator is loading its log is still a member. Clients take other answers for fatal.
+        // A member whose coordinator is loading its log is still a member. Clients take other responses for fatal.
         (ApiKey::Heartbeat, ErrorCode::CoordinatorLoading) => NONE,
         (ApiKey::SyncGroup, ErrorCode::CoordinatorLoading) => REBALANCE_IN_PROGRESS,
         (ApiKey::OffsetFetch, ErrorCode::CoordinatorUnavailable) => NOT_COORDINATOR,

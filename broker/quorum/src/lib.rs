@@ -14,7 +14,7 @@
 //! - `heartbeats`: when the leader sends them; `links`: time limits and sizes of its messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
-//! - `pre_vote_tally`: counts the answers to its probes; `proof`: what a node that has just started asks of an election
+//! - `pre_vote_tally`: counts the responses to its probes; `proof`: what a node that has just started asks of an election
 //! - `recount`: repeats that count when a voter that has just started grants its vote
 //! - `outgoing`: the vote of a node whose own removal is not committed
 //! - `trust`: whether a start may have lost entries; `floor`: a node that has lost all; `purge_mark`: a file that is rebuilt
@@ -598,7 +598,7 @@ impl Quorum {
         self.check_target(request.target)?;
         let leads = self.leadership.borrow().map(|_| self.me);
         let leader = leads.or_else(|| self.leader_contact.within(self.election_timeout));
-        // A node that rejoins takes its floor from a leader's answer.
+        // A node that rejoins takes its floor from a leader's response.
         let last = match leader {
             Some(_) => self.log.last_id(),
             None => self.outgoing.demanded(self.log.last_id()),

@@ -70,7 +70,7 @@ pub fn raft_log_options() -> LogOptions {
         durability: Durability::Synced,
         retention_ms: None,
         retention_bytes: None,
-        // On a full disk, this is the room for the vote without which the broker cannot start.
+        // On a full disk, this is the space for the vote without which the broker cannot start.
         frees_space_at_open: true,
         ..LogOptions::default()
     }

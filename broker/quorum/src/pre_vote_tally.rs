@@ -1,8 +1,8 @@
-//! Counts the answers to one round of probes.
+//! Counts the responses to one round of probes.
 //!
-//! A voter *supports* the candidate if it would vote for it. It *vouches* for the candidate if it knows of no entry that
+//! A voter *supports* the candidate if it would vote for it. It *confirms* the candidate if it knows of no entry that
 //! the candidate lacks, even while it still follows a leader. The candidate has every committed entry if the voters that
-//! vouch share with every majority either one voter that is proven, or two voters: one of two disks is right.
+//! confirm it share with every majority either one voter that is proven, or two voters: one of two disks is right.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ENDLESS: Duration = Duration::from_secs(u32::MAX as u64);
 /// A shorter wait is over before an operator could act.
 const WORTH_TELLING: Duration = Duration::from_secs(3);
 
-/// The answers so far, the candidate's own among them.
+/// The responses so far, the candidate's own among them.
 #[derive(Debug)]
 pub(super) struct PreVoteTally<'a> {
     configs: &'a [BTreeSet<u64>],
@@ -29,9 +29,9 @@ pub(super) struct PreVoteTally<'a> {
     /// The candidate's last entry.
     last: Option<LogId>,
     supporters: BTreeSet<u64>,
-    /// The supporters, and the voters whose answer is outstanding.
+    /// The supporters, and the voters whose response is outstanding.
     possible: BTreeSet<u64>,
-    /// The voters that vouch, each with the rest of its wait if it has not caught up since its start.
+    /// The voters that confirm the candidate, each with the rest of its wait if it has not caught up since its start.
     confirming: BTreeMap<u64, Option<Duration>>,
     /// The voters that did not answer.
     silent: BTreeSet<u64>,
@@ -59,7 +59,7 @@ impl<'a> PreVoteTally<'a> {
         }
     }
 
-    /// Counts the answer of a voter, which supports nobody in a later term than `term_max`.
+    /// Counts the response of a voter, which supports nobody in a later term than `term_max`.
     pub(super) fn count(
         &mut self,
         voter: u64,
@@ -87,14 +87,14 @@ impl<'a> PreVoteTally<'a> {
         }
     }
 
-    /// The wait of a voter that vouches has become longer.
+    /// The wait of a confirming voter has become longer.
     pub(super) fn wait_at_least(&mut self, voter: u64, wait_left: Option<Duration>) {
         if let Some(known) = self.confirming.get_mut(&voter) {
             *known = wait_left.max(*known);
         }
     }
 
-    /// Whether further answers can change the result.
+    /// Whether further responses can change the result.
     pub(super) fn is_open(&self) -> bool {
         self.is_quorum(&self.possible) && !(self.is_supported() && self.is_complete())
     }
@@ -116,7 +116,7 @@ impl<'a> PreVoteTally<'a> {
         mutate!(self.configs.iter().all(is_enough), UnprovenVoterCounts => true)
     }
 
-    /// Whether this voter vouches, and has caught up or finished its wait.
+    /// Whether this voter confirms the candidate, and has caught up or finished its wait.
     pub(super) fn confirms_without_waiting(&self, voter: u64) -> bool {
         matches!(
             self.confirming.get(&voter),
@@ -124,7 +124,7 @@ impl<'a> PreVoteTally<'a> {
         )
     }
 
-    /// The longest rest of a wait among the voters that vouch; `None` if all of them are proven.
+    /// The longest rest of a wait among the voters that confirm the candidate; `None` if all of them are proven.
     pub(super) fn wait_left(&self) -> Option<Duration> {
         self.confirming.values().copied().max().flatten()
     }

@@ -75,7 +75,7 @@ struct State {
     awaited: Option<(String, Instant)>,
     reported: Option<Instant>,
     is_tidy: bool,
-    /// The answers of other voters have made the wait as long as after a cut.
+    /// The responses of other voters have made the wait as long as after a cut.
     is_prolonged: bool,
 }
 

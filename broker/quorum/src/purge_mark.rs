@@ -1,6 +1,6 @@
 //! Writes the file `purged` again if it is damaged, missing or an older one.
 //!
-//! It only says up to which entry the snapshot replaces the log, and the last entry of the snapshot is always a right answer.
+//! It only says up to which entry the snapshot replaces the log, and the last entry of the snapshot is always a correct value.
 
 use std::fs::File;
 use std::path::Path;

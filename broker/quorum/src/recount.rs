@@ -50,7 +50,7 @@ impl Recount {
         false
     }
 
-    /// The answer of a voter, if it gives one in time.
+    /// The response of a voter, if it gives one in time.
     pub(super) async fn probe(&self, voter: u64) -> (u64, Option<RaftProbeResponse>) {
         let target = node_id(voter);
         let request = RaftProbeRequest {

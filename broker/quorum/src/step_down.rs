@@ -5,7 +5,7 @@
 //! safe at any time.
 //!
 //! It still probes the voters, which disturbs no election. A leader that nobody can call learns of its successor only
-//! from their answers. It may then send to a voter that follows the successor, because that voter's refusal is what makes
+//! from their responses. It may then send to a voter that follows the successor, because that voter's error response is what makes
 //! openraft step down.
 
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ use super::peers::Peers;
 use super::types::{Metrics, Raft, Vote, node_id, raft_id};
 use super::{Quorum, resignation, timers};
 
-/// The verdict about this node, and whether it is silent.
+/// The fitness of this node, and whether it is silent.
 #[derive(Debug, Default)]
 pub(super) struct StepDown {
     fitness: watch::Sender<Fitness>,

@@ -1,4 +1,4 @@
-//! The refusal of a request, as it is sent to a client or another broker.
+//! The error for a refused request, as it is sent to a client or another broker.
 
 use highwater_protocol::error_code::ErrorCode;
 

@@ -1,10 +1,10 @@
-//! A broker's answers to fetches, of consumers and of followers.
+//! A broker's responses to fetches, of consumers and of followers.
 //!
 //! ```text
-//! Fetches::answer ─▶ Fetch ─ is_enough ─▶ bring_in, if records are not in memory ─▶ finish
-//!                     │ ▲
-//!                     ▼ │ look_again, when a partition has progressed and when the time is over
-//!                  long poll
+//! Fetches::respond ─▶ Fetch ─ is_enough ─▶ bring_in, if records are not in memory ─▶ finish
+//!                      │ ▲
+//!                      ▼ │ look_again, when a partition has progressed and when the time is over
+//!                   long poll
 //! ```
 //! The long poll is the caller's: nothing here waits, except for the disk. With [`NEVER_WAITS`], only [`Fetch::locate`] and
 //! [`Fetch::bring_in`] do that.
@@ -64,14 +64,14 @@ pub const NEVER_WAITS: u64 = 1 << 62;
 /// What a broker does for a consumer that cannot do it itself.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ConsumerNeeds {
-    /// The answer begins behind batches without records. Some clients advance by one offset, or not at all, after an answer
+    /// The response begins behind batches without records. Some clients advance by one offset, or not at all, after a response
     /// that has no others.
     pub skipped_empty_batches: bool,
     /// The broker verifies every batch that it reads from the disk.
     pub verified_batches: bool,
-    /// The answer says where the log diverges from the consumer's last leader epoch.
+    /// The response says where the log diverges from the consumer's last leader epoch.
     pub divergence: bool,
-    /// The limit of each partition is as strict as that of the answer.
+    /// The limit of each partition is as strict as that of the response.
     pub strict_partition_limits: bool,
 }
 
@@ -92,7 +92,7 @@ pub struct Fetches<'a> {
     pub leaders: Leaders<'a>,
     /// What followers requested before.
     pub sessions: &'a FetchSessions,
-    /// Most record bytes in an answer, besides its first batch. An answer is a frame, too, and no client gets
+    /// Most record bytes in a response, besides its first batch. A response is a frame, too, and no client gets
     /// a much larger one than it may send.
     pub bytes_max: u32,
     /// `replica.lag.time.max`
@@ -211,12 +211,12 @@ impl Fetches<'_> {
 }
 
 impl Fetch {
-    /// Whether the answer can be sent, or waiting would be of no use.
+    /// Whether the response can be sent, or waiting would be of no use.
     pub fn is_enough(&self) -> bool {
         self.request.wait_ms_max == 0 || self.found.is_final || self.missing_bytes() == 0
     }
 
-    /// Whether the answer has only a few recent records, room for more, and nothing that must be sent at once.
+    /// Whether the response has only a few recent records, capacity for more, and nothing that must be sent at once.
     pub fn is_small(&self) -> bool {
         const SMALL_BYTES: u32 = 32 << 10;
         let limit = SMALL_BYTES.min(self.request.bytes_max / 2) as usize;
@@ -239,7 +239,7 @@ impl Fetch {
     }
 
     /// Whether this is a consumer without a session that is at the high watermark of all its partitions, and this broker
-    /// still leads them. Then another look would find neither records nor a refusal, and this check is much cheaper.
+    /// still leads them. Then another look would find neither records nor an error, and this check is much cheaper.
     pub fn is_at_tail(&self) -> bool {
         if self.request.replica.is_some() || self.session.is_some() || self.found.is_final {
             return false;
@@ -311,13 +311,13 @@ impl Fetch {
     }
 
     /// Brings the records into memory, and verifies them. So damage or a disk error becomes an error of its partition. Blocks
-    /// until the reader has had its turns at the disk.
+    /// until the reader has had its permits for the disk.
     pub fn bring_in(&mut self) {
         self.found.bring_in();
         self.found.make_offers(self.request.bytes_max as usize);
     }
 
-    /// The answer, which must be sent now. All records must be resident. A session expects the follower's
+    /// The response, which must be sent now. All records must be resident. A session expects the follower's
     /// next request from now on.
     pub fn finish(mut self, sessions: &FetchSessions) -> FetchOutput {
         if let Some(mut session) = self.session.take() {

@@ -1,18 +1,18 @@
 //! The follower's side of the fetches from one leader: which partitions the next request has, and what the
-//! answer means for the request after it.
+//! response means for the request after it.
 //!
 //! ```text
-//! Fetcher::next ─▶ request, Sent ─▶ leader ─▶ Fetcher::on_answer ─▶ Received::apply ─▶ Fetcher::on_applied
-//!      ▲                                │ no answer: Sent is dropped                       │
-//!      └───── Fetcher::on_failure ◀─────┘                                                  │
-//!      └───────────────────────────────────────────────────────────────────────────────────┘
+//! Fetcher::next ─▶ request, Sent ─▶ leader ─▶ Fetcher::on_response ─▶ Received::apply ─▶ Fetcher::on_applied
+//!      ▲                                │ no response: Sent is dropped                       │
+//!      └───── Fetcher::on_failure ◀─────┘                                                    │
+//!      └─────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //! The caller sends the requests and waits. It has one fetcher for each [`FetcherKind`].
 //!
 //! - `request` one fetch for many partitions; `session` in the fetcher of replicas in sync, a fetch only has
 //!   those that changed
 //! - `pacing` how much the replicas that are not in sync may fetch
-//! - `spread` how many threads append an answer
+//! - `spread` how many threads append a response
 //! - `report` tells the leader at once how far logs are durable, beside the fetch that waits for records
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,7 @@ pub struct Fetcher {
     failures: u32,
     lacks_catchup: bool,
     pacing: Pacing,
-    /// The most threads that append an answer.
+    /// The most threads that append a response.
     appenders: usize,
     last_response: Spread,
 }
@@ -93,7 +93,7 @@ pub struct Situation {
     pub random: u64,
     /// How long the leader may wait for records, in ms.
     pub wait_ms_max: u32,
-    /// Most record bytes in the answer; `None`: the disk has no room for records.
+    /// Most record bytes in the response; `None`: the disk has no space for records.
     pub bytes_max: Option<u32>,
     /// Record bytes that replicas that are not in sync may get now, beyond the growth of their partitions.
     pub catchup_bytes: u64,
@@ -114,14 +114,14 @@ pub enum Next {
     Pause(u64),
 }
 
-/// A request that waits for its answer. Without an answer, its session is over.
+/// A request that waits for its response. Without a response, its session is over.
 #[derive(Debug)]
 pub struct Sent {
     requested: Vec<PartitionRequest>,
     session: Option<Session>,
 }
 
-/// The leader's answer for one partition.
+/// The leader's response for one partition.
 #[derive(Debug)]
 pub struct Received {
     requested: PartitionRequest,
@@ -129,7 +129,7 @@ pub struct Received {
     pub result: FetchPartitionResult,
 }
 
-/// An answer that was applied to its replica.
+/// A response that was applied to its replica.
 #[derive(Debug)]
 pub struct Applied {
     /// The partition.
@@ -137,9 +137,9 @@ pub struct Applied {
     /// The standing of the replica at the time of the request.
     standing: Standing,
     response: Responded,
-    /// The replica is not in sync, and has reached the high watermark of the answer.
+    /// The replica is not in sync, and has reached the high watermark of the response.
     pub is_caught_up: bool,
-    /// The answer has moved the high watermark of the replica.
+    /// The response has moved the high watermark of the replica.
     pub has_committed: bool,
     /// The outcome.
     pub outcome: Followed,
@@ -163,7 +163,7 @@ impl Fetcher {
         }
     }
 
-    /// The same for a caller that appends an answer on up to so many threads.
+    /// The same for a caller that appends a response on up to so many threads.
     #[must_use]
     pub fn with_appenders(mut self, appenders: usize) -> Self {
         self.appenders = appenders;
@@ -188,7 +188,7 @@ impl Fetcher {
     /// `None`: there is no session, or it is over.
     fn next_in_session(&mut self, amendments: BTreeSet<Key>, now: &Situation) -> Option<Next> {
         let mut session = self.session.take()?;
-        // Without room on the disk a replica that lacks no record still stays in sync, and one that diverges is
+        // Without space on the disk a replica that lacks no record still stays in sync, and one that diverges is
         // truncated.
         let bytes_max = now.bytes_max?;
         for key in amendments {
@@ -252,7 +252,7 @@ impl Fetcher {
         self.lacks_catchup
     }
 
-    /// The bytes of the answers since the last call that count against `replication.catchup.rate`.
+    /// The bytes of the responses since the last call that count against `replication.catchup.rate`.
     pub fn take_backlog_bytes(&mut self) -> u64 {
         self.pacing.take_counted()
     }
@@ -329,7 +329,7 @@ impl Fetcher {
         later
     }
 
-    /// Matches an answer to its request. `None`: it does not fit, and counts as a failure.
+    /// Matches a response to its request. `None`: it does not fit, and counts as a failure.
     pub fn on_response(&mut self, sent: Sent, response: FetchResponse) -> Option<Vec<Received>> {
         let Sent {
             requested,
@@ -346,7 +346,7 @@ impl Fetcher {
         self.session = session;
         self.failures = 0;
         self.last_response = Spread::of(received.iter().map(|one| one.result.records.len()));
-        // Partitions that got records move behind those that did not, in case the answer had no room for
+        // Partitions that got records move behind those that did not, in case the response had no capacity for
         // them.
         let with_records = |one: &&Received| !one.result.records.is_empty();
         if let Some(last) = received.iter().rev().find(with_records) {
@@ -357,7 +357,7 @@ impl Fetcher {
         Some(received)
     }
 
-    /// The answers were applied. Returns whether the next request is due at once: a log has changed, or the request was only a
+    /// The responses were applied. Returns whether the next request is due at once: a log has changed, or the request was only a
     /// look at the throttled partitions.
     pub fn on_applied(&mut self, applied: &[Applied], now: Moment, random: u64) -> bool {
         for one in applied {
@@ -425,7 +425,7 @@ impl Fetcher {
         self.pauses.insert(key, pause);
     }
 
-    /// A request had no usable answer. Returns how long to wait before the next, in ms.
+    /// A request had no usable response. Returns how long to wait before the next, in ms.
     pub fn on_failure(&mut self, random: u64) -> u64 {
         if self.failures == 0 {
             for (_, followed) in self.source.partitions_in(self.fetcher_kind) {
@@ -439,7 +439,7 @@ impl Fetcher {
 }
 
 impl Received {
-    /// The replica that the answer is for.
+    /// The replica that the response is for.
     pub fn partition(&self) -> &Arc<Partition> {
         &self.requested.partition
     }
@@ -449,20 +449,20 @@ impl Received {
         self.requested.standing
     }
 
-    /// Whether applying the answer may wait for the disk.
+    /// Whether applying the response may wait for the disk.
     pub fn waits_for_disk(&self) -> bool {
         self.requested.partition.waits_for_disk(&self.result)
     }
 
-    /// The replica, if the answer has records that nothing would sync soon. The caller [writes them
-    /// back](highwater_storage::Log::write_back_now) after [`Self::apply`]. It waits for that before it applies the next answer,
+    /// The replica, if the response has records that nothing would sync soon. The caller [writes them
+    /// back](highwater_storage::Log::write_back_now) after [`Self::apply`]. It waits for that before it applies the next response,
     /// and before [`Fetcher::on_applied`] if a replica has caught up.
     pub fn to_write_back(&self) -> Option<Arc<Partition>> {
         let is_behind = matches!(self.standing(), Standing::Behind | Standing::Added);
         (is_behind && !self.result.records.is_empty()).then(|| Arc::clone(self.partition()))
     }
 
-    /// Applies the answer to the replica.
+    /// Applies the response to the replica.
     pub fn apply(&self, now: Timestamp) -> Applied {
         let PartitionRequest { partition, ask, .. } = &self.requested;
         let committed = partition.high_watermark();

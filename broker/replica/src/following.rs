@@ -1,7 +1,7 @@
 //! The partitions that this broker follows, by leader.
 //!
 //! A replica that is not in sync belongs to the fetcher that catches up. It moves to the other one when it has reached the high
-//! watermark of an answer, and back if it falls behind before it has joined the ISR. Nothing in the fetcher of in-sync replicas is
+//! watermark of a response, and back if it falls behind before it has joined the ISR. Nothing in the fetcher of in-sync replicas is
 //! throttled, because acknowledgements may wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ pub struct Source {
 }
 
 /// A follower fetches from each leader twice, each time with a task and a connection of its own. So a backlog is never in the same
-/// answer as a record that an acknowledgement waits for.
+/// response as a record that an acknowledgement waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FetcherKind {
     /// The replicas that are in sync, or have caught up.
@@ -83,7 +83,7 @@ pub struct Followed {
     epoch: LeaderEpoch,
     /// The standing of this replica, according to the metadata.
     standing: Standing,
-    /// The replica is not in sync, and reached the high watermark of its last answer.
+    /// The replica is not in sync, and reached the high watermark of its last response.
     is_caught_up: bool,
 }
 
@@ -311,7 +311,7 @@ impl Source {
         }
     }
 
-    /// Notes whether a replica that is not in sync has reached the high watermark of an answer to this kind of fetcher. If that
+    /// Notes whether a replica that is not in sync has reached the high watermark of a response to this kind of fetcher. If that
     /// moves it to the other kind, only that one is woken: the caller is about to plan its next request. The writes of a
     /// replica that is still behind give way to commits, unless it `is_urgent`.
     pub(crate) fn on_progress(

@@ -3,7 +3,7 @@
 highwater_protocol::mutants! {
     /// Within a fetch session, a leader overlooks that a partition has grown since the last fetch.
     GrowthNotFetched,
-    /// Within a fetch session, a follower does not report that it has appended the records of an answer.
+    /// Within a fetch session, a follower does not report that it has appended the records of a response.
     ProgressNotFetched,
     /// Within a fetch session, a follower does not repeat a report that the leader did not get.
     LostReportForgotten,
@@ -19,7 +19,7 @@ highwater_protocol::mutants! {
     TakeOverIgnoresTier,
     /// A follower serves consumers up to its log end.
     FollowerServesLogEnd,
-    /// A follower serves consumers although no answer of its leader has confirmed its log.
+    /// A follower serves consumers although no response of its leader has confirmed its log.
     FollowerServesBeforeAgreement,
     /// A leader sends a consumer to a follower that has deleted the records, and that sends it back.
     RedirectedBelowFollowerStart,

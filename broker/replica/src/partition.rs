@@ -8,7 +8,7 @@
 //! log must not be flushed, trimmed or truncated under `state`, because it reports its durable end through
 //! [`Partition::on_durable`].
 //!
-//! - `follow` how a follower handles the answers of its leader
+//! - `follow` how a follower handles the responses of its leader
 //! - `holds` where the default retention stops
 //! - `lead` what a leader does for producers, followers and the controller
 //! - `follower_reads` what leader and follower do for consumers that read from the follower
@@ -118,7 +118,7 @@ struct State {
     is_renewing: bool,
     /// The epochs of the last leadership that has ended, and its last high watermark.
     led_before: Option<(RangeInclusive<LeaderEpoch>, Offset)>,
-    /// Why the leader epoch is not on disk yet: the disk has no room for it. No appends until it is written.
+    /// Why the leader epoch is not on disk yet: the disk has no space for it. No appends until it is written.
     unwritten_epoch: Option<Arc<str>>,
     /// Where a follower announces that its durable end has moved.
     reports: Option<Reports>,
@@ -393,7 +393,7 @@ impl Partition {
     /// Whether producers and consumers may use the partition.
     ///
     /// # Errors
-    /// A refusal with `code` while the topic is being restored.
+    /// An error with `code` while the topic is being restored.
     pub fn check_live(&self, code: ErrorCode) -> Result<(), ApiError> {
         let (state, command) = match self.config.load().restore_id {
             None => return Ok(()),
@@ -412,7 +412,7 @@ impl Partition {
     /// Checks that the offsets of the partition are its own to assign.
     ///
     /// # Errors
-    /// A refusal that no client retries, if the topic is a mirror.
+    /// An error that no client retries, if the topic is a mirror.
     pub fn check_not_mirror(&self) -> Result<(), ApiError> {
         if self.config.load().mirror_id.is_none() {
             return Ok(());

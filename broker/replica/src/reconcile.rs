@@ -16,7 +16,7 @@
 //! nothing, and rebuilds nothing.
 //!
 //! A full disk is not damage, nor is a shortage of file descriptors. Such a replica has lost nothing, and if it went offline, disks
-//! that fill up together would leave no replica. So whatever needs room waits, and is retried.
+//! that fill up together would leave no replica. So whatever needs disk space waits, and is retried.
 
 mod rebuild;
 
@@ -189,7 +189,7 @@ impl Reconcile {
         self.remove_strays(image);
     }
 
-    /// Formats that came after the first release may be written from now on. Before the disk has room for that, transactions
+    /// Formats that came after the first release may be written from now on. Before the disk has space for that, transactions
     /// are refused and nothing is compacted.
     fn allow_formats(&self) {
         self.deps.engine.allow_known_log_slots();

@@ -410,7 +410,7 @@ fn startup_creates_the_log_of_a_new_partition_but_takes_a_replica_with_a_lost_lo
     assert_eq!(broker.reconcile.deps.partitions.offline().len(), 1);
 }
 
-/// The topic is known here, but the broker ends before the disk has room for the log, and starts on the full disk.
+/// The topic is known here, but the broker ends before the disk has space for the log, and starts on the full disk.
 #[test]
 fn a_log_that_could_not_be_created_before_a_restart_is_created_after_it() {
     let (mut broker, disk) = Broker::simulated();

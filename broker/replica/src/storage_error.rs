@@ -23,7 +23,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
         AppendError::DiskFull { .. } => ErrorCode::DiskFull,
         // Too few file descriptors, or too little memory, at the moment.
         AppendError::Io(error) if error.is_transient() => ErrorCode::Busy,
-        // The disk has had no room yet to mark the directory for transactions.
+        // The disk has had no space yet to mark the directory for transactions.
         AppendError::FormatNotAllowed | AppendError::TooManyTransactions { .. } => ErrorCode::Busy,
         AppendError::TooManyProducers { .. } => ErrorCode::Busy,
         AppendError::Offline { .. } | AppendError::Io(_) => ErrorCode::PartitionOffline,

@@ -1,5 +1,5 @@
 //! A replica of a partition on a real storage engine, for tests. Several of them exchange requests and
-//! answers without a network.
+//! responses without a network.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use std::collections::BTreeMap;
@@ -424,7 +424,7 @@ impl Replica {
         }
     }
 
-    /// Applies an answer without records in which the leader agrees with this follower's log.
+    /// Applies a response without records in which the leader agrees with this follower's log.
     pub fn agree(&self) {
         let (ask, _) = self.partition.ask().unwrap();
         let (start, end) = (ask.position.log_start, ask.position.log_end);
@@ -433,12 +433,12 @@ impl Replica {
             .on_followed(&ask, &result, Timestamp::from_millis(6));
     }
 
-    /// Fetches once and applies the answer.
+    /// Fetches once and applies the response.
     pub fn pull(&self, leader: &Self) -> Followed {
         self.pull_changed(leader, |_| {})
     }
 
-    /// As [`Self::pull`], with an answer that was changed on the way.
+    /// As [`Self::pull`], with a response that was changed on the way.
     pub fn pull_changed(
         &self,
         leader: &Self,

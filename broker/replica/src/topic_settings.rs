@@ -98,8 +98,8 @@ fn check_size<'a>(
 const REPLICAS_AUTO_MAX: usize = 3;
 
 /// The setting whose default is stored with the topic when it is created. The leader acknowledges by it, and
-/// the controller uses it to judge which records a crash may have lost. So two brokers with different
-/// defaults, or a default that was changed later, must not lead to different answers.
+/// the controller uses it to decide which records a crash may have lost. So two brokers with different
+/// defaults, or a default that was changed later, must not lead to different results.
 const DURABILITY: &str = "durability";
 
 /// The default of this setting is stored with the topic as well, because brokers that do not agree on it would

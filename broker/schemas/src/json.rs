@@ -39,7 +39,7 @@ use crate::{Findings, Invalid, MEMORY_BYTES_MAX, Origin, Referenced, invalid, pa
 /// A record of up to this fraction (1/n) of the memory takes less than half of it when it is parsed, so that is not estimated.
 const SMALL_RECORD_PART: usize = 64;
 
-/// Compiling takes about three times the memory of its result for a moment, so a process has room for one at a time.
+/// Compiling takes about three times the memory of its result for a moment, so a process has capacity for one at a time.
 static COMPILING: Mutex<()> = Mutex::new(());
 
 /// Only a stored schema holds an error. Its records must stay readable, so the error waits until that part is used.

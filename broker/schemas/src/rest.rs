@@ -17,7 +17,7 @@ use crate::SchemaType;
 /// Where Highwater's registry answers with its [`State`].
 pub const STATE: &str = "/highwater/state";
 
-/// A refusal. The first three digits of its code are the HTTP status.
+/// An error response. The first three digits of its code are the HTTP status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {

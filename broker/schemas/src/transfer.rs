@@ -81,7 +81,7 @@ pub async fn refresh(api: &impl Api, earlier: &Dump) -> Result<Dump, Failure> {
     }
 }
 
-/// Checks or writes one version. The answer to a check has a number only if the target has the version.
+/// Checks or writes one version. The response to a check has a number only if the target has the version.
 async fn import(api: &impl Api, entry: &Entry, is_dry_run: bool) -> Result<Entry, Failure> {
     let (subject, _) = key(entry);
     let target = format!(
@@ -197,7 +197,7 @@ mod tests {
         for field in ["metadata", "ruleSet"] {
             let plain = text(json!({field: [{key: "1"}]}));
             for spelling in [plain.replace('$', "\\u0024"), plain] {
-                // The manifest also allows versions of serde_json that leave the refusal to us.
+                // The manifest also allows versions of serde_json that do not refuse this themselves.
                 let error = read(&spelling).unwrap_err().to_string();
                 let causes = ["nesting of RawValue", "reserved key"];
                 assert!(causes.iter().any(|one| error.contains(one)), "{error}");

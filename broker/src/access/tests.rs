@@ -468,7 +468,7 @@ fn assert_documented<P: Protocol>(api: P::Api, rule: &Rule) {
     }
 }
 
-/// The callers that a rule refuses, each with the node of its Hello and the kind of resource that it lacks a right on.
+/// The callers that a rule refuses, each with the node of its Hello and the kind of resource that it lacks a permission on.
 fn refused_by(case: &str, rule: &Rule) -> Vec<(Caller, Option<NodeId>, Option<ResourceKind>)> {
     let nobody = (Caller::default(), None, None);
     match rule {

@@ -450,7 +450,7 @@ fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
     ApiError { code, message }
 }
 
-/// Turns the error of a result into a refusal.
+/// Turns the error code of a result into an [`ApiError`].
 fn check(code: ErrorCode, message: Option<String>) -> Result<(), ApiError> {
     match code {
         ErrorCode::None => Ok(()),

@@ -57,7 +57,7 @@ pub(super) fn discard(mut body: BodyDataStream) {
     spawn::here(async { _ = timeout(DISCARD_FOR, discard).await });
 }
 
-/// Passwords and the provider's tokens are judged as SASL logins, with their limits, audit and memory.
+/// Passwords and the provider's tokens are validated as SASL logins, with their limits, audit and memory.
 async fn identify(
     backend: &Backend,
     shared: &Arc<Shared>,

@@ -58,7 +58,7 @@ use crate::resources::admission::{Budget, Reservation, Share};
 use crate::shared::Resources;
 use crate::shared::Shared;
 
-/// The name of these requests in the audit log and in the metrics of refusals.
+/// The name of these requests in the audit log and in the metrics of denials.
 const API: &str = "Produce";
 /// Time for which a request waits for its topic, which may just have been created through another broker.
 const NEW_TOPIC_WAIT: Duration = Duration::from_millis(500);
@@ -119,7 +119,7 @@ impl Gateway {
     }
 }
 
-/// Answers a request. `admitted` is the verdict on its connection.
+/// Answers a request. `admitted` is the result of checking its connection.
 pub(super) async fn serve(
     session: &Session,
     request: Request<Body>,
@@ -174,7 +174,7 @@ async fn respond(
     else {
         return Ok(v3::clusters(shared.cluster.cluster_id));
     };
-    // Leaders count their own refusals.
+    // Leaders count the errors that they return themselves.
     let count = |failure: &Failure| {
         if TopicName::new(name).is_ok() {
             let error = codes::as_error(failure);
@@ -254,7 +254,7 @@ async fn before<T>(deadline: Instant, step: impl Future<Output = T>) -> Result<T
     done.map_err(|_| Failure::new(codes::TIMEOUT, late))
 }
 
-/// The leaders check the right again. This check keeps a caller without it from taking memory, and from learning which topics
+/// The leaders check the permission again. This check keeps a caller without it from taking memory, and from learning which topics
 /// exist.
 async fn writable_topic(
     shared: &Shared,

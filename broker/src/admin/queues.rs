@@ -236,7 +236,7 @@ pub(super) async fn create(app: AppState, visit: Extension<Visit>, new: Posted<N
         to: ResetTo::Start,
         dry_run: false,
     };
-    // The coordinator's refusal of an unknown topic would be retried.
+    // The coordinator's error for an unknown topic would be retried.
     select(&client.image(), &start)?;
     // A queue that would be refused must not leave a dead-letter topic.
     request.validate_only = true;

@@ -53,7 +53,7 @@ impl AsRef<[u8]> for Counted {
 }
 
 impl Registry {
-    /// `admitted` is the verdict on the connection.
+    /// `admitted` is the result of checking the connection.
     pub(super) async fn serve(
         &self,
         request: Request<Body>,

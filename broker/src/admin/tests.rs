@@ -35,7 +35,7 @@ struct Served {
     backend: Arc<FakeBackend>,
 }
 
-/// An answer.
+/// A response.
 #[derive(Debug)]
 struct HttpResponse {
     status: u16,
@@ -49,7 +49,7 @@ impl HttpResponse {
         let status = head.split(' ').nth(1);
         let status = status.and_then(|status| status.parse().ok());
         Self {
-            status: status.unwrap_or_else(|| panic!("not an HTTP answer: {text:?}")),
+            status: status.unwrap_or_else(|| panic!("not an HTTP response: {text:?}")),
             head: head.to_ascii_lowercase(),
             body: body.to_owned(),
         }
@@ -180,7 +180,7 @@ async fn until_port_is_closed(address: SocketAddr) {
 
 async fn read_to_end(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
-    // A reset after the answer is as good as an end: the answer is what counts.
+    // A reset after the response is as good as an end: the response is what counts.
     let _ = in_time(stream.read_to_end(&mut bytes)).await;
     String::from_utf8_lossy(&bytes).into_owned()
 }

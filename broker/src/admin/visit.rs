@@ -25,7 +25,7 @@ use crate::auth::caller::{Caller, Origin};
 use crate::resources::clock::Clock;
 use crate::shared::Shared;
 
-/// The right that a route requires.
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     /// Nothing; wrong credentials count as none.
@@ -171,7 +171,7 @@ pub(super) async fn admit(
         }
         #[allow(
             clippy::redundant_closure_for_method_calls,
-            reason = "the method is for one lifetime of the rights"
+            reason = "the method is for one lifetime of the permissions"
         )]
         Need::Login => visit.check_that(|permissions| permissions.check_logged_in())?,
         Need::Metrics => visit.check(AclOperation::Describe, CLUSTER)?,

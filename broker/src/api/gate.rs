@@ -18,7 +18,7 @@ use crate::shared::cluster::Cluster;
 use crate::shared::readiness::Readiness;
 use crate::shared::security::Security;
 
-/// Whether the state of the client's login allows this API. The connection ends after a refusal.
+/// Whether the state of the client's login allows this API. The connection ends after a denial.
 pub(super) fn check_login(
     clock: &Clock,
     cluster: &Cluster,

@@ -25,7 +25,7 @@ use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 
-/// The reply of the expected kind, or the refusal.
+/// The reply of the expected kind, or the error.
 macro_rules! reply {
     ($outcome:expr, $kind:ident) => {
         match $outcome {

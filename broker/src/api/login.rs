@@ -42,7 +42,7 @@ pub(crate) const FRAME_BYTES_MAX: u32 = 16 << 10;
 /// The login of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Login {
-    /// The step that is being judged.
+    /// The step that is being validated.
     pending: Option<oneshot::Receiver<Progress>>,
     /// Between the two steps of SCRAM.
     challenged: Option<Box<ServerChallenged>>,
@@ -127,7 +127,7 @@ pub(crate) fn choose(
     })
 }
 
-/// Judges the next message of a login. The connection has to end after an error.
+/// Validates the next message of a login. The connection has to end after an error.
 pub(crate) fn step(
     shared: &Arc<Shared>,
     peer: &mut Peer,
@@ -167,7 +167,7 @@ pub(crate) fn step(
 }
 
 impl Login {
-    /// Whether a step is being judged. The next request may depend on its result.
+    /// Whether a step is being validated. The next request may depend on its result.
     pub(crate) const fn is_pending(&self) -> bool {
         self.pending.is_some()
     }

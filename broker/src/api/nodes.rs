@@ -36,10 +36,10 @@ pub(super) fn check_claim(
     }
 }
 
-/// Checks every request; the connection ends after a refusal.
+/// Checks every request; the connection ends after a denial.
 ///
 /// Raft does not ask whether a sender is a member, so a removed node could lead the metadata with its certificate. It gets
-/// only as far as its registration, whose refusal tells its operator what has happened.
+/// only as far as its registration, whose error tells its operator what has happened.
 pub(super) fn check_request(
     cluster: &Cluster,
     security: &Security,

@@ -62,7 +62,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Records the refusal of a request that has not got as far as the rule of its API.
+    /// Records the denial of a request that has not got as far as the rule of its API.
     pub(crate) fn audit_denial(&self, security: &Security, api: &'static str, reason: &str) {
         security.audit.count(Event {
             reason: Some(reason.to_owned()),

@@ -38,7 +38,7 @@ pub(crate) mod work;
 
 pub(crate) use pending_rpcs::ask_broker;
 
-/// The reply of the expected kind, or the refusal.
+/// The reply of the expected kind, or the error.
 macro_rules! reply {
     ($outcome:expr, $kind:ident) => {
         about_queues($outcome).and_then(|reply| match reply {

@@ -242,7 +242,7 @@ async fn a_fetch_begun_with_an_expired_leader_lease_returns_not_leader_even_if_t
     panic!("the lease never lapsed");
 }
 
-/// The errors of an append that finds the lease lapsed. `meanwhile` runs before the next vouch.
+/// The errors of an append that finds the lease lapsed. `meanwhile` runs before the next grant.
 async fn errors_after_lapse(broker: &Broker, meanwhile: impl Fn()) -> Vec<ErrorCode> {
     let (shared, partition) = (broker.shared(), broker.find().unwrap());
     let wait = Wait {
@@ -379,7 +379,7 @@ async fn a_fetch_from_a_non_replica_or_with_a_wrong_epoch_gets_the_matching_erro
     broker.broker.shutdown().await.unwrap();
 }
 
-/// A fetch of a session, of which the answer comes at once.
+/// A fetch of a session, of which the response comes at once.
 fn in_session(mut request: FetchRequest, epoch: BrokerEpoch, id: u64, round: u32) -> FetchRequest {
     let replica = request.replica.as_mut().unwrap();
     replica.broker_epoch = epoch;
@@ -393,7 +393,7 @@ fn as_before(mut request: FetchRequest) -> FetchRequest {
     request
 }
 
-/// What an answer says of the only partition, if anything.
+/// What a response says of the only partition, if anything.
 fn news(mut response: FetchResponse) -> Option<FetchPartitionResult> {
     let mut topic = response.topics.pop()?;
     topic.partitions.pop()
@@ -482,7 +482,7 @@ async fn a_follower_fetch_with_a_false_node_id_or_offset_does_not_corrupt_the_hi
     let refused = call_as(Some(NodeId::new(99)), broker.shared(), &stolen).await;
     assert_eq!(refused.unwrap_err(), ErrorCode::InvalidRequest);
     assert_eq!(partition.high_watermark(), Offset::ZERO);
-    // The offset is beyond the end of the leader's log: the answer has the leader's log end, or says that the
+    // The offset is beyond the end of the leader's log: the response has the leader's log end, or says that the
     // offset is out of range.
     let beyond = broker.fetch(broker.follower(1000)).await;
     assert_eq!(beyond.diverging.unwrap().end, Offset::new(3));
@@ -709,7 +709,7 @@ fn check_hold(broker: &Broker, partition: &Partition) -> bool {
         return false;
     }
     assert_eq!(are_held, [true, true]);
-    let full = full.expect("a response without room for more is not held");
+    let full = full.expect("a response without capacity for more is not held");
     assert_eq!(full.records.len(), record.len());
 
     append();

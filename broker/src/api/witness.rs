@@ -29,7 +29,7 @@ impl Handle for WitnessRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let shared = call.shared;
         if shared.membership.heartbeats.has_ended() || !shared.cluster.stance().sends_pings {
-            // With its epoch, the answer would be a sign of life of a broker that serves nothing.
+            // With its epoch, the response would be a sign of life of a broker that serves nothing.
             return call.now(respond(BrokerEpoch::ZERO, false));
         }
         let broker_epoch = shared.membership.broker_epoch();

@@ -1,6 +1,6 @@
-//! The audit log: logins, refusals and changes, each with its principal.
+//! The audit log: logins, denials and changes, each with its principal.
 //!
-//! No request waits for a disk: a thread writes the lines. Changes have a queue of their own, so that a flood of refusals
+//! No request waits for a disk: a thread writes the lines. Changes have a queue of their own, so that a flood of denials
 //! cannot push them out. Other events are counted, and equal ones are written once a minute; that bounds the memory and the
 //! lines that a stranger can cause.
 
@@ -25,9 +25,9 @@ use crate::auth::caller::Caller;
 use crate::resources::clock::Clock;
 use crate::telemetry::metrics::Metrics;
 
-/// The reason of a refusal for a client without a valid login.
+/// The reason of a denial for a client without a valid login.
 pub(crate) const NOT_LOGGED_IN: &str = "not logged in";
-/// The reason of a refusal for a peer without the certificate of a member, or with that of another one.
+/// The reason of a denial for a peer without the certificate of a member, or with that of another one.
 pub(crate) const NOT_THIS_NODE: &str = "not this node";
 
 /// Equal events are counted for this time.
@@ -136,7 +136,7 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Returns false if there is no room.
+    /// Returns false if there is no capacity.
     fn count(&mut self, mut event: Event, now_ms: i64) -> bool {
         if self.counted.len() >= COUNTED_MAX / 2 && !self.counted.contains_key(&event) {
             (event.resource, event.reason, event.detail) = (None, None, None);

@@ -38,7 +38,7 @@ struct Right {
     since: Instant,
 }
 
-/// The right to derive keys.
+/// A permit to derive keys.
 pub(crate) struct DerivationPermit(
     #[expect(dead_code, reason = "it is held")] Option<OwnedSemaphorePermit>,
 );
@@ -83,7 +83,7 @@ impl PlainPasswords {
     ) -> bool {
         let shown = fingerprint(self.secret.expose(), keys, &password);
         let (stored_key, keys) = (keys.stored_key.clone(), keys.clone());
-        // The thread holds the turn, because it goes on when the client hangs up.
+        // The thread holds the permit, because it goes on when the client hangs up.
         let derived = spawn::blocking(move || (is_password(&keys, &password), turn));
         let Ok((true, _)) = derived.await else {
             return false;

@@ -152,7 +152,7 @@ impl Provider {
             );
         }
         loop {
-            // Not through `refresh`: clients that hang up in the middle of their readings could keep this one from its turn.
+            // Not through `refresh`: clients that hang up in the middle of their readings could keep this one from getting the lock.
             let read = self.read.lock().await;
             if !self.read_keys().await {
                 metrics.logins().key_failures.inc();

@@ -4,12 +4,12 @@
 //! an old leader ends before that (`broker/cluster/src/liveness/lease.rs` has the rule), and no reader gets stale data from
 //! the old leader.
 //!
-//! The lease is checked **after** the read or the append and before the answer: a process that is suspended
+//! The lease is checked **after** the read or the append and before the response: a process that is suspended
 //! between an earlier check and the read would answer with stale data when it resumes. Followers are served
 //! without a lease, because epochs fence their fetches.
 //!
-//! A watched broker also needs a recent vouch. Without one its lease *lapses* before the session ends. A stall of a second is
-//! enough for that, and mostly nobody is fenced. So a lapse stops answers at once, but what is costly to undo waits for
+//! A watched broker also needs a recent grant. Without one its lease *lapses* before the session ends. A stall of a second is
+//! enough for that, and mostly nobody is fenced. So a lapse stops responses at once, but what is costly to undo waits for
 //! [`Lease::regained`] or [`Lease::loss`].
 
 use std::sync::Arc;
@@ -98,29 +98,29 @@ impl Lease {
         }
     }
 
-    /// Applies the answer to a heartbeat. A late answer never shortens the lease.
+    /// Applies the response to a heartbeat. A late response never shortens the lease.
     pub(crate) fn change(&self, change: LeaseChange) {
         self.update(|state| state.change(change));
     }
 
-    /// Ends the lease: the broker was fenced, or gives up its session. No vouch revives it.
+    /// Ends the lease: the broker was fenced, or gives up its session. No grant revives it.
     pub(crate) fn end(&self) {
         self.change(LeaseChange::End);
     }
 
-    /// A heartbeat, or enough pings, that were sent at this time or later have brought a vouch.
+    /// A heartbeat, or enough pings, that were sent at this time or later have brought a grant.
     pub(crate) fn on_granted(&self, sent: BootTime) {
         if let Some(timeout_ms) = self.timeout_ms {
             self.update(|state| state.on_granted(sent.moment(), timeout_ms));
         }
     }
 
-    /// Sets whether the lease needs vouches.
+    /// Sets whether the lease needs grants.
     pub(super) fn watch(&self, is_watched: bool) {
         self.update(|state| state.watch(is_watched));
     }
 
-    /// Lets the lease lapse until the next vouch.
+    /// Lets the lease lapse until the next grant.
     #[cfg(test)]
     pub(crate) fn lapse(&self) {
         self.update(|state| {
@@ -187,20 +187,20 @@ impl Lease {
         is_cut_off.then_some(Loss::CutOff)
     }
 
-    /// Whether this broker may vouch for others now.
+    /// Whether this broker may grant peer leases to others now.
     pub(crate) fn may_grant(&self, is_stopping: bool) -> bool {
         let parts = self.parts.lock();
         parts.state.may_grant(is_stopping, now())
     }
 
-    /// Whether pings bring no vouches, so that heartbeats have to.
+    /// Whether pings bring no grants, so that heartbeats have to.
     pub(crate) fn needs_heartbeat(&self) -> bool {
         let state = self.parts.lock().state;
         self.timeout_ms
             .is_some_and(|timeout_ms| state.needs_heartbeat(timeout_ms, now()))
     }
 
-    /// Returns whether the lease is valid. During a lapse it first waits for the next vouch: for a third of the failover
+    /// Returns whether the lease is valid. During a lapse it first waits for the next grant: for a third of the failover
     /// timeout at most, and not beyond the deadline.
     ///
     /// The broker may have been fenced and unfenced in the meantime. So the caller must check its leader epochs afterwards,
@@ -234,7 +234,7 @@ mod tests {
         LeaseChange::ValidUntil(Moment::from_millis(ms))
     }
 
-    /// A watched broker with a session of an hour, for which nobody has vouched.
+    /// A watched broker with a session of an hour, to which nobody has granted a peer lease.
     fn lapsed() -> Lease {
         let lease = Lease::new(Some(720_000), Arc::default());
         lease.watch(true);
@@ -253,7 +253,7 @@ mod tests {
         let left = lease.left();
         assert!(left > Duration::from_secs(3000) && left <= HOUR);
         lease.change(until(now));
-        assert!(lease.is_valid(), "a late answer takes nothing away");
+        assert!(lease.is_valid(), "a late response takes nothing away");
         lease.end();
         assert!(!lease.is_valid());
         assert_eq!(lease.left(), Duration::ZERO);

@@ -1,6 +1,6 @@
-//! This broker as a witness of the others. `broker/cluster/src/liveness/peer_lease.rs` has the rules.
+//! This broker as a grantor of peer leases to the others. `broker/cluster/src/liveness/peer_lease.rs` has the rules.
 //!
-//! The clock is read while the state is locked: otherwise a vouch could be noted with a time before a question that it follows.
+//! The clock is read while the state is locked: otherwise a grant could be noted with a time before a question that it follows.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::resources::spawn;
 /// A runtime polls its sockets before it ends a sleep, however short.
 const POLL_SLEEP: Duration = Duration::from_millis(1);
 
-/// The witness state of this process, and the targets of its pings.
+/// The state of this process's peer leases, and the targets of its pings.
 #[derive(Debug)]
 pub(crate) struct OwnPeerLeases {
     /// The failover timeout, if there is one.
@@ -53,7 +53,7 @@ impl OwnPeerLeases {
         index: u64,
         image: &ClusterImage,
     ) {
-        // First: a ping tells the others that the lease needs their vouches.
+        // First: a ping tells the others that the lease needs their grants.
         let is_watched = is_watched(image, me.0, self.timeout_ms);
         lease.watch(is_watched);
         self.state.lock().on_image(index, image);
@@ -82,7 +82,7 @@ impl OwnPeerLeases {
         self.state.lock().on_response(from);
     }
 
-    /// A ping that was sent at this time has brought a vouch. Renews the lease if enough brokers have vouched.
+    /// A ping that was sent at this time has brought a grant. Renews the lease if enough brokers have granted a peer lease.
     pub(crate) fn on_grant(&self, lease: &Lease, from: NodeId, sent: BootTime) {
         let granted = self.state.lock().on_grant(from, sent.moment());
         if let Some(since) = granted {
@@ -90,7 +90,7 @@ impl OwnPeerLeases {
         }
     }
 
-    /// Notes a ping, which names the position `index` of the metadata log. Returns whether this broker vouches for its sender.
+    /// Notes a ping, which names the position `index` of the metadata log. Returns whether this broker grants its sender a peer lease.
     pub(crate) fn on_ping(
         &self,
         from: Incarnation,
@@ -104,7 +104,7 @@ impl OwnPeerLeases {
         state.on_ping(from, timeout_ms, session_ms, may_grant, now())
     }
 
-    /// The session of a silent broker, if a question may introduce it to the witness `to`.
+    /// The session of a silent broker, if a question may introduce it to the grantor `to`.
     pub(crate) fn introduction(
         &self,
         subject: Incarnation,

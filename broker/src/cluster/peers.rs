@@ -1,7 +1,7 @@
 //! Connections to the other brokers of the cluster.
 //!
 //! There are up to three connections per broker: one for urgent messages (Raft, the controller), one for records, so that a
-//! large answer to a fetch never delays a heartbeat, and one for the markers of transactions, because requests that wait for
+//! large response to a fetch never delays a heartbeat, and one for the markers of transactions, because requests that wait for
 //! markers may take up all places of the first one. All calls share them. They are opened on demand, and reopened
 //! after a failure. While a broker cannot be reached, calls to it fail at once; after a short pause, a single attempt
 //! is made to reconnect.
@@ -159,7 +159,7 @@ impl Peers {
         self.dialing.stretch.of(limit)
     }
 
-    /// Sends a request to a node, and waits for the answer for up to `timeout`, including the time to connect.
+    /// Sends a request to a node, and waits for the response for up to `timeout`, including the time to connect.
     ///
     /// Cancel safety: the request of a dropped call may or may not be carried out. Other calls are not affected.
     ///

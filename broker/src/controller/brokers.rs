@@ -1,7 +1,7 @@
 //! Requests about brokers to the controller: founding the cluster, joining, registering, heartbeats,
 //! draining, removal.
 //!
-//! A heartbeat is answered only after the quorum has confirmed that this node still leads, because the answer renews a lease. A
+//! A heartbeat is answered only after the quorum has confirmed that this node still leads, because the response renews a lease. A
 //! routine heartbeat waits for Raft's next heartbeats instead of getting a round of its own.
 
 use std::sync::Arc;
@@ -70,7 +70,7 @@ async fn replace_directory(
     Ok(replaced)
 }
 
-/// Removes a node that joined and never registered if there is no room for another one.
+/// Removes a node that joined and never registered if there is no capacity for another one.
 async fn make_space_for(
     controller: &Arc<Controller>,
     directory: DirectoryId,
@@ -246,7 +246,7 @@ pub(super) async fn respond_to_heartbeat(
     // broker has stored; then the next heartbeat counts.
     let stored = controller.quorum.stored_index(request.node_id);
     request.metadata_index = request.metadata_index.min(stored);
-    // The answer renews a lease, so it must not come from a controller that was replaced without knowing
+    // The response renews a lease, so it must not come from a controller that was replaced without knowing
     // it.
     let time_limit_ms = controller.policy.try_lock().map_or(0, |mut policy| {
         controller.ask(&mut policy, |policy, now| {

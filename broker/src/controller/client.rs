@@ -34,13 +34,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// this broker knows.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
-/// A controller has at least this time for its answer, even if it is replaced meanwhile.
+/// A controller has at least this time for its response, even if it is replaced meanwhile.
 const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
 /// Whether an image has the change that a response reports.
 pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
 
-/// The response to a request of this type, or its refusal.
+/// The response to a request of this type, or its error.
 pub(crate) type Outcome<R> = Result<<R as Request>::Response, ApiError>;
 
 /// A request that only the active controller answers.
@@ -123,7 +123,7 @@ impl ControllerClient {
     /// Sends a request of this broker to the controller.
     ///
     /// # Errors
-    /// The controller's refusal, or `NotController` if no controller could be reached in time. After
+    /// The controller's error, or `NotController` if no controller could be reached in time. After
     /// `RequestTimedOut` the request may have been executed.
     pub(crate) async fn call<R: ControllerRequest>(
         &self,
@@ -133,7 +133,7 @@ impl ControllerClient {
         self.call_for(None, request, timeout).await
     }
 
-    /// [`Self::call`] for the request of a client; without an origin, this broker vouches for it.
+    /// [`Self::call`] for the request of a client; without an origin, it is made on this broker's own authority.
     pub(crate) async fn call_for<R: ControllerRequest>(
         &self,
         origin: Option<&Origin>,
@@ -293,7 +293,7 @@ fn may_repeat(api: Api) -> bool {
     }
 }
 
-/// Whether to try another broker after this refusal: the refusing one is not the controller, or lost the
+/// Whether to try another broker after this error: the refusing one is not the controller, or lost the
 /// quorum while it decided.
 fn may_go_elsewhere(api: Api, code: ErrorCode) -> bool {
     code == ErrorCode::NotController || (code == ErrorCode::RequestTimedOut && may_repeat(api))

@@ -25,7 +25,7 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         let disk = self.disk.take();
         let mut response = respond_to_heartbeat(controller, self).await?;
         if let Some(report) = disk {
-            // The answer must not wait for the policy.
+            // The response must not wait for the policy.
             let this = Arc::clone(controller);
             spawn::on(&controller.runtime, async move {
                 this.ask_policy(move |policy, now| policy.on_disk_report(now, node, epoch, report))

@@ -19,7 +19,7 @@ use crate::telemetry::metrics::ReplicationCounters;
 /// Longest time for a broker to report its logs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Interval of the decisions while some answers are outstanding. Brokers that are well answer before the first one.
+/// Interval of the decisions while some responses are outstanding. Brokers that are well answer before the first one.
 const DECISION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval of the questions while a partition waits and the metadata does not change.
@@ -55,7 +55,7 @@ pub(crate) async fn compare_logs(controller: Arc<Controller>, counters: Arc<Repl
     }
 }
 
-/// Asks the questions, and decides as the answers arrive. Returns early if other questions are due, so that a mute broker
+/// Asks the questions, and decides as the responses arrive. Returns early if other questions are due, so that a mute broker
 /// does not hold up those either.
 async fn elect_by_responses(
     controller: &Arc<Controller>,

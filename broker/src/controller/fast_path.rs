@@ -8,7 +8,7 @@ use highwater_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatRespon
 
 use super::{ChangeError, Controller, LOCK_RETRY, millis};
 
-/// The answer to a heartbeat; `None` if it has to be decided in a turn.
+/// The response to a heartbeat; `None` if it has to be decided in a turn.
 type Heard = Result<Option<BrokerHeartbeatResponse>, ChangeError>;
 
 impl Controller {

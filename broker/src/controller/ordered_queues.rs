@@ -52,7 +52,7 @@ pub(super) async fn check_ordered_queues(
     };
     for hold in holds.of(&topic.name).iter().filter(|hold| hold.is_ordered) {
         if has_unfinished(controller, topic, hold).await? {
-            // The caller may have no right to know of them.
+            // The caller may have no permission to know of them.
             let is_open = controller.agreed.at(&image).config.security_mode() != SecurityMode::On;
             let names = is_open.then(|| format!(" ({})", hold.queues.join(", ")));
             return Err(ChangeError::OrderedJobs(names.unwrap_or_default()));

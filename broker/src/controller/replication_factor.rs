@@ -64,7 +64,7 @@ impl ControllerRequest for SetReplicasRequest {
             Ok((set, _)) => set,
             Err(error) => {
                 let code = error.code();
-                // A refusal of the whole request is repeated if its code allows that.
+                // After an error for the whole request, the request is repeated if the code allows that.
                 if code.is_retriable() && code != ErrorCode::UnknownTopicOrPartition {
                     return Err(error.into());
                 }

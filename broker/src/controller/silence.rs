@@ -1,4 +1,4 @@
-//! Fences silent brokers before their sessions end: asks their witnesses, and lets
+//! Fences silent brokers before their sessions end: asks their grantors, and lets
 //! `broker/cluster/src/controller/active/silence.rs` decide. A task of its own, because the periodic work may wait long for a
 //! change of the voters.
 
@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 use super::{Controller, millis};
 use crate::cluster::peer_lease::OwnPeerLeases;
 
-/// Runs until the quorum ends, and works while this broker is the active controller. `own` is the witness of this
+/// Runs until the quorum ends, and works while this broker is the active controller. `own` has the peer leases of this
 /// process, and `epoch` its broker epoch.
 pub(crate) async fn fence_silent(
     controller: Arc<Controller>,
@@ -70,7 +70,7 @@ async fn fence_given_up(controller: &Arc<Controller>, responses: Vec<Inquired>) 
 }
 
 /// The processes that have given the suspect up; `None` at the first one that says no. One that does not answer is only
-/// missing. The own witness is asked first, so that no other stops vouching for a broker whose pings still arrive here.
+/// missing. This process is asked first, so that no other stops granting a peer lease to a broker whose pings still arrive here.
 async fn ask_grantors(
     controller: &Controller,
     suspicion: Suspicion,
@@ -91,7 +91,7 @@ async fn ask_grantors(
     Some((suspicion, agreed))
 }
 
-/// `None` if the witness does not answer or has fallen silent, and an error if it says no.
+/// `None` if the grantor does not answer or has fallen silent, and an error if it says no.
 async fn ask_grantor(
     controller: &Controller,
     node: NodeId,

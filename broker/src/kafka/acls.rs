@@ -119,7 +119,7 @@ const fn operations_on(kind: ResourceKind) -> &'static [AclOperation] {
 }
 
 /// What the caller may do with a resource, as a bit at each operation's number; nothing if it may not describe the resource.
-/// The caller attempts none of them, so a missing right is neither counted nor logged.
+/// The caller attempts none of them, so a missing permission is neither counted nor logged.
 pub(super) fn authorized_operations(permissions: &Permissions<'_>, resource: Resource<'_>) -> i32 {
     if !permissions.may(AclOperation::Describe, resource) {
         return 0;

@@ -99,7 +99,7 @@ fn edit(filter: &mut LogFilter, config: &AlterableConfig) -> Result<(), Refused>
     }
 }
 
-/// Records only a refusal: the translated request is checked again, and recorded as a change then.
+/// Records only a denial: the translated request is checked again, and recorded as a change then.
 fn check(handlers: &Handlers, operation: AclOperation, broker: &str) -> Result<(), Refused> {
     if !handlers.permissions().may(operation, CLUSTER) {
         let checked = handlers.permissions().check(operation, CLUSTER);

@@ -239,7 +239,7 @@ pub(super) async fn describe(
         }
         _ => Err((
             INVALID_REQUEST,
-            "only topics, groups and the asked broker itself have settings".to_owned(),
+            "only topics, groups and the requested broker itself have settings".to_owned(),
         )),
     };
     let (error_code, error_message, mut configs) = match configs {
@@ -298,7 +298,7 @@ async fn topic_configs(
     }
 }
 
-/// Replaces the refusal of a topic that does not exist, if none can have its name. Clients would retry the former.
+/// Replaces the error for a topic that does not exist, if none can have its name. Clients would retry the former.
 fn with_name_checked(topic: &str, refused: Refused) -> Refused {
     match TopicName::new(topic) {
         Err(error) if refused.0 == UNKNOWN_TOPIC_OR_PARTITION => (INVALID_TOPIC, error.to_string()),

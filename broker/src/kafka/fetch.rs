@@ -136,7 +136,7 @@ fn partition_params(one: &FetchPartition) -> m::FetchPartition {
     m::FetchPartition {
         partition: partition_id(one.partition),
         leader_epoch: known(one.current_leader_epoch).map(LeaderEpoch::new),
-        // A negative offset is beyond every log, so that the answer is "out of range".
+        // A negative offset is beyond every log, so that the response is "out of range".
         offset: known(one.fetch_offset).map_or(Offset::MAX, Offset::new),
         last_epoch: known(one.last_fetched_epoch)
             .filter(|_| one.fetch_offset >= 0)

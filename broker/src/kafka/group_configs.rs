@@ -57,7 +57,7 @@ fn refused(handlers: &Handlers, error: ApiError) -> Refused {
     )
 }
 
-/// The way to the coordinator, for a caller with this right. Questions go there with the permissions of this broker.
+/// The way to the coordinator, for a caller with this permission. Questions go there with the permissions of this broker.
 fn cluster(
     handlers: &Handlers,
     operation: AclOperation,

@@ -282,7 +282,7 @@ async fn join(
     if let (Err(error), Some(name)) = (&reply, &hidden)
         && error.code == ErrorCode::NotAuthorized
     {
-        // Counts and logs the refusal.
+        // Counts and logs the denial.
         let topic = (m::ResourceKind::Topic, name.as_str());
         let _ = handlers
             .permissions()

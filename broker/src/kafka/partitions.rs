@@ -193,7 +193,7 @@ impl<P> Plan<P> {
     ) -> Vec<(usize, i32)> {
         let mut removed = Vec::new();
         for (at, planned) in self.topics.iter_mut().enumerate() {
-            // Another answer than the refusal would tell that the topic exists.
+            // Any other result than the denial would tell that the topic exists.
             if planned.found == Err(ErrorCode::NotAuthorized) {
                 continue;
             }

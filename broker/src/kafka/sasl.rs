@@ -1,6 +1,6 @@
 //! SaslHandshake and SaslAuthenticate: the logins of `login.rs` in Kafka's two framings.
 //!
-//! After version 0 of the handshake, the messages of the mechanism are frames without a header, and a refusal can only be
+//! After version 0 of the handshake, the messages of the mechanism are frames without a header, and an error can only be
 //! the end of the connection. A handshake on a connection that has logged in begins the next login (KIP-368).
 
 use std::sync::Arc;

@@ -163,7 +163,7 @@ struct SharedPoll {
 }
 
 impl SharedPoll {
-    /// Whether a fetch can join. One that lacks a right cannot, so it is refused without a wait.
+    /// Whether a fetch can join. One that lacks a permission cannot, so it is refused without a wait.
     fn admits(&self, body: &[u8], call: &KafkaCall<'_>) -> bool {
         self.outcome.get().is_none()
             && self.body == body
@@ -190,7 +190,7 @@ impl SharedPoll {
         self.request.topics.iter().map(find).collect()
     }
 
-    /// Whether a guest may have the records. Its read goes to the audit log here, and a refusal when it fetches alone.
+    /// Whether a guest may have the records. Its read goes to the audit log here, and a denial when it fetches alone.
     fn authorizes(&self, origin: &Origin) -> bool {
         if !self.checks_permissions() {
             return true;

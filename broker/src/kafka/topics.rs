@@ -158,7 +158,7 @@ async fn ask_controller(
     topic: m::NewTopic,
     validate_only: bool,
 ) -> Result<m::NewTopicResult, Refused> {
-    // The controller still answers for a client without the right, and for a topic that exists.
+    // The controller still answers for a client without the permission, and for a topic that exists.
     let is_reserved = KAFKAS_OWN_TOPICS.contains(&topic.name.as_str());
     let request = m::CreateTopicsRequest {
         topics: vec![topic],

@@ -115,7 +115,7 @@ impl KafkaCall<'_> {
     }
 }
 
-/// Maps the refusal of an outdated connection to `NotCoordinator`, which makes clients reconnect and retry.
+/// Maps the error for an outdated connection to `NotCoordinator`, which makes clients reconnect and retry.
 fn client_error(error: ErrorCode) -> ErrorCode {
     match error == OUTDATED_CONNECTION {
         true => ErrorCode::NotCoordinator,

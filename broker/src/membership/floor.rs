@@ -30,7 +30,7 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 /// First pause between two attempts. It doubles up to [`RAISE_TIMEOUT`], because each attempt has a line in the audit log.
 const RAISE_PAUSE: Duration = Duration::from_millis(250);
 
-/// Returns the refusal if a broker of release 0.3.0 or earlier runs in the cluster of the data directory. It writes nothing,
+/// Returns the error if a broker of release 0.3.0 or earlier runs in the cluster of the data directory. It writes nothing,
 /// so that the directory still suits that release.
 pub(crate) async fn find_older_broker(
     newcomer: &Newcomer,

@@ -278,7 +278,7 @@ impl Newcomer {
         others
     }
 
-    /// The answer to Discover of a node without a cluster.
+    /// The response to Discover of a node without a cluster.
     pub(super) fn introduction(&self) -> DiscoverResponse {
         DiscoverResponse {
             incarnation: self.incarnation,
@@ -644,7 +644,7 @@ impl DiscoveryResponder {
     }
 }
 
-/// Answers Discover with `me`, and other requests with `refusal`, until `work` ends.
+/// Answers Discover with `me`, and other requests with `error`, until `work` ends.
 pub(super) async fn responding<T>(
     requested: NewcomerListeners<'_>,
     me: DiscoverResponse,

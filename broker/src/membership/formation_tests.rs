@@ -46,7 +46,7 @@ fn listed(responses: &[Option<DiscoverResponse>]) -> Vec<Seed> {
     seeds.collect()
 }
 
-/// One name with an address for each answer.
+/// One name with an address for each response.
 fn named(responses: &[Option<DiscoverResponse>]) -> Vec<Seed> {
     let responses = ADDRESSES.into_iter().zip(responses.iter().cloned());
     vec![seed("brokers:1", responses.collect())]

@@ -42,7 +42,7 @@ pub(crate) fn remedy(config: &BrokerConfig) -> String {
     )
 }
 
-/// Ends the refusal of a registration for which the cluster has another directory.
+/// Ends the error message for a registration for which the cluster has another directory.
 pub(crate) const REPLACED: &str = "Another data directory has taken the place of this one";
 
 /// What the metadata in a data directory says about that directory.

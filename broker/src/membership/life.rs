@@ -1,7 +1,7 @@
 //! The broker's membership in its cluster: it registers once per start, and then keeps its session by
 //! heartbeats.
 //!
-//! The answers to heartbeats renew the lease by which this broker serves clients, and tell it the cluster's time.
+//! The responses to heartbeats renew the lease by which this broker serves clients, and tell it the cluster's time.
 
 use std::sync::Arc;
 use std::time::Duration;

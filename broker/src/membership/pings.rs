@@ -1,4 +1,4 @@
-//! The pings with which a watched broker asks the other brokers to vouch for its lease.
+//! The pings with which a watched broker asks the other brokers to grant it a peer lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
         if shared.cluster.lease.needs_heartbeat() {
             shared.membership.heartbeats.nudge();
         }
-        // The witness has had this image, so the number of vouches that the lease needs already follows from it.
+        // `peer_leases` has had this image, so the number of grants that the lease needs already follows from it.
         request.metadata_index = shared.cluster.metadata.leaderships_given_up();
         // Pings overlap, so that a long round trip does not thin them out.
         if shared.cluster.stance().sends_pings {
@@ -61,7 +61,7 @@ pub(crate) async fn send_pings(shared: Arc<Shared>) {
 }
 
 async fn ping(shared: Arc<Shared>, node: NodeId, request: WitnessRequest) {
-    // A later vouch would be worth nothing.
+    // A later grant would be worth nothing.
     let within = Duration::from_millis(lease_ms(request.timeout_ms.into()));
     let sent = BootTime::now();
     let Ok(response) = shared.cluster.peers.call(node, &request, within).await else {

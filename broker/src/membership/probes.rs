@@ -1,4 +1,4 @@
-//! The rounds in which this broker probes its disk and all other brokers, and passes the verdicts on to those who act on them.
+//! The rounds in which this broker probes its disk and all other brokers, and passes the results on to those who act on them.
 //!
 //! Probes have connections of their own, so that a large probe that is stuck cannot hold up heartbeats.
 
@@ -38,7 +38,7 @@ pub(crate) fn start_disk_probe(
 }
 
 /// Runs the rounds until cancelled. They begin when the broker `has_joined`, or when its registration is stuck: a link may be
-/// the cause, and only probes can name it. The broker acts on no verdict until it has joined, because its metadata may be old.
+/// the cause, and only probes can name it. The broker acts on no result until it has joined, because its metadata may be old.
 pub(crate) async fn run(
     shared: Arc<Shared>,
     disk: DiskProbe,
@@ -133,9 +133,9 @@ fn act(cluster: &Cluster, view: HealthView) {
     }
 }
 
-/// Logs the verdicts of this broker that have changed.
+/// Logs the conditions in this broker's view that have changed.
 fn log_changes(me: NodeId, before: &HealthView, after: &HealthView) {
-    // A part that was down is slow until its answers have been quick for some rounds.
+    // A part that was down is slow until its responses have been quick for some rounds.
     let is_news =
         |before, after| before != after && (before, after) != (Condition::Down, Condition::Slow);
     if is_news(before.disk(me), after.disk(me)) {

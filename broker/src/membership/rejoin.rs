@@ -318,7 +318,7 @@ async fn ask_voters(
     floor_of(controller, voters.len(), &responses).map_err(RejoinError::NoQuorum)
 }
 
-/// Judges the answers of the other voters. An error is the reason why they prove nothing.
+/// Evaluates the responses of the other voters. An error is the reason why they prove nothing.
 fn floor_of(
     controller: NodeId,
     voters: usize,

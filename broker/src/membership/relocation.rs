@@ -33,7 +33,7 @@ use crate::shared::readiness::Readiness;
 /// The addresses of all nodes before this one moved, one a line. The metadata forgets them when the nodes register.
 pub(super) const FILE: &str = "former-addresses";
 
-/// Lowest time limit for an answer: up to three round trips of a slow link.
+/// Lowest time limit for a response: up to three round trips of a slow link.
 const ASK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Pause between two rounds of questions.
@@ -43,7 +43,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// The registered address of each node.
 type Addresses = BTreeMap<NodeId, String>;
 
-/// The answers of this cluster's brokers, by address.
+/// The responses of this cluster's brokers, by address.
 type Responses = BTreeMap<String, DiscoverResponse>;
 
 /// This process, as it asks others who they are.
@@ -318,7 +318,7 @@ fn is_complete(responses: &Responses, places: &Addresses, me: NodeId) -> bool {
     })
 }
 
-/// The answer of a node at its registered address.
+/// The response of a node at its registered address.
 fn at_place<'a>(
     responses: &'a Responses,
     places: &Addresses,

@@ -1,6 +1,6 @@
 //! While there is no leader, asks who answers at the address of each other node.
 //!
-//! No Raft message goes to a process on the wrong data directory, so a quorum can be missing although all brokers run. The answers
+//! No Raft message goes to a process on the wrong data directory, so a quorum can be missing although all brokers run. The responses
 //! tell the operator why. The calls also reach a broker that has formed a second cluster there (`second_cluster.rs`).
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
 
-/// Time limit for an answer: up to three round trips of a slow link.
+/// Time limit for a response: up to three round trips of a slow link.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause between two rounds.

@@ -40,7 +40,7 @@ pub(crate) fn resolve(seed: &str, timeout: Duration) -> BoxFuture<'static, Vec<S
     Box::pin(async move { sorted(&seed, names::resolve(&seed, timeout).await) })
 }
 
-/// The present addresses of a seed, sorted, however long DNS takes. An old answer may lack brokers, and a founder that
+/// The present addresses of a seed, sorted, however long DNS takes. An old response may lack brokers, and a founder that
 /// believed it could form a second cluster.
 pub(crate) fn look_up(seed: &str) -> BoxFuture<'static, Vec<SocketAddr>> {
     let seed = seed.to_owned();
@@ -55,7 +55,7 @@ fn sorted(seed: &str, found: io::Result<Vec<SocketAddr>>) -> Vec<SocketAddr> {
     found
 }
 
-/// Looks up the names of the active brokers, also while no connection needs them: so there is a recent answer when DNS
+/// Looks up the names of the active brokers, also while no connection needs them: so there is a recent response when DNS
 /// fails, and the failure shows before a restart depends on DNS. Never returns.
 pub(crate) async fn refresh_names(shared: Arc<Shared>) {
     let book = shared.cluster.addresses.book();
@@ -114,7 +114,7 @@ fn place_of(seed: &str, addresses: &[SocketAddr], at: SocketAddr) -> String {
     }
 }
 
-/// The answers from the addresses of a seed, each as soon as it arrives.
+/// The responses from the addresses of a seed, each as soon as it arrives.
 fn responses_of(
     shared: &Arc<Shared>,
     seed: &str,
@@ -132,7 +132,7 @@ fn responses_of(
     responses.filter_map(std::future::ready).boxed()
 }
 
-/// The answer from `address`, together with `place`; `None` unless a broker of this cluster answers.
+/// The response from `address`, together with `place`; `None` unless a broker of this cluster answers.
 async fn ask(
     shared: Arc<Shared>,
     address: String,

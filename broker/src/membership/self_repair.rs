@@ -139,7 +139,7 @@ impl Repair<'_> {
             // Only now, because the replaced directory may have voted until then.
             self.consent(own, &others, &mut waits).await
         };
-        // A broker with an empty disk must learn that the cluster exists, and not form another. The answer names no node,
+        // A broker with an empty disk must learn that the cluster exists, and not form another. The response names no node,
         // because this process does not act as one yet.
         let me = DiscoverResponse {
             cluster_id: Some(own.cluster_id),

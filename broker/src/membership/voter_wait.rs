@@ -25,7 +25,7 @@ pub enum VoterWaitError {
     /// The directory is missing, or its node was never part of a cluster.
     #[error("the data directory {0} does not belong to a cluster")]
     NoCluster(PathBuf),
-    /// The broker is stopped. It keeps its doubt, because the missing voter may be back by its next start.
+    /// The broker is stopped. Its node stays unproven, because the missing voter may be back by its next start.
     #[error("no broker is running in {0}. Nothing was changed")]
     NotRunning(PathBuf),
     /// A file operation failed. The command can be repeated.
@@ -58,7 +58,7 @@ impl VoterWait {
             Ok(_) => return Err(VoterWaitError::NotRunning(data_dir.to_owned())),
         }
         let dir = raft_dir(data_dir, identity.quorum);
-        // A directory that this user cannot read would seem to record no doubt.
+        // A directory that this user cannot read would seem to record that the node is proven.
         std::fs::read_dir(&dir)?;
         Ok(Self {
             node_id: identity.node_id,

@@ -147,7 +147,7 @@ impl Slots {
 }
 
 impl Taken {
-    /// Returns the address's share and its turns for handshakes, or `None` if the limits allow no further connection.
+    /// Returns the address's share and its permits for handshakes, or `None` if the limits allow no further connection.
     fn take(&mut self, resources: &Resources, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
         if self.total >= resources.limits.connections_max {
             return None;

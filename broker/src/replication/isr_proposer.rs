@@ -62,7 +62,7 @@ pub(crate) struct IsrProposer {
     pub(crate) stop: CancellationToken,
 }
 
-// The refusal of a second copy says nothing about the first copy, which may still be applied. So the request
+// The error for a second copy says nothing about the first copy, which may still be applied. So the request
 // is never repeated automatically: the leaders repeat their proposals themselves, and remember that the
 // outcome is unknown.
 const _: () = assert!(matches!(AlterPartitionRequest::API.repeat(), Repeat::Never));
@@ -158,7 +158,7 @@ impl IsrProposer {
             Err(error) => {
                 debug!(code = %error.code, message = error.message, "the controller did not decide the ISR proposals; repeating them");
                 self.counters.isr_proposals_failed(sent.len());
-                // Even after a refusal, an earlier attempt to deliver the request may have reached
+                // Even after an error, an earlier attempt to deliver the request may have reached
                 // the controller.
                 unknown(sent);
                 tokio::time::sleep(RETRY_AFTER).await;

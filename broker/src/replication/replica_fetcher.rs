@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! Following   the followed partitions, by leader: written by reconcile, read by the tasks
-//! source      sends long-polling fetches to one leader, and applies the answers
+//! source      sends long-polling fetches to one leader, and applies the responses
 //!   +- Fetcher     decides what each fetch has (`highwater_replica::fetcher`)
 //!   +- report      reports durable ends to the leader at once, beside the long poll
 //! threads     how many threads receive and append, by the number of cores
@@ -11,9 +11,9 @@
 //! ```
 //!
 //! Each kind of fetcher has its own threads and connections, where its tasks verify and append the records of other brokers. So neither
-//! clients nor heartbeats wait for that, and no acknowledgement waits for a backlog. A task appends an answer before it asks for the next one, because a fetch tells
-//! the leader where the logs end. Several threads append a large answer together, so one fetch session and one connection for
-//! each leader can keep many cores busy.
+//! clients nor heartbeats wait for that, and no acknowledgement waits for a backlog. A task appends a response before it asks for the
+//! next one, because a fetch tells the leader where the logs end. Several threads append a large response together, so one fetch
+//! session and one connection for each leader can keep many cores busy.
 
 use std::io;
 use std::sync::Arc;
@@ -47,10 +47,10 @@ use throttle::Throttle;
 /// How long a shutdown waits for work on the disk.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// The answer to a fetch.
+/// The response to a fetch.
 pub(crate) type Fetching = BoxFuture<'static, Result<FetchResponse, RequestError>>;
 
-/// Sends a fetch to a broker, and waits for the answer up to the given time.
+/// Sends a fetch to a broker, and waits for the response up to the given time.
 pub(crate) type FetchCall = Arc<dyn Fn(NodeId, FetchRequest, Duration) -> Fetching + Send + Sync>;
 
 /// The parts of the broker that the fetchers work with.

@@ -76,7 +76,7 @@ impl Clock {
         cluster.expiry(since_boot(), self.of_machine())
     }
 
-    /// Takes the cluster's time from the answer to a heartbeat, which has just arrived.
+    /// Takes the cluster's time from the response to a heartbeat, which has just arrived.
     pub(crate) fn take_response(&self, sent: Moment, response: &BrokerHeartbeatResponse) {
         let Some(medians) = response.medians.clone() else {
             return;

@@ -166,7 +166,7 @@ impl ClusterTasks {
         let me = shared.cluster.node_id;
         let is_active = |image: &ClusterImage| image.broker(me).is_some_and(BrokerImage::is_active);
         shared.cluster.metadata.until(is_active).await;
-        // The image can say so before the answer to the heartbeat, which brings the lease.
+        // The image can say so before the response to the heartbeat, which brings the lease.
         while !shared.cluster.lease.is_valid() {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
@@ -281,7 +281,7 @@ async fn register_and_apply(
         .await;
     }
     let (epoch, index) = registered.map_err(|error| {
-        // Only the refusal of a wrong directory names it.
+        // Only the error for a wrong directory names it.
         if error
             .message
             .contains(&shared.membership.directory.to_string())

@@ -272,7 +272,7 @@ impl Joining {
         let (config, address) = (self.config, self.address);
         // Not before the data directory is pinned, because the store may be in it.
         let store = open_store(&config)?;
-        // The answer matters only after a cut. The quorum may still find one when it reads the log, so other starts skip the
+        // The result matters only after a cut. The quorum may still find one when it reads the log, so other starts skip the
         // look-up but stay cautious.
         let has_three_seeds = if directory.trust == Trust::Cut {
             are_at_least(&config.seeds, 3).await

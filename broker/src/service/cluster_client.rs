@@ -141,7 +141,7 @@ impl ClusterClient {
     }
 
     /// Asks the coordinator of a group or transactional id, for a few seconds if it moves or loads. `take` returns the
-    /// result in a response, or the refusal.
+    /// result in a response, or the error.
     pub(crate) async fn ask_coordinator<R: Request + Sync, T>(
         &self,
         kind: CoordinatorKind,

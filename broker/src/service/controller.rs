@@ -70,7 +70,7 @@ where
     mandate.govern(call_controller(shared, request, requester, Some(origin)))
 }
 
-/// Forwards a request to the controller. Without an origin, this broker vouches for it.
+/// Forwards a request to the controller. Without an origin, it is made on this broker's own authority.
 pub(crate) async fn call_controller<R: ControllerRequest>(
     shared: Arc<Shared>,
     request: R,
@@ -142,7 +142,7 @@ async fn until_applied(
 }
 
 /// An index in the metadata log that covers every change that a controller has confirmed to this broker. A heartbeat
-/// names one too, but its answer may wait for the quorum's next round.
+/// names one too, but its response may wait for the quorum's next round.
 async fn commit_index(cluster: &Cluster) -> Option<u64> {
     let request = DescribeQuorumRequest { reserved: false };
     match cluster.controller_client.call(request, INDEX_TIMEOUT).await {

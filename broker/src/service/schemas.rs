@@ -136,7 +136,7 @@ pub(crate) async fn call(
 
 async fn attempt(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistryRequest) -> Reply {
     shared.readiness.check_serves_clients().map_err(failure)?;
-    // At the coordinator too, so that every broker gives the same answer.
+    // At the coordinator too, so that every broker gives the same response.
     if request.body.len() + request.target.len() > shared.config.network.batch_bytes_max() as usize
     {
         return Err(Failure::new(
@@ -208,7 +208,7 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
     };
     loop {
         let plan = plan(shared, origin, request, Some(Arc::clone(&shard))).await;
-        // A refusal needs the confirmation too: a former coordinator would miss a schema that exists.
+        // An error needs the confirmation too: a former coordinator would miss a schema that exists.
         let Plan { change, respond } = plan.unwrap_or_else(|failure| refused(&failure).into());
         let lowest = match &change {
             Change::Grant(ids) => ids.start,

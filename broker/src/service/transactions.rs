@@ -170,7 +170,7 @@ async fn ask_coordinator(
     response.map(|_| ()).map_err(api_error_of)
 }
 
-/// The refusal for the client when a request to another broker has failed.
+/// The error for the client when a request to another broker has failed.
 pub(crate) fn api_error_of(error: RequestError) -> ApiError {
     match error {
         RequestError::Refused { code, message } => ApiError { code, message },

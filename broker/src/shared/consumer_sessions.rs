@@ -104,7 +104,7 @@ impl ConsumerSessions {
         }
     }
 
-    /// Begins a session that will have this size, if there is room. The caller has it until [`Self::keep`].
+    /// Begins a session that will have this size, if there is capacity. The caller has it until [`Self::keep`].
     pub(crate) fn begin(&self, claim: Claim<'_>, size: Size) -> Option<Box<Session>> {
         let mut table = self.table.lock();
         if !table.has_capacity(size, self.bytes_max) {
@@ -154,7 +154,7 @@ impl ConsumerSessions {
     /// Records the size of a session that a request has changed.
     ///
     /// # Errors
-    /// The session ends, because it is empty or has no room.
+    /// The session ends, because it is empty or there is no capacity for it.
     pub(crate) fn resize(&self, session: &Session) -> Result<(), SessionError> {
         let size = session.size();
         let mut table = self.table.lock();

@@ -1,6 +1,6 @@
 //! What a leader knows about the schemas that its topics demand. `service/produce/validation` fills and uses it.
 //!
-//! Nothing expires: only an answer of the registry replaces or evicts an entry. So what is known outlasts any outage.
+//! Nothing expires: only a response of the registry replaces or evicts an entry. So what is known outlasts any outage.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,9 +27,9 @@ const CALLS_MAX: usize = 4;
 pub(crate) struct DemandedSchemas {
     topics: RwLock<HashMap<TopicId, Arc<DemandingTopic>>>,
     pub(crate) parsed: Mutex<ParsedSchemas>,
-    /// Turns to call the registry.
+    /// Permits to call the registry.
     pub(crate) calls: Semaphore,
-    /// Turns to decompress or validate records on a thread that may block.
+    /// Permits to decompress or validate records on a thread that may block.
     pub(crate) threads: Arc<Semaphore>,
     /// The memory that each of these threads has for validating a record.
     pub(crate) validation_bytes: usize,
@@ -44,7 +44,7 @@ pub(crate) struct DemandingTopic {
     pub(crate) loading: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The last answer of the registry about a topic, and the state of the next look-up.
+/// The last response of the registry about a topic, and the state of the next look-up.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Knowledge {
     pub(crate) subjects: Arc<Subjects>,
@@ -141,7 +141,7 @@ impl ParsedSchemas {
         Some(Arc::clone(&parsed.schema))
     }
 
-    /// Makes room by evicting the schemas that were not used for the longest time.
+    /// Frees capacity by evicting the schemas that were not used for the longest time.
     pub(crate) fn insert(&mut self, id: u32, schema: Schema) {
         let parsed = Parsed {
             bytes: schema.memory().max(PARSED_BYTES_MIN),

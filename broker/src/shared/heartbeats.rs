@@ -27,7 +27,7 @@ pub(crate) enum Wish {
     Stop,
 }
 
-/// The broker's state according to the last answer of the controller.
+/// The broker's state according to the last response of the controller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     /// The controller has answered at least once.
@@ -46,7 +46,7 @@ struct Responded {
     metadata_index: u64,
 }
 
-/// The state of the heartbeats, whose answers renew the lease.
+/// The state of the heartbeats, whose responses renew the lease.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeats {
     wish: watch::Sender<Wish>,
@@ -78,7 +78,7 @@ impl Heartbeats {
         }
     }
 
-    /// Ends this incarnation and its lease: no more heartbeats are sent, and the answer to one that is under way
+    /// Ends this incarnation and its lease: no more heartbeats are sent, and the response to one that is under way
     /// changes nothing.
     pub(crate) fn end(&self, lease: &Lease) {
         self.standing
@@ -97,14 +97,14 @@ impl Heartbeats {
         self.answered.borrow().map(|last| last.sent.elapsed())
     }
 
-    /// The broker's state according to the last answer of the controller.
+    /// The broker's state according to the last response of the controller.
     pub(crate) fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }
 
     /// Waits until this broker has applied every change of the metadata that was committed before the call.
     ///
-    /// The controller confirms that it leads the quorum before it answers a heartbeat, so its answer to one that is sent
+    /// The controller confirms that it leads the quorum before it answers a heartbeat, so its response to one that is sent
     /// from now on names a late enough position.
     pub(crate) async fn catch_up(&self, metadata: &Metadata) {
         let began = BootTime::now();
@@ -223,7 +223,7 @@ mod tests {
         assert!(heartbeats.has_ended());
     }
 
-    /// An answer to an earlier heartbeat may lack what was committed since.
+    /// A response to an earlier heartbeat may lack what was committed since.
     #[tokio::test]
     async fn waiting_for_current_metadata_ends_only_after_a_new_heartbeat_confirms_it_is_current() {
         let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());

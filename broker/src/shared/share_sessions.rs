@@ -220,7 +220,7 @@ impl ShareSessions {
 }
 
 impl OwnSessions {
-    /// Keeps a session that another connection has opened, if there is room.
+    /// Keeps a session that another connection has opened, if there is capacity.
     fn keep(&mut self, session: &Arc<Session>) {
         if self.0.iter().any(|one| Arc::ptr_eq(one, session)) {
             return;

@@ -34,7 +34,7 @@ const LAG_EVERY: u64 = 10;
 /// enough: leaders may be new, too, and not respond yet.
 const LAG_AFTER_CHANGE: u64 = 3;
 
-/// Takes the room for so many offsets of a group. Returns the number that fits. Every series repeats its group's id, so an
+/// Takes the capacity for so many offsets of a group. Returns the number that fits. Every series repeats its group's id, so an
 /// offset counts with the weight of that id.
 fn take_capacity(capacity: &mut usize, group_id: &str, offsets: usize) -> usize {
     let weight = long_ids::weight(group_id);
@@ -43,7 +43,7 @@ fn take_capacity(capacity: &mut usize, group_id: &str, offsets: usize) -> usize 
     taken
 }
 
-/// The order in which groups get room: those with members, then the most recently used. So old groups cannot displace
+/// The order in which groups get capacity: those with members, then the most recently used. So old groups cannot displace
 /// one whose consumer has just died.
 fn rank(group: &GroupUse) -> (bool, Reverse<Option<Timestamp>>) {
     (group.idle_since.is_some(), Reverse(group.idle_since))
@@ -86,7 +86,7 @@ pub(crate) fn count_rebalances(shared: &Shared) -> Vec<(Key, LeaderEpoch)> {
     serving.collect()
 }
 
-/// The partitions that the metrics have room for.
+/// The partitions that the metrics have capacity for.
 #[derive(Default)]
 struct Chosen {
     /// The group of each origin.

@@ -1,7 +1,7 @@
 //! Looks after the queues that this broker coordinates, and that have no workers.
 //!
 //! A leader counts expired jobs and writes dead letters only while it has a queue loaded, and without workers nobody asks it to
-//! load one. This task does. It is separate from `group_watch`, which leaves out such queues first when metrics have no room.
+//! load one. This task does. It is separate from `group_watch`, which leaves out such queues first when metrics have no capacity.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

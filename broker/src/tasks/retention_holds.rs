@@ -15,7 +15,7 @@ use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
 
-/// Asks the coordinators, unless no partition has a use for their answers.
+/// Asks the coordinators, unless no partition has a use for their responses.
 pub(super) async fn refresh(shared: Arc<Shared>) {
     let looking = Arc::clone(&shared);
     let is_needed = spawn::blocking(move || {
@@ -44,7 +44,7 @@ fn apply(replicas: &Replicas, holds: Option<&Holds>) {
     let is_disk_full = replicas.disk.writers() < Writers::All;
     for partition in replicas.partitions.online() {
         let first = match holds {
-            // A tiered log makes room by eviction.
+            // A tiered log frees space by eviction.
             _ if is_disk_full && !partition.uses_tier() => Offset::MAX,
             Some(holds) => holds.first(partition.topic(), partition.key()),
             None => Offset::ZERO,

@@ -70,7 +70,7 @@ pub(crate) async fn measure_storage(cluster: &Cluster, replicas: &Replicas) {
         controller.change(move |now| Ok(evaluate_storage(now.image, &used, is_complete)));
     let (changes, _) = match evaluated.await {
         Ok(evaluated) => evaluated,
-        Err(error) => return debug!(%error, "storage quotas are not judged this time"),
+        Err(error) => return debug!(%error, "storage quotas are not checked this time"),
     };
     for (prefix, is_full) in changes {
         match is_full {

@@ -201,7 +201,7 @@ impl Metrics {
         &self.stalls
     }
 
-    /// The counters of refusals.
+    /// The counters of denials.
     pub(crate) fn access(&self) -> &AccessCounters {
         &self.access
     }
@@ -263,7 +263,7 @@ impl Metrics {
         }
     }
 
-    /// Counts the refusal of a producer's records for one partition, and logs its reason. Every protocol calls this.
+    /// Counts the error for a producer's records for one partition, and logs its reason. Every protocol calls this.
     pub(crate) fn batch_refused(&self, topic: &str, client: Option<SocketAddr>, error: &ApiError) {
         self.apis.produce_refused.add(error.code);
         self.errors.note(topic, client, error);
@@ -291,7 +291,7 @@ impl Metrics {
         self.fetched_bytes.get()
     }
 
-    /// Counts the answer to a consumer's fetch.
+    /// Counts the response to a consumer's fetch.
     pub(crate) fn delivered(&self, delivery: Delivery) {
         self.fetched(delivery.bytes);
         self.racks.fetched(delivery);

@@ -29,7 +29,7 @@ struct Recent {
 }
 
 impl Recent {
-    /// Whether to log a refusal: then the number of those with the same error since the last line.
+    /// Whether to log an error: then the number of those with the same error since the last line.
     fn note(&mut self, topic: &str, now: Instant) -> Option<u64> {
         self.topics
             .retain(|(_, at)| now.duration_since(*at) < QUIET);
@@ -71,7 +71,7 @@ impl RecentErrors {
     }
 }
 
-/// The recent lines about coordinators that have no room. Kafka's clients get only a code that means "try again".
+/// The recent lines about coordinators that have no capacity. Kafka's clients get only a code that means "try again".
 #[derive(Debug, Default)]
 pub(super) struct BusyLog(Mutex<Recent>);
 

@@ -8,7 +8,7 @@
 //! read-ahead. The read-ahead of all readers shares half of `tier.cache.bytes`, so one reader needs a cache of 192 MiB for its full
 //! speed.
 //!
-//! - `slots` what is in memory or wanted, whose turn it is, and what makes room
+//! - `slots` what is in memory or wanted, whose turn it is, and what is evicted
 //! - `streams` how far to read ahead
 
 use std::ops::Range;
@@ -114,7 +114,7 @@ pub struct Reader<'a> {
     pub now: Moment,
 }
 
-/// Why there is no answer yet.
+/// Why there is no result yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Miss {
     /// Ask again after the next load.

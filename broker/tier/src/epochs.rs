@@ -62,7 +62,7 @@ impl Cache {
         Ok(Some(found))
     }
 
-    /// Moves `found` over the batches of a piece whose epoch is at most `asked`.
+    /// Moves `found` over the batches of a piece whose epoch is at most `requested`.
     fn pass_epoch(
         &self,
         reader: Reader<'_>,

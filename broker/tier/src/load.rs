@@ -21,12 +21,12 @@ use crate::names;
 const READS: usize = 3;
 const BLOCKS_AT_ONCE: usize = 8;
 
-/// The wrong answers to one question.
+/// The wrong responses to one request.
 #[derive(Default)]
 struct WrongResponses(Vec<u32>);
 
 impl WrongResponses {
-    /// Notes a wrong answer. Fails if asking again is of no use.
+    /// Notes a wrong response. Fails if asking again is of no use.
     fn note(&mut self, name: &str, bytes: &[u8], flaw: Flaw) -> Result<(), TierError> {
         let name = name.to_owned();
         self.0.push(crc32c::crc32c(bytes));

@@ -92,7 +92,7 @@ impl Claim {
 }
 
 impl Standing {
-    /// Judges the result of [`newest`].
+    /// Evaluates the result of [`newest`].
     #[must_use]
     pub fn of(newest: &[Claim], cluster: ClusterId, generation: QuorumGeneration) -> Self {
         let is_ours = |claim: &&Claim| (claim.cluster, claim.generation) == (cluster, generation);

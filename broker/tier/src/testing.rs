@@ -36,7 +36,7 @@ pub(crate) fn run<T>(step: impl Future<Output = T> + Send) -> T {
     step.now_or_never().unwrap()
 }
 
-/// A wrong answer about an intact object.
+/// A wrong response about an intact object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     /// A read finds no such object.
@@ -66,7 +66,7 @@ pub(crate) struct World {
     pub(crate) partitions: Vec<Arc<Partition>>,
     millis: u64,
     nonce: u64,
-    /// How many more answers about an object have a fault.
+    /// How many more responses about an object have a fault.
     faults: BTreeMap<(String, Fault), usize>,
 }
 
@@ -94,7 +94,7 @@ impl Memory {
         self.world().millis += time.as_millis() as u64;
     }
 
-    /// Gives so many of the next answers about an object a fault.
+    /// Gives so many of the next responses about an object a fault.
     pub(crate) fn mislead(&self, name: &str, fault: Fault, responses: usize) {
         self.world()
             .faults

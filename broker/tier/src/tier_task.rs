@@ -309,7 +309,7 @@ impl TierTask {
 }
 
 impl Failure {
-    /// A few refusals are part of every change of leaders.
+    /// A few errors are part of every change of leaders.
     fn is_notable(&self) -> bool {
         self.count >= 8 || !matches!(self.error, TierError::Refused(_))
     }

@@ -18,7 +18,7 @@ fn count_new(wanted: &[Acl], before: &[Acl]) -> u32 {
 
 impl Admin {
     /// Adds rules, all or none, and returns how many of them are new. They are stored in every security mode, and enforced
-    /// in the mode `on`. If an answer was lost, new rules for several principals at once may be counted as 0.
+    /// in the mode `on`. If a response was lost, new rules for several principals at once may be counted as 0.
     ///
     /// # Errors
     /// [`AdminError`]: a rule is not valid, or the caller may not alter the cluster. See its `may_have_committed` if there

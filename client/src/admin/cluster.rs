@@ -76,7 +76,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`AdminError`]: a broker, running or not, does not know the version. See its
-    /// `may_have_committed` if no answer came.
+    /// `may_have_committed` if no response came.
     ///
     /// # Cancel safety
     /// Dropping the future discards the response; the change may be made nevertheless.

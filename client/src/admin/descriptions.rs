@@ -152,7 +152,7 @@ impl From<m::DescribeQuorumResponse> for QuorumDescription {
 pub struct BalanceStatus {
     /// The planned moves if a plan was asked for or begun, otherwise those in progress.
     pub moves: Vec<PlannedMove>,
-    /// Number of moves that wait for their turn; in a plan, of those for which no disk has room.
+    /// Number of moves that wait for their turn; in a plan, of those for which no disk has space.
     pub waiting: u32,
     /// The reason if no replica is moved at present: safe mode, an outage or full disks.
     pub paused: Option<String>,

@@ -1,4 +1,4 @@
-//! Finishes changes whose answer was lost, for example because the controller has died.
+//! Finishes changes whose response was lost, for example because the controller has died.
 //!
 //! A second deletion is refused because the first one has worked, and also if there never was anything to delete. So such a
 //! call first looks at what exists. Without that knowledge it repeats nothing, and its error says that the outcome is unknown.
@@ -21,16 +21,16 @@ const GLANCE_MAX: Duration = Duration::from_secs(2);
 /// Whether a change is sent again when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repetition {
-    /// No, because the answer could not be interpreted.
+    /// No, because the response could not be interpreted.
     Forbidden,
     /// Yes, and it is accepted again.
     Accepted,
-    /// Yes, and this refusal shows that an earlier attempt has made the change.
+    /// Yes, and this error shows that an earlier attempt has made the change.
     RefusedWith(ErrorCode),
 }
 
 impl Repetition {
-    /// [`Self::RefusedWith`], if it is known that the first attempt cannot meet this refusal.
+    /// [`Self::RefusedWith`], if it is known that the first attempt cannot meet this error.
     pub(super) fn if_known(is_known: bool, code: ErrorCode) -> Self {
         if is_known {
             Self::RefusedWith(code)
@@ -41,7 +41,7 @@ impl Repetition {
 }
 
 /// Whether the failure of a repeated change says nothing about the earlier attempt. That attempt may also have taken away the
-/// caller's own password or rights. `code` is the broker's, if one has answered.
+/// caller's own password or permissions. `code` is the broker's, if one has answered.
 pub(crate) fn leaves_doubt(code: Option<ErrorCode>) -> bool {
     code.is_none_or(|code| {
         code.is_retriable()
@@ -54,7 +54,7 @@ pub(crate) fn leaves_doubt(code: Option<ErrorCode>) -> bool {
     })
 }
 
-/// Reads once and briefly. A change does not depend on it, because it needs neither the right to read nor a broker
+/// Reads once and briefly. A change does not depend on it, because it needs neither permission to read nor a broker
 /// that has recovered.
 pub(super) async fn glance<R: Request>(admin: &Admin, request: &R) -> Option<R::Response> {
     need_runtime().ok()?;
@@ -71,7 +71,7 @@ pub(super) async fn glance_at_topic(admin: &Admin, name: &str) -> Option<TopicMe
 }
 
 /// Retries a change until its outcome is known or the request times out. The argument of `attempt` says whether
-/// an earlier attempt may have made the change. Returns `None` if a refusal has shown that it has.
+/// an earlier attempt may have made the change. Returns `None` if an error has shown that it has.
 pub(super) async fn until_certain<T, F>(
     admin: &Admin,
     repetition: Repetition,

@@ -132,7 +132,7 @@ impl Admin {
     }
 
     /// Like [`Self::alter_queue`], but in new topics `start` counts from now, not from the first worker, and a dead-letter
-    /// topic that the request names is created if it is missing, with room for the records of the queue's topics.
+    /// topic that the request names is created if it is missing, with space for the records of the queue's topics.
     ///
     /// # Errors
     /// Also if a leader of such a topic does not respond.
@@ -162,7 +162,7 @@ impl Admin {
                     request.positions.push(position(at, next));
                 }
             }
-            // Using an existing topic needs no right to create one.
+            // Using an existing topic needs no permission to create one.
             if let Some(dead) = &settings.dead_letters
                 && names_dead_letters(&request)
                 && !request.validate_only
@@ -174,7 +174,7 @@ impl Admin {
         })
     }
 
-    /// Creates a topic that can hold the records of the topics `read`, as far as the caller's rights and the brokers' frames
+    /// Creates a topic that can hold the records of the topics `read`, as far as the caller's permissions and the brokers' frames
     /// and segments allow. The brokers' own limit shows only once the topic exists, and is never lowered.
     async fn create_dead_letter_topic(
         &self,
@@ -218,7 +218,7 @@ impl Admin {
     /// jobs that were done meanwhile would run again.
     pub fn alter_queue(&self, request: AlterQueueRequest) -> Call<'_, QueueDefinition> {
         Box::pin(async move {
-            // The coordinator's refusal of an unknown topic would be retried until the time limit.
+            // The coordinator's error for an unknown topic would be retried until the time limit.
             for name in &request.add_topics {
                 self.describe_topic(name.as_str()).await?;
             }
@@ -554,7 +554,7 @@ pub(super) fn refused(
     AdminError::refused(&format!("queue {queue}"), code, Some(message.to_string()))
 }
 
-/// Names the queue in a refusal.
+/// Names the queue in an error.
 pub(super) fn about(queue: &str, error: RequestError) -> AdminError {
     match error {
         RequestError::Refused { code, message } => refused(queue, code, &message),

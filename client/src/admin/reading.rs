@@ -64,7 +64,7 @@ pub(super) fn start_of(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(start)
 }
 
-/// Names the missing right if a topic may not be described or read. A refused look-up has no message of its own.
+/// Names the missing permission if a topic may not be described or read. A refused look-up has no message of its own.
 pub(super) fn naming_right(queue: &str, topic: &str, error: AdminError) -> AdminError {
     if error.broker_code() != Some(ErrorCode::NotAuthorized) {
         return error;

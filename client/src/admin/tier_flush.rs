@@ -49,7 +49,7 @@ pub struct FlushedPartition {
 struct Upload<'a> {
     topic: &'a TopicDescription,
     partition: PartitionId,
-    /// The first answer fixes it, so producers cannot prolong the flush.
+    /// The first response fixes it, so producers cannot prolong the flush.
     end: Option<Offset>,
     /// Why it is not stored. The flush asks again while this is retriable.
     obstacle: Option<AdminError>,
@@ -191,7 +191,7 @@ impl Admin {
                 for upload in some.iter_mut().filter(|upload| upload.is_pending()) {
                     polls.push(self.poll_upload(upload));
                 }
-                // Without an answer, a partition keeps its last obstacle.
+                // Without a response, a partition keeps its last obstacle.
                 let _ = timeout_at(deadline, join_all(polls)).await;
             }
             if !uploads.iter().any(Upload::is_pending) || !pause(began, deadline).await {

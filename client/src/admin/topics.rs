@@ -123,7 +123,7 @@ impl Admin {
             .map(drop)
     }
 
-    /// Checks that a topic exists and is not protected, without deleting it. It checks no right to delete, and sees the
+    /// Checks that a topic exists and is not protected, without deleting it. It checks no permission to delete, and sees the
     /// protection only if the caller may describe the topic's settings.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ pub struct OpenTransactions {
     pub transactions: Vec<OpenTransaction>,
     /// Partitions whose leader did not respond, or refused. Their transactions are missing.
     pub unavailable: Vec<PartitionName>,
-    /// Whether a leader refused because the client lacks the right Read on a topic.
+    /// Whether a leader refused because the client lacks the permission Read on a topic.
     pub lacks_right: bool,
     /// Whether a partition may have more transactions than the oldest 1,000, which are listed.
     pub has_more: bool,
@@ -159,7 +159,7 @@ impl Admin {
         let ids: BTreeSet<TopicId> = found.topics.iter().map(|topic| topic.topic_id).collect();
         let mut names = self.names(ids.clone()).await?;
         if names.len() < ids.len() {
-            // Brokers name internal topics only if they are asked for them. Without the right, that is audited as a denial.
+            // Brokers name internal topics only if they are asked for them. Without the permission, that is audited as a denial.
             let offsets = CoordinatorKind::Group.topic().to_owned();
             self.core().look_up_topics(Some(vec![offsets])).await?;
             names.extend(self.core().metadata.names(&ids));

@@ -30,7 +30,7 @@ use crate::reader::{Key, ReadBatch};
 /// Maximum number of partitions in a request.
 pub(crate) const PARTITIONS_MAX: usize = 10_000;
 
-/// A coordinator may not know a new topic yet. After so many refusals the topic was deleted.
+/// A coordinator may not know a new topic yet. After so many errors the topic was deleted.
 const UNKNOWN_TOPIC_MAX: u32 = 5;
 
 /// A position in front of which everything is handled.
@@ -76,7 +76,7 @@ impl Mark {
     }
 }
 
-/// A commit in a task of its own. It ends although nobody polls this future, so that the next commit gets its turn.
+/// A commit in a task of its own. It ends although nobody polls this future, so that the next commit can start.
 #[derive(Debug)]
 pub(super) struct Committing {
     group: Arc<str>,

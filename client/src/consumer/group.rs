@@ -300,7 +300,7 @@ impl Group {
                 return;
             }
             if failures > 0 {
-                // The coordinator knows a topic that the asked broker does not know yet.
+                // The coordinator knows a topic that the queried broker does not know yet.
                 tokio::time::sleep(self.client.backoff.wait(failures)).await;
             }
             failures += 1;

@@ -241,7 +241,7 @@ impl Member {
         Next::Heartbeat(if is_news { Duration::ZERO } else { pause })
     }
 
-    /// Only the answer to the leave itself ends the membership.
+    /// Only the response to the leave itself ends the membership.
     fn on_response_while_leaving(&mut self) -> Next {
         if self.has_sent_leave {
             self.phase = Phase::Over;
@@ -474,13 +474,13 @@ impl Member {
         keys.find_map(|key| Some((key, self.ownership_epoch_in_use(key)?)))
     }
 
-    /// Whether records of a partition may be handed out. `tenure` is the ownership in which they were fetched.
+    /// Whether records of a partition may be handed out. `ownership_epoch` is the epoch in which they were fetched.
     pub(super) fn may_use(&self, key: Key, ownership_epoch: u64, now: Instant) -> bool {
         self.expires_at().is_none_or(|at| now < at)
             && self.ownership_epoch_in_use(key) == Some(ownership_epoch)
     }
 
-    /// Like [`Self::may_use`], but a refusal is final. If a late response could revive the ownership, the refused records would
+    /// Like [`Self::may_use`], but a result of `false` is final. If a late response could revive the ownership, the refused records would
     /// be skipped.
     pub(super) fn decide_use(&mut self, key: Key, ownership_epoch: u64, now: Instant) -> bool {
         self.expire(now);

@@ -172,7 +172,7 @@ impl<T> Schedule<T> {
         self.review(ticket.partition);
     }
 
-    /// Pauses a partition that has more than its share, so that it leaves room for one that has nothing yet.
+    /// Pauses a partition that has more than its share, so that it leaves capacity for one that has nothing yet.
     fn review(&mut self, partition: Owned) {
         let share = self.bytes_max / (self.windows.len() as u64 + 1);
         let Some(window) = self.windows.get_mut(&partition) else {

@@ -22,8 +22,8 @@ pub enum AdminError {
     /// The request failed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The answer lacks what was asked for: a fault of the broker.
-    #[error("the broker's answer says nothing about {subject}")]
+    /// The response lacks what was asked for: a fault of the broker.
+    #[error("the broker's response says nothing about {subject}")]
     Incomplete {
         /// The topic or partition concerned.
         subject: String,

@@ -169,7 +169,7 @@ impl Batch {
             Self {
                 numbered: self.numbered,
                 is_part: true,
-                // Refusals of the whole must not lengthen later pauses.
+                // Errors of the whole batch must not lengthen later pauses.
                 attempts: self.attempts.min(1),
                 may_be_appended: self.may_be_appended,
                 in_doubt: self.in_doubt,

@@ -72,7 +72,7 @@ impl ProducerBuilder {
 
     /// Maximum size of a batch before compression, in bytes. If the broker refuses a batch as
     /// larger than the topic's `max.message.bytes`, the producer divides it and makes the next ones
-    /// smaller. With [`Acks::None`] it learns of no refusal, and such a batch is lost. Default: 1 MiB.
+    /// smaller. With [`Acks::None`] it learns of no error, and such a batch is lost. Default: 1 MiB.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.batch_bytes = bytes.clamp(1, BATCH_BYTES_MAX_LIMIT as usize);
         self

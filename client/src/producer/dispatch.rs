@@ -37,7 +37,7 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 /// Metadata is refreshed after this time if the producer is active, to find new partitions.
 const METADATA_AGE_MAX: Duration = Duration::from_secs(60);
-/// The same without acknowledgements, where no refusal tells that a leader has moved or a topic was replaced.
+/// The same without acknowledgements, where no error tells that a leader has moved or a topic was replaced.
 const METADATA_AGE_MAX_UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Requests to one broker.

@@ -1,5 +1,5 @@
 //! An idempotent producer's partition against a broker that keeps the rules, over a network that
-//! loses answers and connections, and brings requests of lost ones late.
+//! loses responses and connections, and brings requests of lost ones late.
 
 use std::collections::VecDeque;
 
@@ -79,7 +79,7 @@ struct Bench {
     sent: VecDeque<Sent>,
     /// What was sent on connections that are lost, each in order.
     late: Vec<VecDeque<Bytes>>,
-    /// Answers under way.
+    /// Responses under way.
     responses: VecDeque<(u64, Attempt)>,
     outcomes: Vec<(u64, Outcome)>,
 }
@@ -192,7 +192,7 @@ impl Bench {
         }
     }
 
-    /// The broker reads one request, and the next answer arrives.
+    /// The broker reads one request, and the next response arrives.
     fn exchange(&mut self, refuse: Option<ErrorCode>) {
         self.deliver(refuse);
         self.respond();
@@ -245,7 +245,7 @@ impl Bench {
         }
         let which = which % self.late.len();
         if let Some(bytes) = self.late[which].pop_front() {
-            // Nobody hears the answer.
+            // Nobody receives the response.
             let _ = self.log.append(&bytes);
         }
     }
@@ -458,7 +458,7 @@ fn the_sequence_restarts_at_zero_for_a_recreated_topic() {
     bench.topic_id = TopicId::from_bytes([2; 16]);
     assert!(!bench.queue.in_flight.is_empty());
     bench.take_all();
-    assert_eq!(bench.sent.len(), 1, "not before the answers");
+    assert_eq!(bench.sent.len(), 1, "not before the responses");
     bench.exchange(Some(ErrorCode::UnknownTopicId));
     bench.log = Log::default();
     bench.retry();
@@ -467,7 +467,7 @@ fn the_sequence_restarts_at_zero_for_a_recreated_topic() {
     assert_eq!(bench.log.values, [1, 2]);
 }
 
-/// The answer was lost, and then the topic was deleted and created again.
+/// The response was lost, and then the topic was deleted and created again.
 #[test]
 fn a_possibly_written_batch_is_not_retried_on_a_recreated_topic() {
     let mut bench = Bench::proven(1);

@@ -1,5 +1,5 @@
 //! Finds the topics and partitions that a producer does not know yet. A topic has one look-up at a time, in a task of its own,
-//! and all callers share its answer.
+//! and all callers share its result.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -22,7 +22,7 @@ use crate::error::SendError;
 /// Callers that do not wait start a look-up of a topic at most this often.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// Callers that do not wait start look-ups of at most this many topics at a time. Answers are forgotten to make room.
+/// Callers that do not wait start look-ups of at most this many topics at a time. Results are evicted to free capacity.
 const TOPICS_MAX: usize = 1024;
 
 type LookUpResult = Result<Arc<ProducerTopic>, SendError>;
@@ -34,7 +34,7 @@ pub(super) struct LookUps(Mutex<HashMap<TopicName, Arc<LookUp>>>);
 #[derive(Debug)]
 struct LookUp {
     begun: Instant,
-    /// The refusal of the look-up before this one, which holds until there is an answer.
+    /// The error of the look-up before this one, which holds until there is a result.
     refused_before: Option<SendError>,
     response: OnceLock<LookUpResult>,
     /// Wakes callers in the order in which they came, so that their records keep that order.

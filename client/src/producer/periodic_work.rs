@@ -1,7 +1,7 @@
 //! The producer's background task, for work that neither senders nor responses do.
 //!
 //! It sleeps most of the time. It sends batches whose linger time is over. After a
-//! failure (no leader, no connection, a temporary refusal) it refreshes the metadata, opens
+//! failure (no leader, no connection, a temporary error) it refreshes the metadata, opens
 //! connections, and lets the partition continue. It also gives up batches whose delivery timeout
 //! has passed.
 

@@ -233,11 +233,11 @@ impl PartitionQueue {
         Placed { index, closed_one }
     }
 
-    /// Appends records to the open batch as long as they fit into it and into `room`, and belong to
+    /// Appends records to the open batch as long as they fit into it and into `capacity`, and belong to
     /// this partition according to `stays`. `next` is the first record that was not appended, and
     /// `rest` are those after it.
     ///
-    /// `room` must be enough for the first record, because an open batch is never empty.
+    /// `capacity` must be enough for the first record, because an open batch is never empty.
     #[inline]
     pub(super) fn push_run<'r>(
         &mut self,
@@ -506,7 +506,7 @@ impl PartitionQueue {
         self.hold_until
     }
 
-    /// Whether a refusal that another leader would cure is followed by a pause that ends after `time`.
+    /// Whether an error that another leader would cure is followed by a pause that ends after `time`.
     pub(super) fn waits_for_leader_beyond(&self, time: Instant) -> bool {
         self.needs_newer.is_some() && self.hold_until.is_some_and(|until| until > time)
     }

@@ -1,6 +1,6 @@
 //! A worker's requests to the leaders: leases, verdicts and renewals, none of which waits for the others.
 //!
-//! Every leader without records has a waiting poll, so together they may bring more than there is room for; the surplus is
+//! Every leader without records has a waiting poll, so together they may bring more than there is capacity for; the surplus is
 //! given back. Leaders that have just had records are asked in turns and without waiting, so a backlog causes no surplus.
 
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ pub(super) struct Driver<'a> {
 #[derive(Default)]
 struct Node {
     is_connecting: bool,
-    /// With a poll in flight: the room that is kept for it.
+    /// With a poll in flight: the capacity that is kept for it.
     polling: Option<usize>,
     /// When its last poll ended, if that brought records.
     had_records: Option<Instant>,
@@ -471,7 +471,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-/// Buffers as many records of a grant as there is room for, and settles the others.
+/// Buffers as many records of a grant as there is capacity for, and settles the others.
 fn admit(
     worker: &Worker,
     state: &mut State,

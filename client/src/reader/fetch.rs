@@ -1,7 +1,7 @@
 //! Keeps fetches in flight.
 //!
-//! The fetches that are due are sent whenever a response arrives, or a batch that is taken out makes
-//! room. So the next one is in flight before the application has processed the current one, without
+//! The fetches that are due are sent whenever a response arrives, or a batch that is taken out frees
+//! capacity. So the next one is in flight before the application has processed the current one, without
 //! a task per reader.
 
 use std::collections::{BTreeMap, HashMap};
@@ -512,7 +512,7 @@ impl ReaderCore {
                 };
                 self.on_lost_position(state, requested.key, error, result.log_start..readable_end);
             }
-            // The refusal may concern only the batch that was read already.
+            // The error may concern only the batch that was read already.
             ErrorCode::OffsetOutOfRange | ErrorCode::TierUnavailable if requested.checks_log => {
                 partition.last_batch = None;
             }

@@ -23,7 +23,7 @@ const DENSE_TO_END: u32 = 8;
 pub(super) enum Traffic {
     Sparse,
     Dense,
-    /// Several partitions have more records than the response had room for.
+    /// Several partitions have more records than the response had capacity for.
     Backlogs,
     /// The whole request has failed.
     Failure,

@@ -46,7 +46,7 @@ enum Step {
         epoch: LeaderEpoch,
         until: Instant,
     },
-    /// Back at the leader, which has not answered yet. No time limit runs, so that even a slow reader gets one answer.
+    /// Back at the leader, which has not answered yet. No time limit runs, so that even a slow reader gets one response.
     Returning,
     /// At the leader, without the rack.
     Hiding { until: Instant },

@@ -89,7 +89,7 @@ pub(super) struct Partition {
     position: Offset,
     until: Option<Offset>,
     ownership_epoch: u64,
-    /// Changes with every seek and is never used twice: answers to earlier fetches are dropped.
+    /// Changes with every seek and is never used twice: responses to earlier fetches are dropped.
     pub(super) era: u64,
     pub(super) fetching: bool,
     pub(super) source: Source,
@@ -169,7 +169,7 @@ impl Partition {
     }
 }
 
-/// Batches of one answer that are not handed out yet.
+/// Batches of one response that are not handed out yet.
 #[derive(Debug)]
 struct Chunk {
     key: Key,
@@ -314,7 +314,7 @@ impl State {
         self.partitions.iter_mut()
     }
 
-    /// Takes in the records of an answer; moves the fetch position past them.
+    /// Takes in the records of a response; moves the fetch position past them.
     pub(super) fn on_records(
         &mut self,
         key: Key,
@@ -492,7 +492,7 @@ impl State {
         }
     }
 
-    /// Keeps chunks of a paused partition, or drops all of its chunks if there is no room.
+    /// Keeps chunks of a paused partition, or drops all of its chunks if there is no capacity.
     fn set_aside(&mut self, key: Key, chunks: Vec<Chunk>) {
         for mut chunk in chunks {
             if chunk.records.len() < COPIED_BYTES_MAX {
@@ -610,7 +610,7 @@ fn bytes_of(chunks: &[Chunk]) -> usize {
     chunks.iter().map(|chunk| chunk.records.len()).sum()
 }
 
-/// The bytes at the start of an answer to a fetch at `from` that may be handed out, the offset after them, and what is wrong with
+/// The bytes at the start of a response to a fetch at `from` that may be handed out, the offset after them, and what is wrong with
 /// the rest. `last` gets the header of the last batch that was accepted.
 ///
 /// No checksum covers the offset of a batch. One that is too high looks like a gap, until the next batch goes backwards.

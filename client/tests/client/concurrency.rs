@@ -169,7 +169,7 @@ async fn fill_with_keys(client: &Client, partition: u32, count: u64) {
     assert!(sent.iter().all(Result::is_ok));
 }
 
-/// Checks that in each of `lanes` key queues of a partition, a record starts after the one before has finished.
+/// Checks that in each key queue of a partition, a record starts after the one before has finished.
 fn assert_in_order(service: &Service, connections: u64) {
     let mut by_connection = BTreeMap::<Place, Vec<(Event, u64)>>::new();
     for (event, (partition, offset)) in service.events() {
@@ -422,7 +422,7 @@ async fn until_marked() {
 #[tokio::test]
 async fn one_stuck_record_bounds_the_reading_of_its_partition_and_not_of_the_others() {
     let (_broker, client) = filled(2, 500).await;
-    // A record costs a few hundred bytes, so that is room for about a hundred.
+    // A record costs a few hundred bytes, so that is capacity for about a hundred.
     let consumer = consumer(&client).concurrently(8, OrderBy::Nothing);
     let mut service = Service::start(consumer.buffer_bytes(26_000), only_at(0, Step::Wait));
     let started_in = |service: &Service, partition: u32| {

@@ -289,7 +289,7 @@ async fn a_consumer_that_commits_before_processing_gets_no_record_twice() {
     let builder = || consumer(&client).commit(Commit::BeforeHandling);
     let mut first = soon(builder().build()).await.unwrap();
     assert_eq!(range(&next(&mut first).await), (0, 0..10));
-    // The commits of the next batch get lost, and the caller loses patience.
+    // The commits of the next batch get lost, and the caller times out.
     on_commits(&broker, CoordinatorAction::Lose);
     idle_for(&mut first, 50).await;
     broker.on_group_request(|_| CoordinatorAction::Respond);
@@ -644,7 +644,7 @@ async fn timeouts_that_no_coordinator_accepts_fail_with_the_cause() {
     fails(consumer(&impatient).session_timeout(Duration::ZERO).build()).await;
 }
 
-/// Lost requests and responses, refusals, closed connections and moved coordinators: every record is handled.
+/// Lost requests and responses, errors, closed connections and moved coordinators: every record is handled.
 #[tokio::test]
 async fn records_are_handled_at_least_once_despite_coordinator_faults() {
     let histories: tokio::task::JoinSet<_> = (0..4).map(handle_all_records).collect();

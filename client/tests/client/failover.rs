@@ -173,7 +173,7 @@ async fn a_reader_keeps_its_position_if_a_new_leader_briefly_has_a_lower_end_off
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().batch_records(1).build();
     deliver(&producer, 0, 0..10).await;
-    // Beyond a high watermark that lags, a broker returns no records, or a refusal that passes.
+    // Beyond a high watermark that lags, a broker returns no records, or a temporary error.
     for code in [ErrorCode::None, ErrorCode::OffsetNotAvailable] {
         let reading = reader_of(&client, 0)
             .on_out_of_range(OutOfRange::Beginning)

@@ -8,7 +8,7 @@ use highwater_protocol::api::Api;
 
 use crate::support::{FakeBroker, build_reader, connect, send_many, soon, start};
 
-/// A reader whose fetches have room for `bytes`, of a topic with so many batches of one record in each partition.
+/// A reader whose fetches have capacity for `bytes`, of a topic with so many batches of one record in each partition.
 async fn reader(broker: &FakeBroker, partitions: u32, batches: u32, bytes: u32) -> Reader {
     let client = connect(broker).await;
     let producer = client.producer().build();
@@ -63,7 +63,7 @@ async fn fetches_rotate_through_partitions_separately_for_each_broker() {
     }
 }
 
-/// A broker gives the room that the first partition leaves to the second, which is no turn.
+/// A broker gives the capacity that the first partition leaves to the second, which is no turn.
 #[tokio::test]
 async fn two_partitions_with_a_backlog_get_similar_shares_of_the_fetched_data() {
     let broker = FakeBroker::with_topic(2).await;

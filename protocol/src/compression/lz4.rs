@@ -156,7 +156,7 @@ impl Frame {
         Ok(true)
     }
 
-    /// Unfolds one block onto the end of `plain`; `false` when that is more than `room`.
+    /// Unfolds one block onto the end of `plain`; `false` when that is more than `capacity`.
     fn append_block(
         &self,
         block: &[u8],

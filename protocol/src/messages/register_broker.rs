@@ -1,4 +1,4 @@
-//! RegisterBroker: a broker starts a life. The answer is its broker epoch.
+//! RegisterBroker: a broker starts a life. The response is its broker epoch.
 
 use crate::codec::{wire_enum, wire_struct};
 use crate::ids::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, StartNumber};

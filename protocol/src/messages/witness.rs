@@ -1,4 +1,4 @@
-//! Witness: brokers vouch for each other's leases, and tell the controller when they have given a broker up.
+//! Witness: brokers grant each other peer leases, and tell the controller when they have given a broker up.
 
 use crate::codec::{Reserved, wire_struct};
 use crate::ids::{BrokerEpoch, NodeId};

@@ -47,7 +47,7 @@ pub fn native_key(name: &str) -> &str {
 
 /// A change in Highwater's notation, if it has one of Kafka's names. Any other change stays. The coordinator checks the range.
 ///
-/// Call it before a request is sent: rights and stored settings know only Highwater's names.
+/// Call it before a request is sent: permissions and stored settings know only Highwater's names.
 ///
 /// # Errors
 /// The value does not have Kafka's form.

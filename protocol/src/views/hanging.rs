@@ -19,7 +19,7 @@ pub struct OpenInPartitions {
     open: BTreeMap<Key, Vec<m::OpenTransaction>>,
     /// Partitions without a leader, or whose leader did not respond or refused.
     pub unavailable: Vec<Key>,
-    /// Whether a leader refused for lack of a right.
+    /// Whether a leader refused for lack of a permission.
     pub lacks_right: bool,
 }
 

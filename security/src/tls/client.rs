@@ -61,7 +61,7 @@ impl ClientTls {
         })))
     }
 
-    /// Whether the client shows a certificate, and so has the rights of a user.
+    /// Whether the client shows a certificate, and so has the permissions of a user.
     #[must_use]
     pub fn has_certificate(&self) -> bool {
         self.0.own.is_some()

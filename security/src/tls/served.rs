@@ -1,4 +1,4 @@
-//! The chain that a broker presents, as its clients judge it.
+//! The chain that a broker presents, as its clients validate it.
 //!
 //! A broker does not know which authorities its clients trust, or how strict they are. So a defect counts only if the chain
 //! in force does not have it.

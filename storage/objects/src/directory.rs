@@ -133,7 +133,7 @@ impl Directory {
                             .elapsed()
                             .is_ok_and(|age| age > ABANDONED_AFTER)
                         {
-                            // A reader may lack the right.
+                            // A reader may lack the permission.
                             let _ = fs::remove_file(entry.path());
                         }
                     } else if !file.is_dir() {

@@ -34,13 +34,13 @@ pub enum Error {
         /// Its name for the error, such as `NoSuchBucket`.
         code: String,
     },
-    /// The network or the disk has failed, or an answer makes no sense.
+    /// The network or the disk has failed, or a response makes no sense.
     #[error("{0}")]
     Failed(String),
 }
 
 impl Error {
-    /// What a refusal of a request for an object means. docs/reference/STORE-ANSWERS.md has the table.
+    /// What an error response to a request for an object means. docs/reference/STORE-ANSWERS.md has the table.
     #[must_use]
     pub fn of_response(status: u16, body: &str) -> Self {
         Self::of_code(status, code_in(body))
@@ -75,7 +75,7 @@ impl Error {
         Self::senseless("it ignores the range of bytes that was asked for")
     }
 
-    /// Never uses the library's messages. They quote answers, in which S3 repeats the key id and the session token.
+    /// Never uses the library's messages. They quote responses, in which S3 repeats the key id and the session token.
     pub(crate) fn of_library(error: &object_store::Error) -> Self {
         if let Some(own) = causes(error).find_map(|cause| cause.downcast_ref::<Self>()) {
             return own.clone();
@@ -87,7 +87,7 @@ impl Error {
         let Some(status) = response.and_then(RetryError::status) else {
             return Self::bad_response();
         };
-        // The store's own refusals were found above. This one is from a source of credentials, and proves nothing about an object.
+        // The store's own error responses were found above. This one is from a source of credentials, and proves nothing about an object.
         let body = response.and_then(RetryError::body).unwrap_or_default();
         Self::of_response(status.as_u16(), body).without_object()
     }

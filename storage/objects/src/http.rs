@@ -1,9 +1,9 @@
 //! The product's HTTP client, and the transport of the library `object_store`: HTTP/1.1 with keep-alive, without redirections.
 //!
-//! Each answer for the library is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
+//! Each response for the library is read to its end here. So it has a size limit, and the library's retries cover a body that is cut off.
 //!
 //! HTTP itself is hyper's. reqwest 0.13 does not let us wrap its sockets in [`Watched`], and its `read_timeout` runs from the start
-//! of a request to the head of the answer, so it would end a slow upload that still makes progress.
+//! of a request to the head of the response, so it would end a slow upload that still makes progress.
 
 use std::error::Error as StdError;
 use std::io;
@@ -37,7 +37,7 @@ use crate::proxy::Route;
 use crate::response::{self, PAGE_BYTES_MAX, Rejection, RequestKind};
 use crate::stall::Watched;
 
-/// For answers other than objects. The largest is a page of a listing.
+/// For responses other than objects. The largest is a page of a listing.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
 /// For requests without retries. Servers close idle connections after a few seconds, which a blocked runtime does not notice.
@@ -274,7 +274,8 @@ impl Http {
             Some(requested) => response::evaluate(requested, &head, body),
             None => Ok(body),
         };
-        // After a refusal, the server may not have read all of a request's body. A retry may find a better server on a new connection.
+        // After an error response, the server may not have read all of a request's body. A retry may find a better server on a new
+        // connection.
         let is_reusable = match &evaluated {
             Ok(_) => head.status.is_success(),
             Err(Rejection::Final(_)) => is_get,

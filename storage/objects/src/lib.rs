@@ -1,6 +1,6 @@
 //! Named objects in a bucket of S3, Google Cloud Storage or Azure, or in a directory: see [`Store`].
 //!
-//! Servers disagree on conditional writes, checksums and the order of listings, so nothing here relies on them. Their answers are
+//! Servers disagree on conditional writes, checksums and the order of listings, so nothing here relies on them. Their responses are
 //! untrusted input: docs/reference/STORE-ANSWERS.md says what each one proves.
 //!
 //! [`Http`] is also the client for identity providers, schema registries and admin endpoints.

@@ -180,7 +180,7 @@ impl Setup<'_> {
         let variables = Variables::of(self.credentials)?;
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(self.bucket)
-            // The library panics if the answer to a bulk deletion names another object.
+            // The library panics if the response to a bulk deletion names another object.
             .with_disable_bulk_delete(true)
             .with_http_connector(self.http)
             .with_retry(self.retry);

@@ -20,7 +20,7 @@ use crate::http::Fault;
 use crate::location::is_loopback;
 use crate::stall::Watched;
 
-/// For the answer to CONNECT.
+/// For the response to CONNECT.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The proxies for a store, each as `http://[USER:PASSWORD@]HOST[:PORT]`.
@@ -63,7 +63,7 @@ pub(crate) struct Route {
     /// The value of `Proxy-Authorization`.
     pub(crate) login: Option<String>,
     bypass: String,
-    /// The only server to which plain HTTP is forwarded. A metadata service must see this machine, and its answers are secret.
+    /// The only server to which plain HTTP is forwarded. A metadata service must see this machine, and its responses are secret.
     plain_endpoint: Option<Uri>,
 }
 

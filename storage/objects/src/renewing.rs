@@ -145,7 +145,7 @@ impl Renewing {
     /// Looks at the files of credentials and trust, and returns a sentence for each that is refused. Sends nothing.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        // Its failure is kept as the refusal of a file.
+        // Its failure is kept as the reason why a file is refused.
         let _ = self.current();
         let opened = self.opened.lock();
         let trust = opened

@@ -1,4 +1,4 @@
-//! Decides whether an answer is the store's own, before the library takes it at its word.
+//! Decides whether a response is the store's own, before the library takes it at its word.
 //!
 //! docs/reference/STORE-ANSWERS.md is the table that this follows.
 
@@ -13,13 +13,13 @@ use object_store::client::HttpRequest;
 use crate::error::{Error, code_in, is_code};
 use crate::page;
 
-/// A gateway's page is recognised up to this size, however short the object is that was asked for.
+/// A gateway's page is recognised up to this size, however short the object is that was requested.
 pub(crate) const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// The code of a refusal which proves that an object ends before a range.
+/// The code of an error response which proves that an object ends before a range.
 pub(crate) const BEYOND_THE_END: &str = "InvalidRange";
 
-/// Asks S3 for a kind of encryption, and confirms it in the answer.
+/// Asks S3 for a kind of encryption, and confirms it in the response.
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// The extension that says what a request wants of the store.
@@ -55,7 +55,7 @@ impl RequestKind {
     }
 }
 
-/// Why an answer does not reach the library.
+/// Why a response does not reach the library.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejection {
     /// The server means it.
@@ -158,7 +158,7 @@ fn rejection(status: u16, code: Option<&str>) -> Rejection {
     }
 }
 
-/// Whether a refusal says the same as [`BEYOND_THE_END`] in other words.
+/// Whether an error response says the same as [`BEYOND_THE_END`] in other words.
 fn ends_before_range(requested: RequestKind, head: &Parts, code: Option<&str>) -> bool {
     let RequestKind::Range { start } = requested else {
         return false;
@@ -188,7 +188,7 @@ fn refuse_web_page_or_error(status: StatusCode, body: &[u8]) -> Result<(), Rejec
     }
 }
 
-/// The library takes any 404 in a batch for a missing object, and panics if a refusal has an unknown number.
+/// The library takes any 404 in a batch for a missing object, and panics if an error has an unknown number.
 fn check_batch(body: &str) -> Result<(), Rejection> {
     let mut responses = body.split("\r\nHTTP/1.").skip(1);
     let response = responses.next().unwrap_or_default();

@@ -48,7 +48,7 @@ impl Store {
         })
     }
 
-    /// [`Self::open`] for a command that may outlast its credentials. Files are read again as by [`Renewing`], and each refusal goes
+    /// [`Self::open`] for a command that may outlast its credentials. Files are read again as by [`Renewing`], and each error goes
     /// to `report` once.
     pub fn open_renewing(url: &str, options: Options, report: fn(&str)) -> Result<Self, Error> {
         let stores = Box::new(Renewing::new(url, options)?);

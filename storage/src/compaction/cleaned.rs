@@ -33,7 +33,7 @@
 //! # Truncation and unclean elections
 //!
 //! A truncation must not remove a record because of which a pass has removed an older one, or the log would have neither. So
-//! before a pass removes anything, it durably stores the *witness end*, the offset after all such records and their transaction
+//! before a pass removes anything, it durably stores the *evidence end*, the offset after all such records and their transaction
 //! markers. Only an unclean election calls for a truncation below it, and the replica is then rebuilt instead.
 //!
 //! After an unclean election, only the keys that were written since are sure to have their newest value, or to stay deleted. Any

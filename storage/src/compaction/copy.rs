@@ -28,7 +28,7 @@ pub(super) struct Copying {
     reader: Option<BatchReader>,
     /// `None` as long as nothing would change.
     target: Option<NewSegment>,
-    /// Batches of the first source before this position were judged: they stay.
+    /// Batches of the first source before this position were evaluated: they stay.
     evaluated_to: u64,
     /// Offsets of the markers that are left out.
     gone_markers: Vec<Offset>,
@@ -162,7 +162,7 @@ impl Compaction {
             self.report.written_bytes += written;
             bytes += read + written + std::mem::take(&mut self.rules.unfolded_bytes);
             if let Some(position) = changes_at {
-                // Only now is a copy worth its cost. It begins with the batches that stay, and this one is judged again.
+                // Only now is a copy worth its cost. It begins with the batches that stay, and this one is evaluated again.
                 self.rules.counts = counts;
                 copying.evaluated_to = position;
                 copying.reader = None;

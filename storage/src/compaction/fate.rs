@@ -101,7 +101,7 @@ impl Rules {
         header.record_count > 0 && !header.is_control && !is_aborted
     }
 
-    /// Judges a batch. A pass calls this in the order of the offsets.
+    /// Evaluates a batch. A pass calls this in the order of the offsets.
     pub(super) fn evaluate(&mut self, header: &BatchHeader, batch: &[u8]) -> Fate {
         if header.base_offset >= self.end {
             return Fate::Stay;

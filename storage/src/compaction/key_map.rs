@@ -85,12 +85,12 @@ impl KeyMap {
         self.used == 0
     }
 
-    /// Whether there is room for so many more keys.
+    /// Whether there is capacity for so many more keys.
     pub(crate) fn has_capacity(&self, keys: usize) -> bool {
         self.used + keys <= self.entries.len() / 5 * 4
     }
 
-    /// Makes room for so many keys in an empty map, whatever memory it takes: those of a single batch, whose number is
+    /// Reserves capacity for so many keys in an empty map, whatever memory it takes: those of a single batch, whose number is
     /// bounded (`fate`).
     pub(crate) fn grow_for(&mut self, keys: usize) {
         debug_assert!(self.is_empty());
@@ -145,7 +145,7 @@ impl KeyMap {
         }
     }
 
-    /// Records that a key has a record at this offset. Offsets come in ascending order. There must be room.
+    /// Records that a key has a record at this offset. Offsets come in ascending order. There must be capacity.
     pub(crate) fn put(&mut self, key: KeyHashes, offset: Offset) {
         let at = self.find(key);
         let relative = offset.records_since(self.start);

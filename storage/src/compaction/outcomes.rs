@@ -98,7 +98,7 @@ impl Outcomes {
         }
     }
 
-    /// Judges a control batch.
+    /// Evaluates a control batch.
     pub(super) fn evaluate(&self, header: &BatchHeader, batch: &[u8]) -> Fate {
         let Some(stamp) = header.producer.filter(|_| header.is_transactional) else {
             return Fate::Stay;

@@ -30,7 +30,7 @@ fn free_bytes(data_dir: &Path) -> Option<u64> {
     Some(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
-/// Creates the ballast if it is missing and there is room for it.
+/// Creates the ballast if it is missing and there is space for it.
 pub fn keep(data_dir: &Path) {
     if free_bytes(data_dir).is_none_or(|free| free < FREE_BYTES_MIN) {
         return;

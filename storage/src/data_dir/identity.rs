@@ -418,7 +418,7 @@ impl Engine {
     /// cluster knows a start that is not earlier than its own: the directory was copied, or restored from a backup.
     ///
     /// The directory then lacks everything that was written since the copy was made. So the record of its last
-    /// incarnation and the list of known logs are removed first: later starts must not vouch for the directory either.
+    /// incarnation and the list of known logs are removed first: later starts must not attest that it is complete either.
     ///
     /// # Errors
     /// The disk is full or failing: the start number is unchanged.

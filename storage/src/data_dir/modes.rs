@@ -1,4 +1,4 @@
-//! Keeps the other users of the machine out of a data directory, whatever the umask. The group's rights are the operator's choice.
+//! Keeps the other users of the machine out of a data directory, whatever the umask. The group's permissions are the operator's choice.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -15,7 +15,7 @@ pub(crate) const DIR: u32 = 0o770;
 const OTHERS: u32 = 0o007;
 const STICKY: u32 = 0o1000;
 
-/// Takes all rights on a data directory from other users. If it has another owner, or is shared like `/tmp` or
+/// Takes all permissions on a data directory from other users. If it has another owner, or is shared like `/tmp` or
 /// `/var/lib`, its logs and its journal are closed instead.
 ///
 /// # Errors

@@ -495,13 +495,13 @@ impl Engine {
     }
 
     /// Promises that the registration names every [incomplete](crate::log::suspicion::incomplete_logs) log of a partition as damaged. Then
-    /// [`Engine::session_evidence`] still vouches for what the other logs have synced. Call this before it.
+    /// [`Engine::session_evidence`] still proves what the other logs have synced. Call this before it.
     pub fn reports_incomplete_logs(&self) {
         self.last_life.findings.lock().reports_incomplete = true;
     }
 
     /// How the last incarnation before this start ended. Call this after the last [`Engine::open_logs`] of the start:
-    /// the first answer is final. A log that was not opened is taken to be unused.
+    /// the first result is final. A log that was not opened is taken to be unused.
     ///
     /// To prove a process crash, this syncs the recovered data, and may take as long as that.
     pub fn session_evidence(&self) -> SessionEvidence {

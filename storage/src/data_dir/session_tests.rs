@@ -104,7 +104,7 @@ fn killed_with_tail(tail: &[u8]) -> SimDisk {
 }
 
 /// The cluster knows a later start than that of this directory, so the directory is a copy or a backup. Neither this
-/// start nor the next one may vouch for what the directory lacks.
+/// start nor the next one may attest to what the directory lacks.
 #[test]
 fn a_restored_directory_reports_an_unclean_shutdown_and_no_broker_epoch() {
     let disk = left_open();

@@ -2,12 +2,12 @@
 //!
 //! The engine does not measure the disk: its owner calls [`fit_to_space`]. Until then there is no limit.
 //!
-//! The *room* is the free space above `storage.min.free.bytes`. It limits the space that holds no data:
+//! The *spare space* is the free space above `storage.min.free.bytes`. It limits the space that holds no data:
 //!
 //! | space | limit | given back |
 //! |---|---|---|
-//! | ends of open segments, prepared segments | a sixteenth of the room | near the limit, and when an append finds no space |
-//! | the journal | a sixteenth of the room when it begins | when it exceeds an eighth of the room |
+//! | ends of open segments, prepared segments | a sixteenth of the spare space | near the limit, and when an append finds no space |
+//! | the journal | a sixteenth of the spare space when it begins | when it exceeds an eighth of the spare space |
 //! | the end of the metadata log | 1 MiB for each open file, beside its share | at a start |
 //!
 //! Near the limit, each file is cut to its even share. A cut holds the log's lock `writer` and ends at a page after the published
@@ -29,10 +29,10 @@ use crate::engine::Engine;
 use crate::error::IoError;
 use crate::log::{Log, Writer};
 
-/// The logs hold at most this fraction of the room ahead. The controller's planners leave as much free.
+/// The logs hold at most this fraction of the spare space ahead. The controller's planners leave as much free.
 const SPACE_PART: u64 = 16;
 
-/// A journal ends when it is larger than this fraction of the room.
+/// A journal ends when it is larger than this fraction of the spare space.
 const JOURNAL_PART: u64 = 8;
 
 /// The metadata log may always hold this much ahead: deleting a topic on a full disk needs it.
@@ -148,7 +148,7 @@ pub(crate) struct KeptZeros {
 pub fn fit_to_space(engine: &Engine, space_bytes: u64) -> bool {
     let (allowance, limit) = (&engine.shared.allowance, space_bytes / SPACE_PART);
     allowance.limit.store(limit, Ordering::Relaxed);
-    // The first half and the even shares make three quarters, so nothing is cut while room and logs stay the same.
+    // The first half and the even shares make three quarters, so nothing is cut while spare space and logs stay the same.
     let is_exceeded = allowance.held() > limit - limit / 8;
     if is_exceeded {
         allowance.take_back(allowance.even_share(), None);

@@ -436,7 +436,7 @@ impl AsRef<[u8]> for MapSlice {
     }
 }
 
-/// The exclusive right to write to a map.
+/// The exclusive permission to write to a map.
 pub struct MapWriter {
     map: Arc<Map>,
     /// No write may be larger than a piece of the scheduler. The disk gets whole folios, which are as large as the writes.
@@ -444,7 +444,7 @@ pub struct MapWriter {
 }
 
 impl MapWriter {
-    /// Takes the right to write, unless it is taken or the map is read-only.
+    /// Takes the permission to write, unless it is taken or the map is read-only.
     #[must_use]
     pub fn claim(map: &Arc<Map>) -> Option<Self> {
         (!map.has_writer.swap(true, Ordering::AcqRel)).then(|| Self {
@@ -503,7 +503,7 @@ impl MapWriter {
     /// if the file system refused that: any part of the change may be in the file, and the map takes no more stores.
     ///
     /// # Errors
-    /// The map could not be repaired after a refusal. Its published bytes stay readable, but no more may be published.
+    /// The map could not be repaired after a refused store. Its published bytes stay readable, but no more may be published.
     ///
     /// # Panics
     /// If the file has no space there yet.

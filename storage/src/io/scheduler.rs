@@ -59,7 +59,7 @@ const STALL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Scheduler {
     state: Mutex<State>,
-    /// Copies of the pace's verdicts, which the journal reads for each request.
+    /// Copies of the pace's decisions, which the journal reads for each request.
     least_latency_us: AtomicU64,
     overlaps_commits: AtomicBool,
 }
@@ -102,7 +102,7 @@ pub(crate) enum Measure {
     Nothing,
 }
 
-/// The right to use the disk, until it is dropped.
+/// The permission to use the disk, until it is dropped.
 #[derive(Debug)]
 #[must_use = "the permit is released when this is dropped"]
 pub(crate) struct IoPermit<'a> {

@@ -1,40 +1,40 @@
 //! Decides whether the journal's thread *lingers*: waits for more requests before its next commit.
 //!
 //! A commit costs a page and a sync however little it holds. But a writer that sends more as soon as it is answered loses
-//! throughput with every delay. So its requests are *urgent*, and only those of writers with a pace of their own are *patient*.
-//! The thread lingers only while all waiting requests are patient, and such requests are so frequent that more will join them.
+//! throughput with every delay. So its requests are *urgent*, and only those of writers with a pace of their own are *deferrable*.
+//! The thread lingers only while all waiting requests are deferrable, and such requests are so frequent that more will join them.
 //!
 //! With *L* for `storage.journal.linger.max`, the first matching row applies:
 //!
 //! | situation | the next commit begins |
 //! |---|---|
 //! | An urgent request waits. | at once |
-//! | Patient requests are on average more than *L*/2 apart, or follow a silence of 4 *L*. | at once |
+//! | Deferrable requests are on average more than *L*/2 apart, or follow a silence of 4 *L*. | at once |
 //! | The waiting requests nearly fill a page, or more. | *L*/2 after the last commit, with the next request; at the latest after *L* |
 //! | otherwise | *L* after the last commit |
 //!
-//! So with the default of 2 ms, patient requests cause at most about 1,000 commits a second. No record counts as durable before
-//! its commit. The broker decides which requests are patient (`broker/src/net/connection/commit_pacing.rs`).
+//! So with the default of 2 ms, deferrable requests cause at most about 1,000 commits a second. No record counts as durable before
+//! its commit. The broker decides which requests are deferrable (`broker/src/net/connection/commit_pacing.rs`).
 
 use std::time::{Duration, Instant};
 
 use super::block::{HEADER_BYTES, PAGE_BYTES};
 
-/// Patient requests are a crowd if at least this many arrive, on average, during the longest linger.
+/// Deferrable requests are a crowd if at least this many arrive, on average, during the longest linger.
 const CROWD_REQUESTS: u32 = 2;
-/// The mean gap between patient requests follows about this many of the latest ones.
+/// The mean gap between deferrable requests follows about this many of the latest ones.
 const AVERAGED_GAPS: u32 = 16;
 /// A crowd is gone after a silence of this many of the longest lingers.
 const SILENT_LINGERS: u32 = 4;
 
-/// The recent pace of patient requests, and what waits for the next commit.
+/// The recent pace of deferrable requests, and what waits for the next commit.
 #[derive(Debug)]
 pub(super) struct CommitDelay {
     longest: Duration,
     last_deferrable_at: Option<Instant>,
     mean_gap: Duration,
     has_urgent: bool,
-    /// The size of the entries that the waiting patient requests need.
+    /// The size of the entries that the waiting deferrable requests need.
     bytes: u64,
     /// Another request like the last one would not fit into the first page of the block.
     is_page_full: bool,
@@ -57,7 +57,7 @@ impl CommitDelay {
         self.has_urgent = true;
     }
 
-    /// A patient request adds this many bytes to the next block.
+    /// A deferrable request adds this many bytes to the next block.
     pub(super) fn on_deferrable(&mut self, bytes: u64, now: Instant) {
         self.mean_gap = match self.recent_gap(now) {
             Some(gap) => (self.mean_gap * (AVERAGED_GAPS - 1) + gap) / AVERAGED_GAPS,
@@ -91,7 +91,7 @@ impl CommitDelay {
         (is_crowd && !self.has_urgent && now < end).then_some(end)
     }
 
-    /// The time since the last patient request; `None` after a long silence.
+    /// The time since the last deferrable request; `None` after a long silence.
     fn recent_gap(&self, now: Instant) -> Option<Duration> {
         let gap = now.saturating_duration_since(self.last_deferrable_at?);
         (gap < self.longest * SILENT_LINGERS).then_some(gap)
@@ -105,7 +105,7 @@ mod tests {
     const LONGEST: Duration = Duration::from_millis(2);
     const ENTRY_BYTES: u64 = 306;
 
-    /// Sends evenly spaced patient requests for a second, to a disk that takes no time. Returns the number of commits.
+    /// Sends evenly spaced deferrable requests for a second, to a disk that takes no time. Returns the number of commits.
     fn commits(commit_delay: &mut CommitDelay, now: &mut Instant, requests: u32) -> u32 {
         let mut idle_since = *now;
         let mut commits = 0;

@@ -1,6 +1,6 @@
 //! Fences: before the name of a segment can stand for other bytes, `journal-fence` voids the log's entries in the journal.
 //!
-//! The file is in the log's directory, so it needs neither room in the journal nor a journal that works.
+//! The file is in the log's directory, so it needs neither space in the journal nor a journal that works.
 //!
 //! A truncation, a restart and the creation of a log in place of a deleted one all reuse names, and a replay of old entries would
 //! overwrite the new bytes. So the first two sync the log and write a fence before they change it, and a new log gets its fence

@@ -1,7 +1,7 @@
 //! Decides whether a leader *holds* the fetches of its followers, so that each of their commits takes more records.
 //!
 //! A follower commits once per response, and cannot tell who waits for it. The leader can: it holds fetches only while all of
-//! its recent appends were patient, and they are a crowd (see `commit_delay`). Any other append releases the fetches at once.
+//! its recent appends were deferrable, and they are a crowd (see `commit_delay`). Any other append releases the fetches at once.
 //!
 //! A hold does not depend on this broker's commits. So a hung disk cannot extend it, and the commits for partitions that this
 //! broker follows do not end it, which would let brokers release each other's fetches all the time.
@@ -26,7 +26,7 @@ pub(super) struct Followers {
     streak: Mutex<Option<Streak>>,
 }
 
-/// The patient appends since the last urgent one.
+/// The deferrable appends since the last urgent one.
 struct Streak {
     began: Instant,
     pace: CommitDelay,

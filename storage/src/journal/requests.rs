@@ -1,6 +1,6 @@
 //! The logs that wait for the next commit, and the wake-ups of the journal's thread.
 //!
-//! A request has two steps: its log is queued, and then it is *announced* as urgent or as patient. Only the second step wakes
+//! A request has two steps: its log is queued, and then it is *announced* as urgent or as deferrable. Only the second step wakes
 //! the thread, or another one that commits beside it. Every request is announced, also if its log was queued already, because it may have to end a linger.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(crate) struct Requests {
 struct State {
     logs: Vec<Arc<Log>>,
     commit_delay: CommitDelay,
-    /// Set while the thread sleeps with a timer, so that it finds patient requests without a wake-up.
+    /// Set while the thread sleeps with a timer, so that it finds deferrable requests without a wake-up.
     lingers_since: Option<Instant>,
     /// Whether the journal's own thread waits for requests.
     is_waiting: bool,

@@ -355,7 +355,7 @@ impl Ring {
         Some(Taken { log, end })
     }
 
-    /// The direct sync of a log that finds no room also frees room.
+    /// The direct sync of a log that finds no space also frees space.
     fn overflow(&mut self, log: &Log) {
         count(&log.shared.counters.journal_overflows);
         log.request_flush();
@@ -423,7 +423,7 @@ impl Ring {
         mutate!(self.tail, SpaceFromUnsyncedTail => self.next_tail()) + self.bytes
     }
 
-    /// The size of the largest block with entries that has room now.
+    /// The size of the largest block with entries that has space now.
     fn space(&self) -> u64 {
         self.limit().saturating_sub(self.head + PAGE_BYTES)
     }

@@ -299,7 +299,7 @@ impl Log {
         })
     }
 
-    /// Puts the batches after the published end of a segment that has room for them.
+    /// Puts the batches after the published end of a segment that has space for them.
     fn store_placed(
         &self,
         writer: &mut Writer,

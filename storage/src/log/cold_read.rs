@@ -1,4 +1,4 @@
-//! Loads records that are only on the disk, in the turns of the scheduler.
+//! Loads records that are only on the disk, with permits from the scheduler.
 //!
 //! A fault on a missing page makes the kernel read ahead, by as much as its settings say and past any scheduler. So the pages are
 //! requested first, and the faults find them on their way.
@@ -75,7 +75,7 @@ pub fn bring_in(log: &Log, slice: &ReadSlice) -> Result<(), ReadError> {
 }
 
 /// Loads the bytes of a slice into memory, and verifies those that come from the disk or are older than this process. Blocks
-/// until the work has had its turns at the disk, so do not call this on a thread that must not block. Cheap if the slice is
+/// until the work has had its permits for the disk, so do not call this on a thread that must not block. Cheap if the slice is
 /// resident.
 ///
 /// # Errors

@@ -69,7 +69,7 @@ struct Dirty {
     producers: Vec<ProducerSnapshot>,
     /// See [`crate::log::Writer::syncs_begun`].
     number: u64,
-    /// The active segment, if the sync covers its [space](Tail::synced_room).
+    /// The active segment, if the sync covers its [space](Tail::synced_space).
     space: Option<Arc<Tail>>,
 }
 

@@ -100,7 +100,7 @@ pub(crate) fn bears_damage(log: &Log, damage: &Damage) -> bool {
     true
 }
 
-/// Judges damage that other work than a read has found. Returns the error for that work.
+/// Evaluates damage that other work than a read has found. Returns the error for that work.
 pub(crate) fn on_damage(log: &Log, damage: Damage) -> StorageError {
     if bears_damage(log, &damage) {
         return unreadable(&damage);
@@ -116,7 +116,7 @@ pub(crate) fn on_damaged_segment(
     seal: &Seal,
     damage: Damage,
 ) -> Option<StorageError> {
-    // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
+    // Holds the lock of trimming and truncation, so that neither happens between the check and the decision.
     let sync = log.lock_sync();
     if !log.segments.contains_sealed(segment, seal) || log.check_online().is_err() {
         return None;

@@ -124,7 +124,7 @@ pub(crate) fn verify_once(
 }
 
 /// Verifies a resident slice, unless it is fresh: another program may have loaded its pages from a faulty disk, or written them.
-/// A slice that fails is no longer resident, so `cold_read::bring_in` judges it. Does not wait for the disk.
+/// A slice that fails is no longer resident, so `cold_read::bring_in` evaluates it. Does not wait for the disk.
 pub fn recheck(log: &Log, slice: &mut ReadSlice, when: Recheck) {
     if slice.is_fresh || !slice.resident {
         return;
@@ -154,7 +154,7 @@ pub fn recheck(log: &Log, slice: &mut ReadSlice, when: Recheck) {
     slice.resident = false;
 }
 
-/// For a reader that has found a wrong checksum at this offset: the next read verifies the batch, and so judges the damage.
+/// For a reader that has found a wrong checksum at this offset: the next read verifies the batch, and so evaluates the damage.
 pub fn distrust(log: &Log, offset: Offset) {
     if let Some(segment) = segment_of(&log.segments.list(), offset) {
         segment.unverified.insert(0..segment.log_bytes());
@@ -191,7 +191,7 @@ fn check_epoch(
     Err(DamageKind::OtherEpoch { expected, found })
 }
 
-/// Judges the error of a read, and returns the one for the reader. Takes none of the log's locks that may be held for long.
+/// Evaluates the error of a read, and returns the one for the reader. Takes none of the log's locks that may be held for long.
 pub(crate) fn on_failed_read(log: &Log, error: ReadError) -> ReadError {
     let path = match &error {
         ReadError::Damaged(damage) => match &damage.kind {

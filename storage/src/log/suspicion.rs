@@ -100,7 +100,7 @@ impl Marks {
 
 fn write_mark(disk: &dyn Disk, dir: &Path, name: &str, why: &str) -> Result<(), IoError> {
     let file = disk.create_file(&dir.join(name))?;
-    // The text is for people. Only the name counts, so a full disk need not have room for more.
+    // The text is for people. Only the name counts, so a full disk need not have space for more.
     let _ = file.write_all_at(format!("{why}\n").as_bytes(), 0);
     disk.sync_names(dir)
 }
@@ -143,7 +143,7 @@ fn remove_mark(log: &Log, name: &str, flag: &AtomicBool) -> Result<(), IoError> 
 }
 
 /// The partitions whose open logs are [incomplete](is_incomplete). Because of any of them,
-/// [`Engine::session_evidence`] vouches for no log, unless the caller [reports them](Engine::reports_incomplete_logs).
+/// [`Engine::session_evidence`] proves nothing about any log, unless the caller [reports them](Engine::reports_incomplete_logs).
 #[must_use]
 pub fn incomplete_logs(engine: &Engine) -> Vec<PartitionMeta> {
     let logs = engine.logs();

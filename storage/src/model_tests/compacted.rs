@@ -1,4 +1,4 @@
-//! A compacted log, judged record by record.
+//! A compacted log, checked record by record.
 //!
 //! - L1 a record is missing only if a newer one of its key was appended, if it is an expired tombstone, or if its
 //!   transaction was aborted
@@ -402,7 +402,7 @@ enum Op {
     Epoch,
     Wait(i64),
     Settle,
-    /// Begins a pass with room for a few keys or many.
+    /// Begins a pass with capacity for a few keys or many.
     Begin(bool),
     Step(u64),
     Trim(u64),

@@ -1,4 +1,4 @@
-//! Scenarios in which retention or compaction could remove too much or too little. The rules of `lifetimes` judge each check.
+//! Scenarios in which retention or compaction could remove too much or too little. The rules of `lifetimes` evaluate each check.
 
 use super::compacted::Keyed;
 use super::lifetimes::{NONE, TICK, World, finish, keep_all};

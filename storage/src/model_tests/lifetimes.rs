@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    /// What the broker does periodically, judged step by step.
+    /// What the broker does periodically, checked step by step.
     fn check(&mut self) {
         let before = self.view();
         let (log, now) = (Arc::clone(self.log()), self.clock());

@@ -1,4 +1,4 @@
-//! Syncs and reads that take turns at the disk: the kind of work that they count as, and their failures.
+//! Syncs and reads that need permits for the disk: the kind of work that they count as, and their failures.
 
 use rustix::fs::{Advice, fadvise};
 

@@ -13,8 +13,8 @@
 //!
 //! - Silent producers go long before new ones wait, because all count as active after a start or a truncation.
 //! - Producers that were *loaded*, at a start or a truncation, may be long dead, and more than the bound. Until they are
-//!   forgotten, the last three rows move up, so that none of them goes early and new ones still find room: see [`with_headroom`].
-//! - The shares beyond the bound shrink as they are used, so that crowded partitions leave room for the others.
+//!   forgotten, the last three rows move up, so that none of them goes early and new ones still find capacity: see [`with_headroom`].
+//! - The shares beyond the bound shrink as they are used, so that crowded partitions leave capacity for the others.
 //! - Followers, markers and the internal topics cannot wait, so they have a reserve. A replica that has forgotten an active producer
 //!   lets all unknown ones wait until that one counts as silent.
 //! - Any client can invent producer ids. Beyond a quarter of the bound, each such id displaces another one. They also make way
@@ -47,7 +47,7 @@ const WARNING_INTERVAL_MS: i64 = 60 * 1000;
 /// A partition admits this many producers even if that is more than a quarter of the bound.
 const PARTITION_MIN: usize = 20_000;
 
-/// How short of room a partition is. Each level includes those before it.
+/// How short of capacity a partition is. Each level includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pressure {
     /// Nobody is forgotten.

@@ -2,17 +2,17 @@
 //!
 //! Pure: no files, no clock. The state is a function of the batches in the log, in their order, so it is the same on
 //! every replica and after every restart. The only exception: producers are forgotten after a day of silence, or
-//! sooner if room is short (`budget.rs`), which makes a broker accept more, never less.
+//! sooner if capacity is short (`budget.rs`), which makes a broker accept more, never less.
 //!
-//! This module is in this crate, and not with the other decision logic in `highwater-cluster`, because a verdict is valid
+//! This module is in this crate, and not with the other decision logic in `highwater-cluster`, because the result of a check is valid
 //! only in the critical section of the append that follows it, because truncation reverts the state together with the
 //! batches, and because recovery rebuilds it from their headers. Rules in one crate and data in another would be two
 //! versions of the same thing.
 //!
-//! The verdict on a batch with epoch `e` and sequence numbers `f..=l`, from a producer with known epoch `E` and last
+//! The result of checking a batch with epoch `e` and sequence numbers `f..=l`, from a producer with known epoch `E` and last
 //! sequence number `L` (KIP-98, KIP-360; Kafka keeps the same number of batches):
 //!
-//! | case | verdict |
+//! | case | result |
 //! |---|---|
 //! | unknown | append, whatever `f` |
 //! | `e < E` | invalid epoch |
@@ -175,7 +175,7 @@ impl Producer {
         }
     }
 
-    /// The verdict that follows from the sequence numbers.
+    /// The result that follows from the sequence numbers.
     fn check_sequence(&self, stamp: &ProducerStamp, header: &BatchHeader) -> SequenceCheck {
         if stamp.epoch < self.epoch {
             let current = self.epoch;

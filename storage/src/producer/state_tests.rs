@@ -12,7 +12,7 @@ use super::*;
 use crate::producer::budget::{ProducerBudget, SILENT_MS_MIN};
 use crate::testing::{exactly, ms, one_record};
 
-/// Sequence number 0 on the wire, with room to look back.
+/// Sequence number 0 on the wire, with space to look back.
 const ZERO: u64 = 5 * SEQUENCES;
 
 fn header(id: u64, epoch: u16, sequence: u64, records: u64, offset: u64) -> BatchHeader {
@@ -143,7 +143,7 @@ proptest! {
         }
     }
 
-    /// All or none: the verdict on several batches equals the verdicts on them one by one.
+    /// All or none: the result for several batches equals the results of checking them one by one.
     #[test]
     fn checking_batches_together_agrees_with_checking_them_one_by_one(
         before in prop::collection::vec(send(), 0..20),
@@ -450,7 +450,7 @@ fn the_number_of_tracked_producers_is_bounded_across_all_partitions() {
     }
     assert!(budget.held() <= 500, "{}", budget.held());
     assert_eq!(logs[0].len() as u64, few);
-    // There is still room for new producers in a partition that has few.
+    // There is still capacity for new producers in a partition that has few.
     for id in few..90 {
         logs[0].record(&header(id, 0, ZERO, 1, id), None);
     }

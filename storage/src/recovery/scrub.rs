@@ -178,7 +178,7 @@ pub struct SegmentScrub {
 }
 
 impl SegmentScrub {
-    /// Reads the next bytes, at most about `bytes_max`. Blocks until they have had their turns at the disk.
+    /// Reads the next bytes, at most about `bytes_max`. Blocks until they have had their permits for the disk.
     ///
     /// # Errors
     /// The machine lacks some resource; there is no result for the segment.

@@ -1,4 +1,4 @@
-//! Kafka's answers to ordinary and wrong requests, in every version of every API. They are taken from Kafka's source.
+//! Kafka's responses to ordinary and wrong requests, in every version of every API. They are taken from Kafka's source.
 
 #![allow(
     clippy::needless_update,

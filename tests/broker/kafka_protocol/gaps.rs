@@ -74,7 +74,7 @@ async fn a_batch_is_accepted_once_another_connection_has_filled_the_sequence_gap
     broker.shutdown().await.unwrap();
 }
 
-/// The response with the refusal waits for the sync of another partition when the next request arrives.
+/// The response with the error waits for the sync of another partition when the next request arrives.
 #[tokio::test]
 async fn a_pipelined_idempotent_batch_is_rejected_if_the_batch_before_it_was_rejected() {
     let broker = start_broker(|_| {}).await.unwrap();

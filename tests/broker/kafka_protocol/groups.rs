@@ -132,7 +132,7 @@ async fn a_malformed_subscription_regex_gets_invalid_regular_expression() {
     broker.shutdown().await.unwrap();
 }
 
-/// KafkaJS commits that it has no position when its last one is out of range, and then asks for the offset. An answer
+/// KafkaJS commits that it has no position when its last one is out of range, and then asks for the offset. A response
 /// of 0 may be out of range as well. It takes -2 for the start of the log, and -1 for its end.
 #[tokio::test]
 async fn offset_fetch_returns_a_negative_committed_offset_unchanged() {

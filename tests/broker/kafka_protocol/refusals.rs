@@ -83,7 +83,7 @@ fn faults() -> [Fault; 14] {
     ]
 }
 
-/// All of them begin a new epoch after a final refusal, and number the batches that are left from 0.
+/// All of them begin a new epoch after a final error, and number the batches that are left from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Producer {
     /// It may send a new batch before it repeats those.

@@ -138,7 +138,7 @@ async fn a_queue_can_be_paused_reset_and_deleted_while_a_worker_is_running() {
     accept(&mut scene.worker(1).await, &["a", "b", "c"]).await;
 }
 
-/// A queue with one job, as the administrator sees it and as Ann does, who has no rights yet.
+/// A queue with one job, as the administrator sees it and as Ann does, who has no permissions yet.
 async fn start_secured(secured: &Secured) -> (EmbeddedBroker, Scene, Scene) {
     let ann = Holder::User("ann".into());
     secured.issue(&ann, "");

@@ -241,7 +241,7 @@ async fn a_redrive_goes_by_source_partition_and_a_full_one_neither_repeats_nor_l
         })
         .await;
         accept(jobs, &["b", "d"]).await;
-        // This makes room for one job at a time. The next job of the key stays leased.
+        // This frees capacity for one job at a time. The next job of the key stays leased.
         head.accept().await.unwrap();
         let mut both = [next(jobs).await, next(jobs).await];
         both.sort_by_key(|job| job.record().offset);

@@ -36,7 +36,7 @@ impl Attempt<'_> {
         if let Some(tls) = self.tls {
             client = client.with_tls(tls).unwrap();
         }
-        // A refusal of plain text has no correlation id.
+        // The error for plain text has no correlation id.
         let is_accepted = |client: &mut RawClient, frame: Vec<u8>| {
             let response = client.write_all(&frame).and_then(|()| client.receive());
             matches!(response, Ok(((_, ErrorCode::None), _)))

@@ -34,7 +34,7 @@ pub(crate) fn assert_skips_ids(cli: &impl Cli) {
     assert!(add(cli, "afterwards") > u64::from(SCHEMA_IDS_SKIPPED));
 }
 
-/// Another vendor's registry: its answers by target, and the targets that were asked for.
+/// Another vendor's registry: its responses by target, and the targets that were asked for.
 struct Foreign(Mutex<Value>, Mutex<Vec<String>>);
 
 const REFERRER: &str = "/subjects/a%2Fb/versions/3?deleted=true";

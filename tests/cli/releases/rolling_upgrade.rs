@@ -85,7 +85,7 @@ impl<'a> Checker<'a> {
         let status = self.child.wait().unwrap();
         println!("{}", self.report());
         let topic = self.topic;
-        assert!(status.success(), "the verdict of `{topic}`: {status}");
+        assert!(status.success(), "the result of `{topic}`: {status}");
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) enum Fault {
     Corrupt,
 }
 
-/// The status and body of answers that prove nothing, whatever was asked. See docs/reference/STORE-ANSWERS.md.
+/// The status and body of responses that prove nothing, whatever was asked. See docs/reference/STORE-ANSWERS.md.
 const GATEWAY_RESPONSES: [(u16, &str); 7] = [
     (404, "404 page not found"),
     (200, "<html><body>Back soon</body></html>"),
@@ -37,7 +37,7 @@ const GATEWAY_RESPONSES: [(u16, &str); 7] = [
     (502, "Bad Gateway"),
 ];
 
-/// The answers that are still to be given, and how the requests begin that get them.
+/// The responses that are still to be given, and how the requests begin that get them.
 #[derive(Default)]
 struct Gateway {
     request: &'static str,

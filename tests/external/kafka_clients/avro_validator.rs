@@ -1,4 +1,4 @@
-//! Confluent's checker judges pairs of Avro schemas beside ours, and Java's Avro reads and writes our records.
+//! Confluent's checker evaluates pairs of Avro schemas beside ours, and Java's Avro reads and writes our records.
 
 use std::process::Command;
 
@@ -103,7 +103,7 @@ async fn avro_compatibility_and_encoding_match_confluents_library() {
         differences.iter().min_by_key(|(pair, _)| pair[0].len())
     {
         panic!(
-            "{} verdicts differ; for Confluent this is {theirs}:\n{reader}\n{writer}",
+            "{} results differ; for Confluent this is {theirs}:\n{reader}\n{writer}",
             differences.len()
         );
     }

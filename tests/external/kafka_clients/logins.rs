@@ -1,4 +1,4 @@
-//! The clients of `exchange.rs` use a closed cluster, as a user with no more rights than Kafka's documentation asks for.
+//! The clients of `exchange.rs` use a closed cluster, as a user with no more permissions than Kafka's documentation asks for.
 
 use highwater_client::{Acl, AclOperation, Client, NewTopic, ResourceKind, UserChange};
 use highwater_config::{SecurityMode, Switch};

@@ -18,7 +18,7 @@ pub(super) fn verify(site: &mut Site, script: &mut Script) {
     script.fill("b1:", "10.0.0.1:");
     script.fill("10m", "1s");
     let run = site.attempt(&script.take("verify"), "");
-    // On a busy machine, a second may be too little to judge.
+    // On a busy machine, a second may be too little for a result.
     assert!(matches!(run.status, 0 | 6), "{run:?}");
     assert!(run.stdout.contains("acknowledged"), "{run:?}");
     site.until_healthy();

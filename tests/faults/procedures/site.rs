@@ -145,14 +145,14 @@ impl Site {
         run_command(shell.current_dir(self.dir.path()), input.as_bytes())
     }
 
-    /// The JSON output of a verb.
+    /// The JSON output of a subcommand.
     #[track_caller]
     pub(super) fn json(&mut self, subcommand: &str) -> Value {
         let line = format!("highwater {subcommand} -o json");
         self.attempt(&line, "").json()
     }
 
-    /// Waits until the JSON output of a verb is as expected, because the broker that answers may be behind.
+    /// Waits until the JSON output of a subcommand is as expected, because the broker that answers may be behind.
     #[track_caller]
     pub(super) fn until(&mut self, subcommand: &str, is_so: impl Fn(&Value) -> bool) {
         retry(subcommand, || {

@@ -44,7 +44,7 @@ impl Scene {
         }
     }
 
-    /// Runs a line that ends with a verb, which must succeed at its first attempt.
+    /// Runs a line that ends with a subcommand, which must succeed at its first attempt.
     async fn ok(&self, line: &str) -> String {
         let line = format!("{line} -b {}", self.broker.address());
         shell(&line).await.ok()

@@ -21,7 +21,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// Prefix of all names that are created here. It identifies the leftovers of killed runs.
 const PREFIX: &str = "hwt";
 
-/// The address range between clients and brokers has no room for more.
+/// The address range between clients and brokers has no capacity for more.
 const BROKERS_MAX: usize = 16;
 
 /// How long a packet may wait in the queue of a slow link before it is dropped.

@@ -64,10 +64,10 @@ impl Brokers {
     /// Sends a request to the broker that `find` names, until it is answered or refused for good.
     ///
     /// # Errors
-    /// The refusal.
+    /// The error with which the request was refused.
     ///
     /// # Panics
-    /// When there is no answer in time.
+    /// When there is no response in time.
     fn ask<R: Request>(
         &self,
         find: impl Fn(&mut RawClient) -> io::Result<Option<SocketAddr>>,
@@ -82,7 +82,7 @@ impl Brokers {
             }
             None
         });
-        response.unwrap_or_else(|| panic!("no answer to {request:?}: {last:?}"))
+        response.unwrap_or_else(|| panic!("no response to {request:?}: {last:?}"))
     }
 
     /// The address of a coordinator.
@@ -98,7 +98,7 @@ impl Brokers {
     /// Sends a request to a coordinator.
     ///
     /// # Errors
-    /// The refusal, if repetitions cannot help.
+    /// The error, if repetitions cannot help.
     pub fn ask_coordinator<R: Request>(
         &self,
         kind: CoordinatorKind,
@@ -111,7 +111,7 @@ impl Brokers {
     /// Sends a request to the leader of a partition.
     ///
     /// # Errors
-    /// The refusal, if repetitions cannot help.
+    /// The error, if repetitions cannot help.
     pub fn ask_leader<R: Request>(
         &self,
         topic: &str,
@@ -212,7 +212,7 @@ impl RawProducer {
     /// Starts a producer, and ends the transaction of the last one with this transactional id.
     ///
     /// # Errors
-    /// The refusal of the coordinator.
+    /// The error of the coordinator.
     pub fn start(
         brokers: &Brokers,
         transactional_id: &str,
@@ -258,7 +258,7 @@ impl RawProducer {
     /// The error of the partition.
     ///
     /// # Panics
-    /// When there is no answer in time.
+    /// When there is no response in time.
     pub fn send(
         &mut self,
         topic: &str,
@@ -288,7 +288,7 @@ impl RawProducer {
     /// Ends the transaction. The next one begins with another identity.
     ///
     /// # Errors
-    /// The refusal of the coordinator.
+    /// The error of the coordinator.
     pub fn end(&mut self, result: TransactionResult) -> Result<(), ErrorCode> {
         let request = EndTransactionRequest {
             transactional_id: self.transactional_id.clone(),

@@ -81,7 +81,7 @@ impl Workload {
     }
 
     /// Records the end of all faults, and waits until the cluster is healthy or the time limit has
-    /// passed, which the verdict then reports.
+    /// passed, which the result then reports.
     pub async fn settle(&self) {
         self.0.settle().await;
     }

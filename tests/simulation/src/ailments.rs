@@ -15,7 +15,7 @@ const RECOVERY_MS: u64 = 100;
 /// What is wrong with a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Harm {
-    /// The first broker cannot call the second. Calls of the second still get their answers.
+    /// The first broker cannot call the second. Calls of the second still get their responses.
     NoCalls,
     /// A third of the packets are lost, and sent again.
     Loss,
@@ -168,7 +168,7 @@ impl Ailments {
         if self.present.is_empty() || envelope.from.max(envelope.to) >= CLIENTS {
             return Some(0);
         }
-        // An answer travels on the connection that its receiver has opened.
+        // A response travels on the connection that its receiver has opened.
         let (caller, called) = match envelope.to_life {
             Some(_) => (envelope.to, envelope.from),
             None => (envelope.from, envelope.to),

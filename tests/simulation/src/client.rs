@@ -266,7 +266,7 @@ impl Cluster {
         }
     }
 
-    /// Sends pending batches in order, and a new one if there is room and the faults are not over.
+    /// Sends pending batches in order, and a new one if there is capacity and the faults are not over.
     fn produce(&mut self, number: usize, stream: usize) {
         let is_wide = self.plan.queue.is_some_and(|queue| queue.is_wide);
         let records = 1 + self.dice.below(if is_wide { 60 } else { 3 });

@@ -160,7 +160,7 @@ impl Cluster {
             }
         }
         if self.settle("everything comes together", Self::has_converged)
-            && (liveness.is_none() || self.settle("all verdicts are withdrawn", Self::is_whole))
+            && (liveness.is_none() || self.settle("all conditions are sound", Self::is_whole))
             && (self.plan.queue.is_none() || self.drain_queue())
         {
             self.check_converged();

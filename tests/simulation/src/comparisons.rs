@@ -1,4 +1,4 @@
-//! Comparisons of logs before an election from an empty ISR, as in `broker/src/controller/comparisons.rs`. An answer may
+//! Comparisons of logs before an election from an empty ISR, as in `broker/src/controller/comparisons.rs`. A response may
 //! arrive in any later round, so the controller has to recognize those that no longer hold.
 
 use highwater_cluster::controller::active::{LogQuestion, log_questions};
@@ -8,11 +8,11 @@ use crate::cluster::Cluster;
 use crate::message::{Message, Sender};
 use crate::node::{ControllerCall, number_of};
 
-/// A question about logs, with its answer.
+/// A question about logs, with its response.
 pub(crate) type Responded = (LogQuestion, ReplicaLogsResponse);
 
 impl Cluster {
-    /// Has the controller decide on the answers so far, and ask again.
+    /// Has the controller decide on the responses so far, and ask again.
     pub(crate) fn compare_logs(&mut self, node: usize) {
         let Some(term) = &mut self.nodes[node].running_mut().controller else {
             return;
@@ -32,7 +32,7 @@ impl Cluster {
             .any(|turn| matches!(turn, ControllerCall::Compare(..)));
         if !is_queued && !term.responses.is_empty() {
             let responses = term.responses.values().cloned().collect();
-            // In every other session, the questions without an answer count as timed out.
+            // In every other session, the questions without a response count as timed out.
             let is_early = (self.now / self.plan.session_ms) % 2 == 1;
             let mut open = questions.clone();
             open.retain(|question| is_early && !term.responses.contains_key(&question.node));

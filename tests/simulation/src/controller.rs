@@ -199,7 +199,7 @@ impl Cluster {
         let is_leader = self.quorum.leader.is_some_and(|leader| leader.node == node);
         let is_deciding = is_leader && !self.stands_aside(node);
         let term = self.controller(node);
-        // The answer renews a lease, so only the current leader may send it.
+        // The response renews a lease, so only the current leader may send it.
         if !is_deciding || term.is_none_or(|term| term.ended_at.is_some()) {
             // Where time is measured, the sender must not wait longer for this than in the product.
             if self.plan.liveness.is_some() {

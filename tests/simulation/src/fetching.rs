@@ -36,7 +36,7 @@ struct Task {
     fetcher: Fetcher,
     /// The fetch in flight.
     fetching: Option<(u64, Sent)>,
-    /// The replicas whose records of the last answer are on their way to the disk.
+    /// The replicas whose records of the last response are on their way to the disk.
     writing_back: Vec<Arc<Partition>>,
     /// The step that waits for them.
     waiting: Option<Waiting>,
@@ -44,14 +44,14 @@ struct Task {
     due: Option<u64>,
     /// Change counter of the fetcher's partitions at the last check.
     changes: Option<usize>,
-    /// The partitions whose last answer was a refusal or a failure, and which may therefore pause.
+    /// The partitions whose last fetch got an error response or failed, and which may therefore pause.
     failed: BTreeSet<Key>,
 }
 
 /// A step that waits for a write-back.
 #[derive(Debug)]
 enum Waiting {
-    /// The next answer has arrived.
+    /// The next response has arrived.
     ToApply(Vec<Received>),
     /// A replica has caught up.
     ToFinish(Vec<Applied>),
@@ -93,7 +93,7 @@ impl Link {
     }
 
     /// Whether the set of partitions of a fetcher has changed since the last check. If so, gives up the fetcher's
-    /// fetch, unless its answer has been applied. With `may_wait`, the fetcher that has a session waits for the answer
+    /// fetch, unless its response has been applied. With `may_wait`, the fetcher that has a session waits for the response
     /// instead.
     pub(crate) fn has_changed(&mut self, fetcher_kind: FetcherKind, may_wait: bool) -> bool {
         let changes = Some(self.source.changes(fetcher_kind));

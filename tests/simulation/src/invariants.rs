@@ -179,7 +179,7 @@ pub(crate) struct Oracle {
     /// Number of records that compaction has removed from replicas.
     pub(crate) compacted: u64,
     settled: BTreeMap<(usize, Key), compaction::Settled>,
-    /// Number of answers with records that readers got from followers.
+    /// Number of responses with records that readers got from followers.
     pub(crate) follower_reads: usize,
     /// Number of topics that were created with more replicas than there were active brokers.
     pub(crate) created_short_handed: usize,

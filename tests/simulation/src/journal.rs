@@ -1,4 +1,4 @@
-//! The journals of brokers. S1 and S4 judge what they restore.
+//! The journals of brokers. S1 and S4 check what they restore.
 
 use highwater_storage::{Durability, Engine, EngineStats};
 

@@ -13,8 +13,8 @@
 //!   followers; `replication` ISR proposals of leaders to the controller; `client` producers and readers, `serving` their
 //!   requests at the leader
 //! - `racks` readers that read from followers
-//! - `witnesses` pings, vouches and early fencings
-//! - `probes` the verdicts about links and disks; `ailments` faults that last; `trials` the part of a run that has them
+//! - `peer_leases` pings, grants and early fencings
+//! - `probes` the check results about links and disks; `ailments` faults that last; `trials` the part of a run that has them
 //! - `transactor` producers with transactions; `verification` the leaders' questions to coordinators; `markers` the ends of
 //!   transactions in partitions
 //! - `cleaner` the compaction of logs; `journal` the journals of brokers
@@ -111,13 +111,13 @@ pub struct Outcome {
     pub transacted_by_older: usize,
     /// Number of records that compaction has removed from replicas.
     pub compacted: u64,
-    /// Number of brokers that were fenced because their witnesses gave them up.
+    /// Number of brokers that were fenced because their grantors gave them up.
     pub fenced_early: usize,
     /// Number of times that the controller replaced a leader which lacked a healthy set.
     pub replaced: usize,
     /// For how long writes were demanded while faults lasted, in ms.
     pub promised_ms: u64,
-    /// Number of answers with records that readers got from followers.
+    /// Number of responses with records that readers got from followers.
     pub follower_reads: usize,
     /// Number of topics that were created with more replicas than there were active brokers.
     pub created_short_handed: usize,

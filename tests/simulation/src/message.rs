@@ -69,7 +69,7 @@ pub(crate) enum Message {
     Heartbeat(BrokerHeartbeatRequest),
     Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
     Ping(Ping),
-    /// The answer to a ping, and when that was sent.
+    /// The response to a ping, and when that was sent.
     Granted(Testimony, Moment),
     Probe(Box<ProbeCall>),
     Probed(Box<ProbeCall>),
@@ -128,7 +128,7 @@ impl Message {
         }
     }
 
-    /// Whether this is a ping, a probe, or the answer to one.
+    /// Whether this is a ping, a probe, or the response to one.
     pub(crate) const fn is_of_pings(&self) -> bool {
         matches!(
             self,
@@ -150,7 +150,7 @@ impl Message {
             Self::Heartbeat(_) => "heartbeat",
             Self::Heard(_) => "heard",
             Self::Ping(_) => "ping",
-            Self::Granted(..) => "vouched",
+            Self::Granted(..) => "granted",
             Self::Probe(_) => "probe",
             Self::Probed(_) => "probed",
             Self::Question(_) => "question about a silent broker",
@@ -185,7 +185,7 @@ impl Message {
             Self::WriteMarkers(_) => "write markers",
             Self::MarkersWritten(_) => "markers written",
             Self::ToStore(_) => "request to the store",
-            Self::FromStore(_) => "answer of the store",
+            Self::FromStore(_) => "response of the store",
             Self::CommitTier(_) => "commit tier",
             Self::TierCommitted(Some(_)) => "tier committed",
             Self::TierCommitted(None) => "tier not committed",

@@ -133,9 +133,9 @@ pub(crate) enum ControllerCall {
     Settings(Sender, BrokerHeartbeatRequest),
     Alter(Sender, AlterPartitionRequest),
     CommitTier(Sender, CommitTierRequest),
-    /// A suspect, and the witnesses that have given it up.
+    /// A suspect, and the grantors that have given it up.
     Silence(Vec<Inquired>),
-    /// The answers to questions about logs, and the questions that are still open.
+    /// The responses to questions about logs, and the questions that are still open.
     Compare(Vec<Responded>, Vec<LogQuestion>),
     PeriodicWork(Tick),
     Operator(Operation),
@@ -178,7 +178,7 @@ pub(crate) struct ControllerTerm {
     pub(crate) busy: Option<(u64, ControllerCall, Reply)>,
     /// This controller was replaced without knowing it: the index of the image from which it still answers.
     pub(crate) ended_at: Option<usize>,
-    /// The last answer of each broker about its logs.
+    /// The last response of each broker about its logs.
     pub(crate) responses: BTreeMap<NodeId, Responded>,
     /// A round of periodic work is running.
     pub(crate) is_ticking: bool,
@@ -212,7 +212,7 @@ pub(crate) struct Process {
     /// The data that followers appended since the last check of the oracle.
     pub(crate) taken_in: BTreeMap<Key, TakenIn>,
     pub(crate) lease: LeaseState,
-    /// What the broker knows of the cluster's time, and the number of clocks in the last complete answer.
+    /// What the broker knows of the cluster's time, and the number of clocks in the last complete response.
     pub(crate) time: ClusterClock,
     pub(crate) known_clocks: u32,
     /// The clocks that this broker has heard as the controller.
@@ -220,7 +220,7 @@ pub(crate) struct Process {
     pub(crate) peer_leases: PeerLeases,
     /// `None` in a plan without probes.
     pub(crate) health: Option<Health>,
-    /// The controller's questions to witnesses, by call.
+    /// The controller's questions to grantors, by call.
     pub(crate) inquiries: BTreeMap<u64, Inquiry>,
     pub(crate) renewal: Option<Renewal>,
     pub(crate) wish: Wish,

@@ -1,4 +1,4 @@
-//! Pings, vouches and early fencings, as in `membership/pings.rs`, `api/witness.rs` and `controller/silence.rs` in
+//! Pings, grants and early fencings, as in `membership/pings.rs`, `api/witness.rs` and `controller/silence.rs` in
 //! `broker/src`.
 
 use highwater_cluster::controller::active::Suspicion;
@@ -14,17 +14,17 @@ use crate::message::{Message, Sender};
 use crate::node::{ControllerCall, Wish, node_id, number_of};
 use crate::schedule::Timer;
 
-/// A broker asks for a vouch.
+/// A broker asks for a peer lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ping {
     from: Incarnation,
     timeout_ms: u64,
     index: u64,
-    /// The answer repeats it, so that the sender need not remember its calls.
+    /// The response repeats it, so that the sender need not remember its calls.
     sent: Moment,
 }
 
-/// The controller asks a witness to give a broker up.
+/// The controller asks a grantor to give a broker up.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Question {
     subject: Incarnation,
@@ -34,7 +34,7 @@ pub(crate) struct Question {
     introduction: Option<u64>,
 }
 
-/// The answer to a ping or a question.
+/// The response to a ping or a question.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Testimony {
     by: Incarnation,
@@ -42,7 +42,7 @@ pub(crate) struct Testimony {
 }
 
 impl Testimony {
-    /// The answer of a broker that has fallen silent. With its epoch, it would be a sign of life.
+    /// The response of a broker that has fallen silent. With its epoch, it would be a sign of life.
     fn of_silent(node: usize) -> Self {
         Self {
             by: (node_id(node), BrokerEpoch::ZERO),
@@ -51,12 +51,12 @@ impl Testimony {
     }
 }
 
-/// A question whose answers the controller waits for.
+/// A question whose responses the controller waits for.
 #[derive(Debug)]
 pub(crate) struct Inquiry {
     suspicion: Suspicion,
     agreed: Vec<Incarnation>,
-    /// The witnesses that have answered that they have fallen silent.
+    /// The grantors that have answered that they have fallen silent.
     silent: Vec<Incarnation>,
     has_objection: bool,
     ends: Moment,
@@ -66,7 +66,7 @@ pub(crate) struct Inquiry {
 impl Cluster {
     // ---- every broker ----
 
-    /// Lets the lease and the witness follow the newest metadata, before a heartbeat's answer can count with it.
+    /// Lets the lease and the peer leases follow the newest metadata, before a heartbeat's response can count with it.
     pub(crate) fn show_to_peer_leases(&mut self, node: usize) {
         if self.plan.failover.is_none() {
             return;
@@ -152,7 +152,7 @@ impl Cluster {
     fn testify(&mut self, node: usize, question: Question) -> Testimony {
         let (by, now) = (self.grantor_name(node), self.moment(node));
         let peer_leases = &mut self.nodes[node].running_mut().peer_leases;
-        // A real broker's witness has no image before the registration.
+        // A real broker's `PeerLeases` has no image before the registration.
         if let Some(session_ms) = question.introduction.filter(|_| by.1 != BrokerEpoch::ZERO) {
             peer_leases.on_introduction(question.subject, question.timeout_ms, session_ms, now);
         }
@@ -177,7 +177,7 @@ impl Cluster {
 
     // ---- the controller ----
 
-    /// Asks the witnesses of every silent broker, as long as this one believes that it is the controller.
+    /// Asks the grantors of every silent broker, as long as this one believes that it is the controller.
     pub(crate) fn look_for_suspects(&mut self, node: usize) {
         let (now, process) = (self.moment(node), self.nodes[node].running());
         let timeout_ms = self.plan.failover_ms(node);
@@ -199,7 +199,7 @@ impl Cluster {
         }
     }
 
-    /// Asks the controller's own witness, and the others only after its yes.
+    /// Asks the controller's own broker as a grantor, and the others only after its yes.
     fn inquire(&mut self, node: usize, suspicion: Suspicion) {
         let question = Question {
             subject: suspicion.subject,

@@ -383,7 +383,7 @@ impl Plan {
     }
 
     /// The plan of a seed, with more of what a certain kind of broken rule needs to be noticed. It has a failover timeout
-    /// only if it is about witnesses, and a wrong broker or probes only if it is about them.
+    /// only if it is about peer leases, and a wrong broker or probes only if it is about them.
     #[must_use]
     pub fn with(seed: u64, focus: Focus) -> Self {
         let mut plan = Self::without_wrong_broker(seed);

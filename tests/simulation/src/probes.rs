@@ -1,5 +1,5 @@
 //! The probes of links and disks and what follows from them, as in `membership/probes.rs`, `cluster/health.rs` and
-//! `api/witness.rs` in `broker/src`; and verdicts that are wrong, on which no rule of safety may rest.
+//! `api/witness.rs` in `broker/src`; and conditions that are wrong, on which no rule of safety may rest.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -43,7 +43,7 @@ pub(crate) struct Health {
     storing_since: Option<u64>,
 }
 
-/// A probe or its answer. The answer repeats the times, so that the caller need not remember its calls.
+/// A probe or its response. The response repeats the times, so that the caller need not remember its calls.
 #[derive(Debug, Clone)]
 pub(crate) struct ProbeCall {
     pub(crate) probe: Probe,
@@ -51,7 +51,7 @@ pub(crate) struct ProbeCall {
     sent: Moment,
 }
 
-/// Verdicts without a reason.
+/// Conditions that are reported without a reason.
 #[derive(Debug, Default)]
 pub(crate) struct WrongConditions {
     view: HealthView,
@@ -188,7 +188,7 @@ impl Cluster {
         }
     }
 
-    // ---- what follows from the verdicts ----
+    // ---- what follows from the check results ----
 
     pub(crate) fn fitness(&self, node: usize) -> Fitness {
         let health = self.health(node);
@@ -257,7 +257,7 @@ impl Cluster {
         text
     }
 
-    // ---- wrong verdicts ----
+    // ---- wrong conditions ----
 
     fn add_wrong_conditions(&mut self, node: usize, view: &mut HealthView) {
         if !self.is_faulty

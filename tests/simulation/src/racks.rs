@@ -3,7 +3,7 @@
 //! Like Kafka's clients, such a reader follows every redirect, returns to the leader after an error or a timeout, and never leaves
 //! its rack out. So only the brokers can keep it from going back and forth.
 //!
-//! - R38: a follower serves only after an agreeing answer in its leader epoch, skips no offset, and never says "out of range". R8,
+//! - R38: a follower serves only after an agreeing response in its leader epoch, skips no offset, and never says "out of range". R8,
 //!   X8 and X9 hold for its records as for a leader's.
 //! - R39: after all faults, every reader gets to the end and waits there in its own rack, even from an offset that its follower
 //!   has deleted. A run reports this as R17, like everything that never happens.
@@ -37,7 +37,7 @@ pub(crate) struct RackRead {
     isolation: Isolation,
 }
 
-/// The answer of a broker.
+/// The response of a broker.
 #[derive(Debug, Clone)]
 pub(crate) struct RackResponse {
     result: FetchPartitionResult,
@@ -52,7 +52,7 @@ pub(crate) struct RackReader {
     follower: Option<usize>,
     /// The call in flight, and when it was sent.
     call: Option<(u64, u64)>,
-    /// The broker whose last answer has left the reader at the high watermark.
+    /// The broker whose last response has left the reader at the high watermark.
     waits_at: Option<usize>,
 }
 

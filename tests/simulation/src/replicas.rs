@@ -39,7 +39,7 @@ pub(crate) struct Replicas {
     logs: BTreeMap<Key, Arc<Log>>,
     /// The leader epochs in which this process leads partitions, as the oracle knows them.
     led: BTreeMap<Key, u32>,
-    /// The last leader epochs in which an answer of the leader has agreed with the logs of this process.
+    /// The last leader epochs in which a response of the leader has agreed with the logs of this process.
     pub(crate) agreed: BTreeMap<Key, u32>,
     /// The fetch sessions of followers at this leader.
     pub(crate) sessions: FetchSessions,

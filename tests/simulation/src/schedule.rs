@@ -35,7 +35,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// Whether this is the routine of witnesses or probes, which is frequent, and changes neither a replica nor a coordinator.
+    /// Whether this is the routine of peer leases or probes, which is frequent, and changes neither a replica nor a coordinator.
     pub(crate) fn is_of_peer_leases(&self) -> bool {
         match self {
             Self::Deliver(envelope) => envelope.body.is_of_pings(),

@@ -164,7 +164,7 @@ impl Cluster {
             Ok(result) => Err(result.map_or(ErrorCode::Internal, |result| result.error)),
             Err(error) => Err(error.code),
         };
-        // Check the lease after the read and before the answer.
+        // Check the lease after the read and before the response.
         let response = if self.has_lease(node) {
             response
         } else {

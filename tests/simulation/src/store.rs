@@ -1,6 +1,6 @@
 //! The object store, and the [`Host`] through which the steps of tiered storage reach it and the controller.
 //!
-//! The store has an address on the network, so requests and answers are lost, repeated and late like other messages. A
+//! The store has an address on the network, so requests and responses are lost, repeated and late like other messages. A
 //! request may take effect long after its sender has given it up, or has died.
 
 use std::collections::BTreeMap;

@@ -412,7 +412,7 @@ impl Cluster {
             Message::Transacted(response) => self.on_transacted(number, response),
             _ => return,
         };
-        // After a refusal, the next attempt waits for the next event of the client.
+        // After an error, the next attempt waits for the next event of the client.
         if !is_refused && now >= self.transactor(number).rests_until {
             self.transact(number);
         }

@@ -1,4 +1,4 @@
-//! The faults that last, between the usual faults of a run and its recovery. `invariants/promise.rs` judges them.
+//! The faults that last, between the usual faults of a run and its recovery. `invariants/promise.rs` checks them.
 
 use crate::ailments::{Ailment, HUNG_MS, Harm, Spell};
 use crate::client::client_partitions;

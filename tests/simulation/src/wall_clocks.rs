@@ -112,7 +112,7 @@ impl Cluster {
         self.note(format_args!("the clock of {node} is {days} days ahead"));
     }
 
-    /// The controller has accepted a heartbeat: it notes its clock, and adds the cluster's time to the answer.
+    /// The controller has accepted a heartbeat: it notes its clock, and adds the cluster's time to the response.
     pub(crate) fn tell_time(
         &mut self,
         node: usize,
@@ -134,7 +134,7 @@ impl Cluster {
         response
     }
 
-    /// A broker takes the cluster's time from the answer to its heartbeat.
+    /// A broker takes the cluster's time from the response to its heartbeat.
     pub(crate) fn take_time(
         &mut self,
         node: usize,
@@ -153,7 +153,7 @@ impl Cluster {
         };
         let process = self.nodes[node].running_mut();
         process.time.on_response(&exchange);
-        // An answer that is older than a lease tells no time.
+        // A response that is older than a lease tells no time.
         let is_timely = exchange.received.millis_since(sent) < lease_ms(exchange.session_ms);
         if !medians.is_complete || !is_timely {
             return;

@@ -194,7 +194,7 @@ fn a_marker_at_a_former_leader_is_lost_only_without_both_rules() {
     assert!(seed.is_some(), "no marker is lost within {SEEDS} seeds");
 }
 
-/// The name of a mutant, if no seed violates an invariant with it. Only the rules of witnesses are sought with witnesses:
+/// The name of a mutant, if no seed violates an invariant with it. Only the rules of peer leases are sought with peer leases:
 /// early fencings and short leases would hide others, such as those of sessions.
 fn survivor<M: Copy + std::fmt::Debug>(
     mutant: M,

@@ -12,7 +12,7 @@ use highwater_simulation::{Outcome, QueueUse, TierUse, run, run_plan};
 const SEEDS: u64 = 100;
 /// A tenth as many seeds are run twice, up to this number.
 const SEEDS_TWICE_MAX: u64 = 20;
-/// One in this many seeds is also run with each focus on witnesses.
+/// One in this many seeds is also run with each focus on peer leases.
 const SEEDS_PER_FOCUSED: u64 = 25;
 /// One in this many is run with tiered storage.
 const SEEDS_PER_TIERED: u64 = 30;
@@ -251,7 +251,7 @@ fn simulated_reads_from_followers_violate_no_invariant_for_any_seed() {
     let plan_of = |seed| Plan::with(seed, Focus::Racks);
     let outcomes = run_all(seeds.start..seeds.start + count, plan_of, " --focus racks");
     let reads: usize = outcomes.iter().map(|one| one.follower_reads).sum();
-    println!("{count} seeds with racks: {reads} answers of followers had records");
+    println!("{count} seeds with racks: {reads} responses of followers had records");
     assert!(reads as u64 > 2 * count);
 }
 

@@ -1,4 +1,4 @@
-//! A proxy in front of each broker, which can make it deaf to the other brokers without the rights for a packet filter.
+//! A proxy in front of each broker, which can make it deaf to the other brokers without the permissions for a packet filter.
 
 use std::io;
 use std::pin::pin;

@@ -229,7 +229,7 @@ async fn add(acls: Vec<Acl>, session: &Session) -> Outcome {
         return Ok(Exit::Ok);
     }
     let rules = output::count(created.into(), "new rule");
-    // After a lost answer, 0 does not prove that the rules are older than this command.
+    // After a lost response, 0 does not prove that the rules are older than this command.
     if created == 0 {
         output::note("all these rules exist");
     } else {

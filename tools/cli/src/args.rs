@@ -1,4 +1,4 @@
-//! The command line of `highwater`. The arguments of each verb are in its module.
+//! The command line of `highwater`. The arguments of each subcommand are in its module.
 
 use clap::{Parser, Subcommand};
 use highwater_bench::BenchArgs;

@@ -173,7 +173,7 @@ async fn unthrottle(session: &Session) -> Result<(), Failure> {
     )
 }
 
-/// The moves that wait in a plan are those for which no disk has room.
+/// The moves that wait in a plan are those for which no disk has space.
 pub(crate) fn expect_balanced(plan: &BalanceStatus) -> Result<(), Failure> {
     let left = plan.moves.len() as u64 + u64::from(plan.waiting);
     if left == 0 {

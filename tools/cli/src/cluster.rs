@@ -1,4 +1,4 @@
-//! `highwater cluster`: the cluster as a whole. One file per verb.
+//! `highwater cluster`: the cluster as a whole. One file per subcommand.
 
 mod grow;
 mod health;

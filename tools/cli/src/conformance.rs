@@ -1,4 +1,4 @@
-//! `highwater conformance`: confronts a client in any language with failures, and judges its behaviour.
+//! `highwater conformance`: confronts a client in any language with failures, and evaluates its behaviour.
 
 use std::net::SocketAddr;
 use std::time::Duration;

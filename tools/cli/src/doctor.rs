@@ -102,7 +102,7 @@ pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Optio
 }
 
 /// A snapshot whose gaps say why the brokers refuse, if they do. A broker that is starting names what it waits for, but the
-/// client repeats its request, and reports the refusal only at its own time limit. That is usually later than [`DEADLINE`].
+/// client repeats its request, and reports the error only at its own time limit. That is usually later than [`DEADLINE`].
 async fn refused_snapshot(args: &DoctorArgs) -> Option<ClusterSnapshot> {
     let mut connect = args.connect.clone();
     connect.timeout = part_of(connect.timeout, ERROR_TIMEOUT);

@@ -1,4 +1,4 @@
-//! Hints for people who type a verb of `rpk`, or the name of one of Kafka's scripts.
+//! Hints for people who type a subcommand of `rpk`, or the name of one of Kafka's scripts.
 
 use clap::{Command, CommandFactory as _};
 
@@ -106,7 +106,7 @@ const OF_KAFKA: &[(&str, &str)] = &[
     ("transactions find-hanging", "txn hanging"),
 ];
 
-/// Our verbs for the arguments of a command line that did not parse.
+/// Our subcommands for the arguments of a command line that did not parse.
 pub(crate) fn ours(arguments: &[&str]) -> Option<String> {
     let words = match arguments {
         ["rpk" | "kafka-script", rest @ ..] => rest,
@@ -117,14 +117,14 @@ pub(crate) fn ours(arguments: &[&str]) -> Option<String> {
         let (first, rest) = words.split_first()?;
         Some((*first, rest))
     })?;
-    // Verbs such as `list` are the same everywhere, although Kafka writes them as options.
+    // Subcommands such as `list` are the same everywhere, although Kafka writes them as options.
     let command = find(&root, subcommands)?;
     let mut names = rest.iter().map(|word| word.trim_start_matches("--"));
     let found = match names.find(|name| command.find_subcommand(name).is_some()) {
         Some(name) => format!("{subcommands} {name}"),
         None => subcommands.to_owned(),
     };
-    // If the user has typed our verbs, the mistake is elsewhere.
+    // If the user has typed our subcommands, the mistake is elsewhere.
     let is_typed = found.split(' ').next() == arguments.first().copied()
         && found
             .split(' ')
@@ -132,7 +132,7 @@ pub(crate) fn ours(arguments: &[&str]) -> Option<String> {
     (!is_typed).then_some(found)
 }
 
-/// Our verbs, and the arguments that may name one more.
+/// Our subcommands, and the arguments that may name one more.
 type Match<'a> = (&'a str, &'a [&'a str]);
 
 fn of_rpk<'a>(words: &'a [&'a str]) -> Option<Match<'a>> {

@@ -1,4 +1,4 @@
-//! `highwater group`: consumer groups, their offsets and their lag. One file per verb.
+//! `highwater group`: consumer groups, their offsets and their lag. One file per subcommand.
 
 mod delete;
 mod describe;

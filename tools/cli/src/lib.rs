@@ -1,14 +1,14 @@
 //! `highwater`: the broker, its tools, its benchmark and its demo in one binary.
 //!
-//! [`args`] declares the command line, one module per verb implements it, and [`exit`] defines its
-//! results. A verb returns an [`exit::Outcome`]; only this file converts it to an error message and
+//! [`args`] declares the command line, one module per subcommand implements it, and [`exit`] defines its
+//! results. A subcommand returns an [`exit::Outcome`]; only this file converts it to an error message and
 //! an exit status.
 //!
 //! [`topic`], [`produce`], [`consume`], [`cluster`], [`node`], [`partition`], [`balance`] and
 //! [`verify`] are clients of running brokers. [`broker`] runs one, and [`conformance`] simulates
 //! several for other clients. [`log`] and [`config`] only read files. [`output`] prints results,
 //! [`progress`] the progress of a command. [`highwater_bench`] and [`highwater_transfer`] have the
-//! verbs that are not in this crate.
+//! subcommands that are not in this crate.
 //!
 //! This crate is internal, and can change in any release.
 #![forbid(unsafe_code)]
@@ -197,8 +197,8 @@ fn run(subcommand: TopCommand) -> Outcome {
     }
 }
 
-/// Runs a verb that needs the runtime. Tasks that are still running when it returns are aborted:
-/// the verb has waited for everything that it needs. The box keeps the runtime from being compiled for each verb.
+/// Runs a subcommand that needs the runtime. Tasks that are still running when it returns are aborted:
+/// the subcommand has waited for everything that it needs. The box keeps the runtime from being compiled for each subcommand.
 fn block_on(subcommand: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

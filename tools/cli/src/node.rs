@@ -1,4 +1,4 @@
-//! `highwater node`: one broker of the cluster. One file per verb.
+//! `highwater node`: one broker of the cluster. One file per subcommand.
 
 mod describe;
 mod drain;

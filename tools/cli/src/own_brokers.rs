@@ -39,7 +39,7 @@ pub(crate) struct Brokers {
 
 impl Brokers {
     /// Starts `count` brokers, and waits until all of them serve clients. The name of their
-    /// directory begins with `highwater-` and the verb. It also has their store for tiered topics.
+    /// directory begins with `highwater-` and the subcommand. It also has their store for tiered topics.
     pub(crate) fn start(
         subcommand: &str,
         count: u16,

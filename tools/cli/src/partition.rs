@@ -1,4 +1,4 @@
-//! `highwater partition`: replicas and leaders of partitions. One file per verb.
+//! `highwater partition`: replicas and leaders of partitions. One file per subcommand.
 
 mod elect;
 mod list;

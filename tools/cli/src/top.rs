@@ -65,7 +65,7 @@ pub(crate) struct TopArgs {
 /// Runs the command.
 pub(crate) async fn run(args: &TopArgs) -> Outcome {
     let session = Session::open(&args.connect, &args.output).await?;
-    // A missing right is an error with its exit status, not an empty screen.
+    // A missing permission is an error with its exit status, not an empty screen.
     session.admin().describe_cluster().await?;
     let snapshot_taker = SnapshotTaker::new(session.admin());
     let mut frame = look(

@@ -1,4 +1,4 @@
-//! `highwater topic`: topics and what can be done to them. One file per verb.
+//! `highwater topic`: topics and what can be done to them. One file per subcommand.
 
 mod add_partitions;
 pub(crate) mod bounds;

@@ -1,4 +1,4 @@
-//! `highwater txn`: transactions, and those that nobody ends. One file per verb.
+//! `highwater txn`: transactions, and those that nobody ends. One file per subcommand.
 
 mod abort;
 mod describe;

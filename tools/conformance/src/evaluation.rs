@@ -13,13 +13,13 @@ pub(super) const NUMBERS_COUNT: u32 = 50;
 /// The numbers of the transaction that the client aborts.
 pub(super) const ABORTED: Range<u32> = 20..25;
 
-/// A client with more refusals within a second does not pause between attempts. With five batches in flight and the
+/// A client with more errors within a second does not pause between attempts. With five batches in flight and the
 /// recommended pauses there are about twenty.
 const ERRORS_A_SECOND_MAX: usize = 50;
 /// The same limit for connections.
 const CONNECTIONS_A_SECOND_MAX: usize = 40;
 
-/// Faults of a client, and notes for the reader of the verdict.
+/// Faults of a client, and notes for the reader of the report.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) faults: Vec<String>,

@@ -239,7 +239,7 @@ impl Group {
     }
 }
 
-/// The refusal of a commit for a partition that belongs to another member.
+/// The error for a commit to a partition that belongs to another member.
 pub(super) fn stale() -> Refused {
     let message = "the partition does not belong to the member, or only since a later epoch";
     Refused::new(ErrorCode::StaleMemberEpoch, message)

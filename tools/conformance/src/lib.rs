@@ -1,9 +1,9 @@
-//! Brokers that confront a client in any language with failures, and judge
+//! Brokers that confront a client in any language with failures, and evaluate
 //! its behaviour.
 //!
 //! Three brokers in this process use the real protocol and serve two topics, a [`group`] and a
 //! transactional id ([`transactions`]). A [`scenario`] determines the failures ([`script`]). The client under test writes to `numbers` or reads from
-//! it, and reports the result in `report`. So everything that is judged ([`judge`]) was sent over
+//! it, and reports the result in `report`. So everything that is evaluated ([`evaluation`]) was sent over
 //! the network ([`journal`]), and a client needs no other interface to be tested.
 //!
 //! The fake broker in the tests of the Rust client uses [`log`] and [`responses`], too.

@@ -202,7 +202,7 @@ impl Log {
     }
 }
 
-/// The verdict on batches, and the batches with their offsets.
+/// The result of checking batches, and the batches with their offsets.
 type Checked = (BatchesCheck, Vec<(BatchHeader, Bytes)>);
 
 fn marker_in(header: &BatchHeader, batch: &[u8]) -> Option<Marker> {

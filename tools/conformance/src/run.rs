@@ -23,7 +23,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Why a scenario could not be run.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The port of the first broker leaves no room for the others.
+    /// The port of the first broker leaves no ports for the others.
     #[error("the ports after --listen do not exist")]
     NoPorts,
     /// A broker cannot listen, or the client's command cannot be run.
@@ -31,7 +31,7 @@ pub enum RunError {
     Failed(String),
 }
 
-/// The verdict on a client.
+/// The report on a client.
 #[derive(Debug, Serialize)]
 pub struct ClientReport {
     /// The name of the scenario.
@@ -48,7 +48,7 @@ pub struct ClientReport {
     requests: usize,
 }
 
-/// Starts the brokers of a scenario, tells `listening` their addresses, and judges the client that `command` starts.
+/// Starts the brokers of a scenario, tells `listening` their addresses, and evaluates the client that `command` starts.
 /// With an empty command, the client is started by hand.
 pub async fn play(
     scenario: &Scenario,
@@ -107,7 +107,7 @@ async fn until_over(
         .env("HIGHWATER_TASK", scenario.task.name())
         .env("HIGHWATER_SCENARIO", scenario.name)
         .stdin(Stdio::null())
-        // Stdout is for the verdict.
+        // Stdout is for the report.
         .stdout(std::io::stderr())
         .kill_on_drop(true)
         .spawn()

@@ -53,6 +53,6 @@ pub(super) trait Script: Send {
         Act::Accept
     }
 
-    /// Judges the client.
+    /// Evaluates the client.
     fn evaluate(&self, stage: &Stage, findings: &mut Findings);
 }

@@ -152,7 +152,7 @@ async fn respond(
 ) -> PageResult {
     let path = request.uri.path();
     let target = request.uri.path_and_query().map_or("/", |all| all.as_str());
-    // They are public, and the page of a refusal needs them.
+    // They are public, and an error page needs them.
     if let Some(asset) = assets::find(path).filter(|_| request.method == Method::GET) {
         return Ok(asset.respond(request.uri.query()));
     }

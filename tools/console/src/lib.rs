@@ -161,7 +161,7 @@ impl Cluster {
         Self::new(client)
     }
 
-    /// Whether the console itself has the rights of a user.
+    /// Whether the console itself has the permissions of a user.
     fn has_identity(&self) -> bool {
         let tls = self.client.tls.as_ref();
         self.client.credentials.is_some()
@@ -255,7 +255,7 @@ impl Console {
         self.state.options.listen
     }
 
-    /// The address for a browser on this machine. It contains a secret if [`Cluster::client`] has the rights of a user.
+    /// The address for a browser on this machine. It contains a secret if [`Cluster::client`] has the permissions of a user.
     #[must_use]
     pub fn url(&self) -> String {
         let mut address = self.address();

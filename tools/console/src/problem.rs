@@ -119,7 +119,7 @@ impl From<AdminError> for Problem {
             AdminError::Refused {
                 subject, message, ..
             } => match message {
-                // The refusal of a look-up has no message of its own.
+                // The denial of a look-up has no message of its own.
                 _ if message == ErrorCode::NotAuthorized.name() => {
                     format!("no rule allows your user to see {subject}")
                 }

@@ -87,7 +87,7 @@ pub(crate) struct Permit {
     _all: OwnedSemaphorePermit,
 }
 
-/// What has no room.
+/// What has no capacity left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Full {
     Share,

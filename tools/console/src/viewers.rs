@@ -1,6 +1,6 @@
-//! Who is looking, and with whose rights.
+//! Who is looking, and with whose permissions.
 //!
-//! The console has no rights of its own and no list of users. A login makes a client with the viewer's password, and every
+//! The console has no permissions of its own and no list of users. A login makes a client with the viewer's password, and every
 //! page uses that client, so the brokers decide and audit. Responses are cached beside the client that got them, and so never
 //! reach another user. On an open cluster all viewers share one client without credentials.
 
@@ -31,13 +31,13 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 /// The brokers see all logins come from the console's address, and forgive it one failure a second. A browser's address
 /// gets a tenth of that, so that one guesser cannot use up the allowance of all viewers.
 const GUESSES: (u32, Duration) = (5, Duration::from_secs(10));
-/// For this time, a failure to connect is the answer to further requests.
+/// For this time, a failure to connect is the result of further requests.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const NOTES_MAX: usize = 16;
 
-/// A client, and what was learned with its rights.
+/// A client, and what was learned with its permissions.
 pub(crate) struct Link {
     pub(crate) client: Client,
     pub(crate) snapshot_taker: SnapshotTaker,

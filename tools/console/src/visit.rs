@@ -87,7 +87,7 @@ impl Visit {
         self.state.options.schema_memory_bytes
     }
 
-    /// Whether [`Self::registry`] is not the cluster's, and so does not check the viewer's own rights.
+    /// Whether [`Self::registry`] is not the cluster's, and so does not check the viewer's own permissions.
     pub(crate) fn has_other_registry(&self) -> bool {
         self.state.options.registry.is_some()
     }

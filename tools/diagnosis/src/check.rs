@@ -68,7 +68,7 @@ impl Check {
 }
 
 /// The usual values of a check. A warning or a note leaves the cluster healthy, unless the check names another effect.
-/// A check that names no judge has only its alert rule.
+/// A check that names no evaluator has only its alert rule.
 pub(crate) const WARNING: Check = Check {
     code: "",
     severity: Severity::Warning,

@@ -70,7 +70,7 @@ fn set_replicas(topic: &TopicDescription, replicas: usize) -> Option<String> {
     command(&words, &[&topic.name])
 }
 
-/// `None` for a name that looks like an option: after `--`, the word `set` would be no verb.
+/// `None` for a name that looks like an option: after `--`, the word `set` would be no subcommand.
 fn set(topic: &TopicDescription, assignment: &str) -> Option<String> {
     let start = command("topic config", &[&topic.name])?;
     (!topic.name.starts_with('-')).then(|| format!("{start} set {assignment}"))

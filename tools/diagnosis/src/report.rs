@@ -47,7 +47,7 @@ pub struct Verdict {
 /// Sums up the findings of a snapshot.
 #[must_use]
 pub fn verdict(snapshot: &ClusterSnapshot, findings: &[Finding]) -> Verdict {
-    // A client without rights on the cluster still sees the state of its own topics.
+    // A client without permissions on the cluster still sees the state of its own topics.
     let cluster = snapshot.cluster.as_ref().err();
     let gap = cluster.filter(|gap| !matches!(gap, Gap::Refused(_)));
     let gap = snapshot.topics.as_ref().err().or(gap);

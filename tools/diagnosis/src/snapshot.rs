@@ -1,6 +1,6 @@
 //! The state of a cluster at one moment, as a client sees it.
 //!
-//! Every request has a deadline, and every part records its own failure, so that a dead broker or a missing right leaves
+//! Every request has a deadline, and every part records its own failure, so that a dead broker or a missing permission leaves
 //! the rest intact. The number of requests follows the number of brokers, not that of topics or groups. Each queue adds one.
 
 pub(crate) mod addresses;
@@ -58,7 +58,7 @@ pub enum Gap {
     NotRequested,
     /// There was no response within this time.
     TimedOut(Duration),
-    /// The client lacks a right.
+    /// The client lacks a permission.
     Refused(String),
     /// There is no connection to the broker.
     Unreachable(String),
@@ -313,7 +313,7 @@ impl ClusterSnapshot {
         cluster.controller_id.is_none()
     }
 
-    /// Why the states of partitions may be outdated. A client without rights on the cluster has to trust them.
+    /// Why the states of partitions may be outdated. A client without permissions on the cluster has to trust them.
     pub(crate) fn controller_gap(&self) -> Option<Gap> {
         if self.lacks_controller() {
             let reason = "without a controller, the state of partitions may be outdated";

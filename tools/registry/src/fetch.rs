@@ -14,7 +14,7 @@ pub(crate) const INVALID_SCHEMA: u32 = 42201;
 /// A schema from a registry.
 #[derive(Debug)]
 pub struct Fetched {
-    /// The registry's answer.
+    /// The registry's response.
     pub entry: Entry,
     /// Its schema, parsed with its references.
     pub schema: Schema,

@@ -117,7 +117,7 @@ enum Literal {
 pub type NumericTimes<'a> = &'a dyn Fn() -> Option<Vec<u8>>;
 
 impl Filter {
-    /// Applies the filter to a record. Once `cancel` is set, the verdict means nothing.
+    /// Applies the filter to a record. Once `cancel` is set, the result means nothing.
     pub fn check(&self, record: &RecordRef<'_>, cancel: &Cancel) -> FilterResult {
         self.check_with_times(record, &|| None, cancel)
     }

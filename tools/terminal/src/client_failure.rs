@@ -22,7 +22,7 @@ const CHECK_LOGIN: &str = "check the user and its password or token. If the brok
     restart them with security.first.user.password.file, which creates `admin` in a cluster that has never had a user, \
     or use admin.token (docs/operating/ADMIN.md)";
 
-/// `None` instead of a refusal for lack of a right, for what a command can do without.
+/// `None` instead of an error for lack of a permission, for what a command can do without.
 pub fn if_allowed<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     match result {
         Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Ok(None),
@@ -282,7 +282,7 @@ impl Failure {
         Self { message, ..self }
     }
 
-    /// Exit status, code and hint for a refusal by the broker.
+    /// Exit status, code and hint for an error from the broker.
     fn of_broker(self, code: ErrorCode) -> Self {
         let (exit, hint) = meaning(code);
         Self {

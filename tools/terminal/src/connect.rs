@@ -21,7 +21,7 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The profile that this process uses.
 static PROFILE: OnceLock<String> = OnceLock::new();
 
-/// The connection and output options of verbs that send requests to the cluster.
+/// The connection and output options of subcommands that send requests to the cluster.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -66,7 +66,7 @@ impl Session {
         self.reply(&items, rows)
     }
 
-    /// For verbs that continue after one of several operations has failed.
+    /// For subcommands that continue after one of several operations has failed.
     pub fn failures(&self) -> Failures {
         Failures::new(self.json)
     }

@@ -29,7 +29,7 @@ pub enum Exit {
     Usage,
     /// Interrupted by Ctrl-C.
     Interrupted,
-    /// A status that the verb has chosen.
+    /// A status that the subcommand has chosen.
     Own(ExitCode),
 }
 
@@ -63,7 +63,7 @@ impl From<ExitCode> for Exit {
     }
 }
 
-/// The result of a verb.
+/// The result of a subcommand.
 pub type Outcome = Result<Exit, Failure>;
 
 /// A failure, for people and scripts.
@@ -153,7 +153,7 @@ impl Failure {
     }
 }
 
-/// The failures of a verb that continues after a failure. Each is reported at once.
+/// The failures of a subcommand that continues after a failure. Each is reported at once.
 #[derive(Debug)]
 pub struct Failures {
     json: bool,

@@ -1,6 +1,6 @@
-//! What the verbs of `highwater` share, in the crates `cli`, `bench` and `transfer`.
+//! What the subcommands of `highwater` share, in the crates `cli`, `bench` and `transfer`.
 //!
-//! A verb declares its arguments with [`options`], reaches the cluster through [`connect`] or an admin endpoint
+//! A subcommand declares its arguments with [`options`], reaches the cluster through [`connect`] or an admin endpoint
 //! through [`http`], prints with [`output`], and returns an [`exit::Outcome`].
 //!
 //! This crate is internal, and can change in any release.

@@ -1,4 +1,4 @@
-//! Options and parsers that several verbs have.
+//! Options and parsers that several subcommands have.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ pub struct OutputArgs {
 }
 
 impl OutputArgs {
-    /// Whether the verb gives its result as JSON. The output module makes CSV from that.
+    /// Whether the subcommand gives its result as JSON. The output module makes CSV from that.
     pub fn json(&self) -> bool {
         self.output != OutputFormat::Table
     }

@@ -1,7 +1,7 @@
 //! Results on stdout: a table for people, JSON for programs, CSV for spreadsheets.
 //!
-//! Verbs print only through this module, which replaces what could control a terminal. In a text of several lines it cannot
-//! tell a name's line feed from the verb's own: there a name belongs in a table, or in [`printable`].
+//! Subcommands print only through this module, which replaces what could control a terminal. In a text of several lines it cannot
+//! tell a name's line feed from the subcommand's own: there a name belongs in a table, or in [`printable`].
 
 mod csv;
 mod escape;
@@ -175,7 +175,7 @@ pub fn clear_screen() -> Result<(), Failure> {
     finish(io::stdout().write_all(b"\x1b[H\x1b[2J"))
 }
 
-/// Whether a write has found that the reader of stdout is gone. A verb that prints in a loop ends then.
+/// Whether a write has found that the reader of stdout is gone. A subcommand that prints in a loop ends then.
 pub fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
 }
@@ -224,7 +224,7 @@ pub fn note_json(value: &serde_json::Value) {
     note(escaped(&value.to_string()));
 }
 
-/// If stdout is a file, takes all rights on it from other users. The shell has created it without knowing that it gets a secret.
+/// If stdout is a file, takes all permissions on it from other users. The shell has created it without knowing that it gets a secret.
 /// A file whose mode this user cannot change stays as its owner has made it.
 pub fn close_to_others() {
     const OTHERS: u32 = 0o007;

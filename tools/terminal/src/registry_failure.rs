@@ -4,7 +4,7 @@ use highwater_schemas::rest;
 
 use crate::exit::{Exit, Failure};
 
-/// A registry's refusal as the failure of a command.
+/// A registry's error as the failure of a command.
 pub fn refused(failure: rest::Failure) -> Failure {
     let (exit, code) = match failure.status() {
         401 | 403 => (Exit::Denied, "schema_denied"),

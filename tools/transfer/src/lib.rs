@@ -1,4 +1,4 @@
-//! The verbs that move records between a cluster and files, buckets or another cluster.
+//! The subcommands that move records between a cluster and files, buckets or another cluster.
 //!
 //! `backup`, `mirror`, `import` and `tier` have one module each, and `source` reads the other cluster for `mirror` and `import`.
 //! All of them are clients of running brokers.
@@ -29,7 +29,7 @@ pub use crate::import::ImportArgs;
 pub use crate::mirror::MirrorArgs;
 pub use crate::tier::TierArgs;
 
-/// The future of a verb. The box keeps its code in this crate: an `async fn` is compiled by the crate that polls it.
+/// The future of a subcommand. The box keeps its code in this crate: an `async fn` is compiled by the crate that polls it.
 pub type SubcommandFuture<'a> = Pin<Box<dyn Future<Output = Outcome> + 'a>>;
 
 /// Runs `highwater backup`.

@@ -1,7 +1,7 @@
 //! Moves existing queues to the log start of a topic that was restored, recovered or mirrored.
 //!
 //! A queue that outlives its topic reads the next topic of that name from offset 0. If that is a copy which starts later, the queue
-//! would take the offsets in between for expired jobs. No job is lost by that, and a copy needs no rights on queues, so every
+//! would take the offsets in between for expired jobs. No job is lost by that, and a copy needs no permissions on queues, so every
 //! failure here is only a warning.
 
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ impl<'a> QueueStarts<'a> {
         };
         let wait = part_of(self.retry_timeout, LIST_WAIT_MAX);
         let Ok(all) = "*".parse::<Pattern>();
-        // A refusal needs no coordinator, and the list reports one that is offline.
+        // A denial needs no coordinator, and the list reports one that is offline.
         if let Ok(Ok(true)) = timeout(wait, may_miss_groups(self.admin, &all)).await {
             (self.warn)(&format!(
                 "rules may hide queues from the user, which needs Describe on all groups; such a queue {CONSEQUENCE}"

@@ -100,12 +100,12 @@ pub struct Verdict {
     /// Longest times without an acknowledgement for each fault.
     pub fault_windows: Vec<FaultWindow>,
     /// For how long the most outdated high watermark in a fetch response had been outdated, in ms.
-    /// Not judged, because a new leader may not know the true high watermark yet.
+    /// Not checked, because a new leader may not know the true high watermark yet.
     pub stale_fetch_ms_max: Option<f64>,
 }
 
 impl Verdict {
-    /// Judges a history.
+    /// Evaluates a history.
     #[must_use]
     pub fn of(history: &History) -> Self {
         let checks = CHECKS.iter().map(|check| CheckResult::of(check, history));

@@ -442,7 +442,7 @@ impl Stopped {
         refused + self.shared.in_doubt.load(Ordering::Relaxed)
     }
 
-    /// Reads all partitions from start to end and judges the history. May be called again: the
+    /// Reads all partitions from start to end and evaluates the history. May be called again: the
     /// records of the first read must then still be there.
     ///
     /// # Errors
@@ -466,7 +466,7 @@ impl Stopped {
         Ok(recorder.look(Verdict::of))
     }
 
-    /// Judges the history without a final read, for a cluster that cannot be read any more. The
+    /// Evaluates the history without a final read, for a cluster that cannot be read any more. The
     /// verdict is invalid or insufficient.
     ///
     /// # Errors

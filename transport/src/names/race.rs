@@ -20,7 +20,7 @@ use crate::stream::open_socket;
 /// The next address is tried in parallel after this time.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The greatest age of an answer for a caller that cannot tell who is at an address.
+/// The greatest age of a response for a caller that cannot tell who is at an address.
 const UNCHECKED_AGE_MAX: Duration = Duration::from_hours(24);
 
 /// Connects to the first address of `HOST:PORT` that accepts, for other protocols than Highwater's.

@@ -17,7 +17,7 @@ fn host(number: u8, port: u16) -> SocketAddr {
 
 struct Scene {
     names: Names,
-    /// A look-up hangs until it gets an answer.
+    /// A look-up hangs until it gets a response.
     responses: mpsc::Sender<Vec<SocketAddr>>,
     port: u16,
     _listeners: [TcpListener; 2],
@@ -167,7 +167,7 @@ async fn an_address_that_dns_has_withdrawn_is_tried_only_by_callers_that_check_t
     scene.dial(checking(), 1, false).await.unwrap();
     let unchecked = scene.dial(Race::new(WAIT_TIMEOUT), 1, false).await;
     assert!(matches!(unchecked, Err(Miss::Io(_))), "{unchecked:?}");
-    // The refusal of a stranger there might be taken as final.
+    // An error from a stranger there might be taken as final.
     let moved = scene.dial(checking(), 2, false).await;
     assert!(matches!(moved, Err(Miss::Io(_))), "{moved:?}");
 }

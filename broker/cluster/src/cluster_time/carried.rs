@@ -15,18 +15,18 @@ use crate::mutant::{Mutant, mutate};
 /// Longest time for which a broker that has just started does without a lease until a second clock is heard, in ms.
 const SECOND_CLOCK_MS: u64 = 2000;
 
-/// A heartbeat and its answer, as the broker saw them.
+/// A heartbeat and its response, as the broker saw them.
 #[derive(Debug, Clone)]
 pub struct Exchange {
     /// When the heartbeat was sent.
     pub sent: Moment,
-    /// When the answer arrived.
+    /// When the response arrived.
     pub received: Moment,
     /// The broker's own wall clock at `received`.
     pub own: Timestamp,
-    /// The session timeout of the answer, in ms.
+    /// The session timeout of the response, in ms.
     pub session_ms: u64,
-    /// The medians of the answer.
+    /// The medians of the response.
     pub medians: ClockMedians,
 }
 
@@ -112,13 +112,13 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Takes the answer to a heartbeat, before it renews the lease. Returns the step of the lower median in ms, if it has
+    /// Takes the response to a heartbeat, before it renews the lease. Returns the step of the lower median in ms, if it has
     /// made one.
     pub fn on_response(&mut self, exchange: &Exchange) -> Option<i64> {
         let (sent, received) = (exchange.sent, exchange.received);
         let valid_until = sent.plus_millis(lease_ms(exchange.session_ms));
         if valid_until <= received {
-            // The broker may have stood still with the answer in its socket.
+            // The broker may have stood still with the response in its socket.
             return None;
         }
         self.first_response.get_or_insert(received);
@@ -178,7 +178,7 @@ impl ClusterClock {
         self.first_response.is_some() && !self.awaits_second_clock(now)
     }
 
-    /// How to stamp until the next answer.
+    /// How to stamp until the next response.
     #[must_use]
     pub fn stamper(&self) -> Stamper {
         self.common

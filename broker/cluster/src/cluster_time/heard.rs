@@ -61,7 +61,7 @@ impl HeardClocks {
         }
     }
 
-    /// The medians for the answer to a heartbeat, after [`Self::hear`]. `own` is the wall clock of the controller `me`.
+    /// The medians for the response to a heartbeat, after [`Self::hear`]. `own` is the wall clock of the controller `me`.
     ///
     /// They are complete once every active broker has been heard, and if there is only one clock, once no other can be
     /// expected.

@@ -67,7 +67,7 @@ impl World {
         Moment::from_millis(self.elapsed_ms + 1_000_000 * broker as u64)
     }
 
-    /// A heartbeat whose answer is under way for a time. Returns the step that the broker sees.
+    /// A heartbeat whose response is under way for a time. Returns the step that the broker sees.
     fn beat_slowly(&mut self, broker: usize, delay_ms: u64) -> Option<i64> {
         let (sent, at) = (self.moment(broker), self.moment(self.controller));
         let clock = self.wall(broker);

@@ -1,8 +1,8 @@
 //! The policy of the active controller: which brokers are alive, and what the controller does on its own initiative.
 //!
 //! ```text
-//! heartbeat -> on_heartbeat -> nothing changes:   answer
-//!                           -> something changes: turn: decide_heartbeat -> applied -> answer_heartbeat
+//! heartbeat -> on_heartbeat -> nothing changes:   respond
+//!                           -> something changes: turn: decide_heartbeat -> applied -> respond_to_heartbeat
 //! tick      -> turn: on_tick -> applied -> turn: on_tick -> ... until there is no next step
 //! ```
 //!
@@ -121,7 +121,7 @@ struct Memory {
     registry: BrokerRegistry,
 
     claims: copies::Claims,
-    /// The brokers that are no witnesses any more, but may have vouched lately.
+    /// The brokers that are no longer grantors, but may have granted peer leases lately.
     departures: silence::Departures,
     /// The nodes whose next process waits to register until the last one is fenced.
     replaced: BTreeSet<NodeId>,

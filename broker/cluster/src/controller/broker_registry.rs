@@ -131,8 +131,8 @@ impl BrokerRegistry {
         self.being_fenced.clear();
     }
 
-    /// Whether a broker is about to be fenced. Its heartbeats must not be answered before that is done: an
-    /// answer based on the current image would renew its lease, although other brokers are about to lead its
+    /// Whether a broker is about to be fenced. Its heartbeats must not be answered before that is done: a
+    /// response based on the current image would renew its lease, although other brokers are about to lead its
     /// partitions.
     #[must_use]
     pub fn is_being_fenced(&self, node: NodeId) -> bool {

@@ -88,7 +88,7 @@ pub enum Registered {
 /// A request may arrive long after its process has died. It must not replace the registration of the running
 /// process, which could then serve nothing until its next start. So a start registers only if its number
 /// follows the registered one. A running process is refused as well if its directory was copied or restored;
-/// the answer tells it which number to go past.
+/// the response tells it which number to go past.
 ///
 /// One decision ends the old incarnation and begins the new one: the broker is fenced, and removed from every
 /// ISR and leadership. Whether it stays eligible (in the ELR) depends on how the last incarnation ended:

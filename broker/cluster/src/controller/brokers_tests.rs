@@ -121,7 +121,7 @@ fn a_new_incarnation_starts_fenced_and_outside_every_isr() {
     assert_eq!((&fast.isr, &fast.elr), (&nodes(&[2]), &nodes(&[1])));
 }
 
-/// A start was killed between its registration and its first answer. The next start could only prove how an earlier
+/// A start was killed between its registration and its first response. The next start could only prove how an earlier
 /// incarnation had ended, not the registered one, so the replica lost its eligibility.
 #[test]
 fn a_replica_stays_in_the_elr_if_its_broker_is_killed_during_startup() {

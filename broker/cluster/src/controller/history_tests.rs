@@ -231,7 +231,7 @@ impl History {
         }
     }
 
-    /// A refusal changes nothing.
+    /// A refused request changes nothing.
     fn apply<R>(&mut self, decision: Result<Decision<R>, ControllerError>) {
         if decision.is_ok() {
             self.cluster.apply(decision);

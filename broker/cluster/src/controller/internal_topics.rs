@@ -169,7 +169,7 @@ pub fn resize_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> 
     for topic in topics.filter_map(|kind| internal_topic(image, *kind)) {
         let mut records = Vec::new();
         if may_shrink {
-            // A refusal passes, or is the reason that healing gives for its wait.
+            // An error is temporary, or is the reason that healing gives for its wait.
             records = confine_to(image, topic, &staying(image)).unwrap_or_default();
         }
         // While a node is drained, its replicas need the places that the other brokers have.

@@ -17,11 +17,11 @@ use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, TopicIma
 use crate::mutant::{Mutant, mutate};
 use crate::replication::partition_change::{PartitionChange, Standings};
 
-/// Decides about the proposals of one leader: a single decision for all of them, with an answer for each.
+/// Decides about the proposals of one leader: a single decision for all of them, with a response for each.
 ///
 /// A proposal is accepted only if it is based on the current state of the partition, and only if each member
 /// is still the incarnation that proved its progress. If the proposal completes a move, the same change ends
-/// the move, or hands the leadership over to a replica that stays. The answer has the state afterwards; with an error it has
+/// the move, or hands the leadership over to a replica that stays. The response has the state afterwards; with an error it has
 /// the current state, so that the leader learns what it missed.
 ///
 /// A leader that is shutting down and could not hand over may still add replicas to the ISR: the first of

@@ -24,7 +24,7 @@ fn the_controller_accepts_an_isr_change_only_with_the_current_partition_epoch() 
     assert_eq!(response.leader_epoch, LeaderEpoch::ZERO);
     assert_eq!(response.leader, Some(node(1)));
 
-    // The leader repeats the proposal after a lost answer: it is stale, and the answer has the current state.
+    // The leader repeats the proposal after a lost response: it is stale, and the response has the current state.
     let again = cluster.send(&proposal);
     assert_eq!(again.error, ErrorCode::StalePartitionEpoch);
     assert_eq!((again.isr, again.partition_epoch), (nodes(&[1, 3]), 1));

@@ -32,7 +32,7 @@ pub fn means_records(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case(PROTECTED_RECORDS)
 }
 
-/// The refusal of an act that could remove protected records. `act` follows the word "forbids".
+/// The error for an act that could remove protected records. `act` follows the word "forbids".
 #[must_use]
 pub fn forbidden(topic: &str, act: &str) -> ControllerError {
     let (name, act) = (topic.to_owned(), act.to_owned());

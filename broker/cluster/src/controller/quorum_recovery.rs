@@ -174,7 +174,7 @@ mod tests {
         let (one, other) = (recovered(0x1234_5678), recovered(0x8765_4321));
         assert!(one.0.abs_diff(other.0) > 1000, "{one:?} {other:?}");
         assert!(one.1.abs_diff(other.1) > 1 << 30, "{one:?} {other:?}");
-        // The largest distance leaves room for a thousand recoveries.
+        // The largest distance leaves enough numbers for a thousand recoveries.
         let farthest = NumbersSkipped::of(QuorumGeneration::ZERO.next(u32::MAX));
         assert!(farthest.epochs <= (i32::MAX as u32) / 1000);
         assert!(farthest.ids <= (i64::MAX as u64) / 1000);

@@ -22,7 +22,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage};
 use crate::placement::reassignment::{origin_of, partitions_of};
 use crate::replication::partition_change::{PartitionChange, Standings};
 
-/// A refusal names this many partitions.
+/// An error names this many partitions.
 const NAMED_MAX: usize = 3;
 
 /// Decides about a joining directory that may replace that of a registered node. The reply is `None`, and nothing changes, if it

@@ -1,4 +1,4 @@
-//! Whether brokers have room for more replicas, so that what does not fit is refused when it is asked for.
+//! Whether brokers have capacity for more replicas, so that what does not fit is refused when it is asked for.
 //!
 //! Each broker reports among its [settings](crate::metadata::broker_settings) how many replicas fit into its memory. So the number also
 //! counts while the broker is away, and a new controller knows it. A broker that has reported none counts as large enough.

@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, mutate};
 
 const TIERED: &str = "tiered";
 
-/// Leaves room for all later rounds.
+/// Leaves enough numbers for all later rounds.
 const ROUND_MAX: u64 = 1 << 62;
 
 /// What a topic has in the store.
@@ -324,7 +324,7 @@ pub fn drop_tier(
     Ok(Decision::new(records, DropTierResponse { partitions }))
 }
 
-/// The refusal of tiered topics on several brokers, while the store is in the data directory of one.
+/// The error for tiered topics on several brokers, while the store is in the data directory of one.
 #[must_use]
 pub fn private_store() -> ControllerError {
     refused(

@@ -1,6 +1,6 @@
 //! Creating, deleting and enlarging topics, and changing their settings.
 //!
-//! A topic stores the durability that is in force when it is created. Leaders acknowledge by that value and the controller judges
+//! A topic stores the durability that is in force when it is created. Leaders acknowledge by that value and the controller evaluates
 //! replicas by it, so both must have the same one when the default changes. [`alter_topic_config`] says how a topic becomes
 //! `synced`.
 
@@ -188,7 +188,7 @@ pub enum DurabilityChange {
 /// partition epoch, so that a leader that still uses the old minimum cannot get a proposal accepted.
 ///
 /// A topic that becomes `synced` has records that were acknowledged from memory. Until [`settle_topics`]
-/// finds that all replicas have synced them, a broker that may have lost its memory is judged as if the topic
+/// finds that all replicas have synced them, a broker that may have lost its memory is treated as if the topic
 /// were still `replicated`. Every partition begins a new leader epoch: a follower that has applied the change
 /// no longer accepts records from a leader that still commits from memory.
 ///

@@ -1,7 +1,7 @@
 //! Brokers that are half alive: which links and disks work, and what follows for this broker.
 //!
 //! ```text
-//! Monitor: probes every link and the disk -> HealthView: the verdicts of all brokers -> Outlook
+//! Monitor: probes every link and the disk -> HealthView: the check results of all brokers -> Outlook
 //!   Outlook::followers  a leader drops followers that it cannot work with      (replication/leader/healthy_set.rs)
 //!   Outlook::view       the controller replaces a leader without a healthy set (controller/active/healthy_sets.rs)
 //!   Outlook::fitness    a controller without a majority stands aside           (the quorum)
@@ -15,11 +15,11 @@
 //!
 //! # Conditions
 //!
-//! Sessions and witnesses do not find a broker that sends heartbeats while its disk hangs, or while others cannot call it. So twice
+//! Sessions and peer leases do not find a broker that sends heartbeats while its disk hangs, or while others cannot call it. So twice
 //! a second by default, each broker syncs one byte and calls every other broker. A link has the worse condition of its two
 //! directions.
 //!
-//! - *Down*: there was no answer for the probe timeout, which is a third of `cluster.session.timeout` and at least 2 s.
+//! - *Down*: there was no response for the probe timeout, which is a third of `cluster.session.timeout` and at least 2 s.
 //! - *Slow*: for three rounds, the usual latency has been above 100 ms, ten times the part's own best, and ten times that of
 //!   comparable parts. A disk that takes more than 250 ms, or a link that takes more than 500 ms, need not have been faster before.
 //! - *Held*: the part works again, but is not trusted for 5 s. Each relapse doubles that, up to 40 s.
@@ -31,8 +31,8 @@
 //!
 //! These cases are exceptions to the promise that writes resume within 10 s:
 //!
-//! - A leader that gets no metadata must be fenced before its successor can commit. Where the witnesses cannot give it up
-//!   (`liveness::witness`), that takes a whole session, and the failover can take a little more than 10 s.
+//! - A leader that gets no metadata must be fenced before its successor can commit. Where the grantors cannot give it up
+//!   (`liveness::peer_lease`), that takes a whole session, and the failover can take a little more than 10 s.
 //! - If both healthy replicas have left the ISR, and the one with the longer log has missed a deletion of records, electing it
 //!   would bring those back. Writes then wait until its own retention has run, or after a trim until the fault ends.
 //! - A part that stays below the thresholds goes on slowing its partitions. So does the only link of a cluster of two.
@@ -87,7 +87,7 @@ pub struct FollowerConditions {
 /// What the health of the cluster means for one broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outlook {
-    /// The verdicts of all brokers, as far as they have reached this one.
+    /// The check results of all brokers, as far as they have reached this one.
     pub view: HealthView,
     /// Whether it should be the controller.
     pub fitness: Fitness,

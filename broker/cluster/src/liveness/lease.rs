@@ -1,11 +1,11 @@
-//! The rule of a broker's lease: until when the broker may answer clients after the answer to a heartbeat.
+//! The rule of a broker's lease: until when the broker may answer clients after the response to a heartbeat.
 //!
 //! The lease must end before the controller gives the broker's partitions to others. So it counts from the
 //! moment at which the heartbeat was *sent*, and is shorter than the session, which the controller counts from
 //! the moment at which the heartbeat *arrived*.
 //!
-//! A *watched* broker also needs recent vouches of other brokers ([`crate::liveness::witness`]), or of the controller. Without them
-//! its lease *lapses*: it ends, and returns with the next vouch.
+//! A *watched* broker also needs recent grants of peer leases from other brokers ([`crate::liveness::peer_lease`]), or from the controller.
+//! Without them its lease *lapses*: it ends, and returns with the next grant.
 //!
 //! Leases never compare the clocks of different machines, but the rates of those clocks must be within 20% of each other. If a
 //! hypervisor freezes a guest together with its clock until the broker is replaced, the broker can answer with outdated data for
@@ -20,7 +20,7 @@ use crate::metadata::image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
-/// What the answer to a heartbeat changes about the broker's lease.
+/// What the response to a heartbeat changes about the broker's lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseChange {
     /// Nothing: the broker may still lead partitions that other brokers lead by now.
@@ -35,7 +35,7 @@ pub enum LeaseChange {
 /// the broker's own configuration, and `gave_up_at` the position in the metadata log up to which the broker has
 /// given up the leaderships that other brokers have.
 ///
-/// A broker that was suspended or cut off gets an answer as soon as it is back. Other brokers may have led its
+/// A broker that was suspended or cut off gets a response as soon as it is back. Other brokers may have led its
 /// partitions for long, so it must first give up what the controller's metadata took away from it.
 #[must_use]
 pub fn after_heartbeat(
@@ -54,14 +54,14 @@ pub fn after_heartbeat(
     LeaseChange::ValidUntil(sent.plus_millis(lease_ms(session_ms)))
 }
 
-/// How long a lease may last that others wait out for `timeout_ms`. Of the failover timeout: what a vouch is worth.
+/// How long a lease may last that others wait out for `timeout_ms`. Of the failover timeout: how long a peer lease lasts.
 #[must_use]
 pub const fn lease_ms(timeout_ms: u64) -> u64 {
     let (part, whole) = LEASE_OF_SESSION;
     timeout_ms.saturating_mul(part) / whole
 }
 
-/// Whether the lease of the broker `me` needs vouches. `image` is the one up to which it has given up leaderships, and
+/// Whether the lease of the broker `me` needs grants. `image` is the one up to which it has given up leaderships, and
 /// `timeout_ms` its failover timeout, if it has one.
 ///
 /// Registered brokers count, not active ones: others may become active before this broker knows, and then give it up.
@@ -82,7 +82,7 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// Applies the answer to a heartbeat. A late answer never shortens the lease, and no vouch revives one that has ended.
+    /// Applies the response to a heartbeat. A late response never shortens the lease, and no grant revives one that has ended.
     pub fn change(&mut self, change: LeaseChange) {
         match change {
             LeaseChange::None => {}
@@ -103,7 +103,7 @@ impl LeaseState {
         self.is_watched = is_watched;
     }
 
-    /// Whether the lease needs vouches.
+    /// Whether the lease needs grants.
     #[must_use]
     pub const fn is_watched(&self) -> bool {
         self.is_watched
@@ -125,15 +125,15 @@ impl LeaseState {
         self.session_end
     }
 
-    /// Whether this broker may vouch for others. It needs no vouch itself, so that leases which have all lapsed return
-    /// without a controller. `is_stopping`: it has asked to shut down, or is about to; it is then no witness any more,
+    /// Whether this broker may grant others peer leases. It needs no grant itself, so that leases which have all lapsed return
+    /// without a controller. `is_stopping`: it has asked to shut down, or is about to; it is then no longer a grantor,
     /// although heartbeats renew its lease.
     #[must_use]
     pub fn may_grant(&self, is_stopping: bool, now: Moment) -> bool {
         !is_stopping && now < self.session_end
     }
 
-    /// Whether to send a heartbeat at this round of pings, because they bring no vouches: less than two thirds of one are
+    /// Whether to send a heartbeat at this round of pings, because they bring no grants: less than two thirds of one are
     /// left. At their usual interval, heartbeats alone would barely hold the lease.
     #[must_use]
     pub const fn needs_heartbeat(&self, timeout_ms: u64, now: Moment) -> bool {
@@ -186,7 +186,7 @@ mod tests {
         Moment::from_millis(ms)
     }
 
-    /// A watched broker whose session lasts until 5000, without a vouch.
+    /// A watched broker whose session lasts until 5000, without a grant.
     fn watched() -> LeaseState {
         let mut lease = LeaseState::default();
         lease.watch(true);
@@ -201,7 +201,7 @@ mod tests {
         lease.on_granted(at(400), TIMEOUT);
         assert_eq!(lease.valid_until(), at(1400));
         lease.on_granted(at(200), TIMEOUT);
-        assert_eq!(lease.valid_until(), at(1400), "a late vouch");
+        assert_eq!(lease.valid_until(), at(1400), "a late grant");
         lease.watch(false);
         assert_eq!(lease.valid_until(), at(5000));
     }
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn a_broker_confirms_that_others_are_alive_only_while_it_has_a_session_and_is_not_stopping() {
         let lease = watched();
-        assert!(lease.may_grant(false, at(4999)), "it needs no vouch itself");
+        assert!(lease.may_grant(false, at(4999)), "it needs no grant itself");
         assert!(!lease.may_grant(false, at(5000)));
         assert!(!lease.may_grant(true, at(100)));
         assert!(!LeaseState::default().may_grant(false, at(0)));

@@ -1,21 +1,21 @@
-//! Every broker is a witness of the others: it vouches for those that ping it, and gives up those that are silent.
+//! Every broker is a grantor for the others: it grants a *peer lease* to those that ping it, and gives up those that are silent.
 //!
 //! With sessions alone, a failover takes a session. A shorter session would end all leases during every election of a controller.
 //! So the session stays long, and the brokers also watch each other.
 //!
-//! A watched broker has a lease only while the controller, or enough other brokers ([`grants_needed`]), have vouched for it
+//! A watched broker has a lease only while the controller, or enough other brokers ([`grants_needed`]), have granted it a peer lease
 //! lately. So the controller may fence a broker before its session ends once so many have given it up that the rest are too few. To
-//! give a broker up is a promise: the last vouch has run out, and no other follows while it could renew the lease. Any majority of
+//! give a broker up is a promise: the last grant has run out, and no other follows while it could renew the lease. Any majority of
 //! the brokers keeps its leases without a controller, and the brokers of a lost zone cannot keep each other's alive.
 //!
-//! A witness can make that promise only about a broker that has pinged it, or that the controller has *introduced* to it
-//! ([`Witness::introduction`]). A witness that has started since the broker fell silent needs the introduction.
+//! A grantor can make that promise only about a broker that has pinged it, or that the controller has *introduced* to it
+//! ([`PeerLeases::introduction`]). A grantor that has started since the broker fell silent needs the introduction.
 //!
-//! The caller keeps a [`Witness`] under one lock, and reads the clock while it holds that lock.
+//! The caller keeps its [`PeerLeases`] under one lock, and reads the clock while it holds that lock.
 //!
 //! # Times and limits
 //!
-//! A broker is given up after the *failover timeout*, a fifth of `cluster.session.timeout`. A vouch lasts a sixth of the session.
+//! A broker is given up after the *failover timeout*, a fifth of `cluster.session.timeout`. A grant lasts a sixth of the session.
 //! If that would be less than 1 s, two heartbeat intervals or the election timeout, there is no failover timeout, and only the
 //! session counts. The same holds in a cluster of one or two brokers. The times below are those of the defaults.
 //!
@@ -23,11 +23,11 @@
 //!   move.
 //! - A broker that reaches neither the controller nor enough others stops serving after 1 s. So while one of three brokers is down,
 //!   a pause of the second stops the third for a moment.
-//! - If more brokers vanish together than a lease needs vouches, they are replaced only after a session, because they may still
+//! - If more brokers vanish together than a lease needs grants, they are replaced only after a session, because they may still
 //!   reach each other. Brokers that have left within the last session count among them.
-//! - A witness that has started since the failure delays the fencing by a failover timeout. If it is a new node, or the
+//! - A grantor that has started since the failure delays the fencing by a failover timeout. If it is a new node, or the
 //!   controller's own broker has started since, the fencing takes a session.
-//! - Brokers that are registered but down raise the number of vouches that a lease needs, and give none. So operators should remove
+//! - Brokers that are registered but down raise the number of grants that a lease needs, and give none. So operators should remove
 //!   brokers that are gone for good.
 
 use std::collections::BTreeMap;
@@ -41,13 +41,13 @@ use crate::metadata::image::ClusterImage;
 use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
-/// An early fencing needs this many witnesses.
+/// An early fencing needs this many grantors.
 pub(crate) const GRANTORS_MIN: usize = 2;
 
 /// The longest session that can be configured, and so the longest ban.
 const SESSION_MAX_MS: u64 = 3_600_000;
 
-/// The number of other brokers whose vouches a lease needs, in a cluster with this many registered brokers. It is the most
+/// The number of other brokers whose grants a lease needs, in a cluster with this many registered brokers. It is the most
 /// that leaves every lease in a majority of the brokers valid: one among three or four, two among five or six, and so on.
 pub(crate) fn grants_needed(brokers: usize) -> usize {
     (brokers.saturating_sub(1) / 2).max(1)
@@ -56,14 +56,14 @@ pub(crate) fn grants_needed(brokers: usize) -> usize {
 /// One registration of a node.
 pub type Incarnation = (NodeId, BrokerEpoch);
 
-/// Whether the answer of a witness ends the controller's inquiry without a fencing. A broker that has fallen silent answers
+/// Whether the response of a grantor ends the controller's inquiry without a fencing. A broker that has fallen silent answers
 /// without an epoch. It knows nothing about the suspect, so it is only missing, as a dead broker would be.
 #[must_use]
 pub fn is_objection(agrees: bool, epoch: BrokerEpoch) -> bool {
     !agrees && epoch != BrokerEpoch::ZERO
 }
 
-/// One process's record of the brokers in its image: their last pings, their vouches for it, and their bans.
+/// One process's record of the brokers in its image: their last pings, their grants to it, and their bans.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PeerLeases {
     peers: BTreeMap<NodeId, Peer>,
@@ -79,11 +79,11 @@ struct Peer {
     listed_at: u64,
     /// The highest position in the metadata log that its pings have named.
     applied: u64,
-    /// Rounds since its last ping or answer in which another broker answered.
+    /// Rounds since its last ping or response in which another broker answered.
     missed: u8,
     heard: Option<Heard>,
     ban: Option<Ban>,
-    /// When this broker sent the latest ping that the peer has answered with a vouch.
+    /// When this broker sent the latest ping that the peer has answered with a grant.
     granted: Option<Moment>,
 }
 
@@ -95,7 +95,7 @@ struct Heard {
     session_ms: u64,
 }
 
-/// No vouch for a broker that was given up: its fencing may be committed at any time.
+/// No grant to a broker that was given up: its fencing may be committed at any time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Ban {
     /// By then the broker needs another heartbeat, which either prevents the fencing or waits for it.
@@ -139,7 +139,7 @@ impl PeerLeases {
         }
     }
 
-    /// A ping of this broker was answered, with yes or no. `from` has the epoch that the answer names.
+    /// A ping of this broker was answered, with yes or no. `from` has the epoch that the response names.
     pub fn on_response(&mut self, from: Incarnation) {
         self.was_answered = true;
         if let Some(peer) = self.peer_mut(from) {
@@ -147,8 +147,9 @@ impl PeerLeases {
         }
     }
 
-    /// A ping that this broker has `sent` was answered with a vouch. Returns the time for
-    /// [`LeaseState::on_granted`](crate::liveness::lease::LeaseState::vouched): the latest one since which enough brokers have vouched.
+    /// A ping that this broker has `sent` was answered with a grant. Returns the time for
+    /// [`LeaseState::on_granted`](crate::liveness::lease::LeaseState::on_granted): the latest one since which enough brokers have granted a
+    /// peer lease.
     #[must_use]
     pub fn on_grant(&mut self, from: NodeId, sent: Moment) -> Option<Moment> {
         let peer = self.peers.get_mut(&from)?;
@@ -159,8 +160,8 @@ impl PeerLeases {
         times.into_iter().nth_back(needed - 1)
     }
 
-    /// Notes a ping with the failover timeout and the session of its sender, and returns whether this broker vouches for
-    /// it. `may_grant` is [`LeaseState::may_grant`](crate::liveness::lease::LeaseState::may_vouch) after the ping's arrival.
+    /// Notes a ping with the failover timeout and the session of its sender, and returns whether this broker grants a peer lease to
+    /// it. `may_grant` is [`LeaseState::may_grant`](crate::liveness::lease::LeaseState::may_grant) after the ping's arrival.
     pub fn on_ping(
         &mut self,
         from: Incarnation,
@@ -192,10 +193,10 @@ impl PeerLeases {
         }
     }
 
-    /// The session of a silent broker, if the controller's question may introduce that broker to the witness `to`.
+    /// The session of a silent broker, if the controller's question may introduce that broker to the grantor `to`.
     ///
-    /// The subject's pings here have proved that its lease needs vouches, and how long they last. They must also have proved
-    /// that it knows the node `to`. Otherwise it needs fewer vouches than the controller assumes, and `to` must count as
+    /// The subject's pings here have proved that its lease needs grants, and how long they last. They must also have proved
+    /// that it knows the node `to`. Otherwise it needs fewer grants than the controller assumes, and `to` must count as
     /// missing to make up for that.
     #[must_use]
     pub fn introduction(
@@ -213,8 +214,8 @@ impl PeerLeases {
 
     /// A question with this failover timeout has introduced a broker with this session. This process must be registered.
     ///
-    /// If that broker was never heard here, this counts as its last ping. The last process of this node may have vouched for it
-    /// until the registration of this one, and that vouch must run out too.
+    /// If that broker was never heard here, this counts as its last ping. The last process of this node may have granted it a peer lease
+    /// until the registration of this one, and that grant must run out too.
     pub fn on_introduction(
         &mut self,
         subject: Incarnation,
@@ -235,7 +236,7 @@ impl PeerLeases {
 
     /// Whether [`Self::give_up`] would agree now. Changes nothing.
     ///
-    /// Only a ping or an introduction proves that a broker's lease needs vouches, and says how long they last.
+    /// Only a ping or an introduction proves that a broker's lease needs grants, and says how long they last.
     #[must_use]
     pub fn is_silent(&self, subject: Incarnation, timeout_ms: u64, now: Moment) -> bool {
         let (node, epoch) = subject;
@@ -250,7 +251,7 @@ impl PeerLeases {
     }
 
     /// Answers the controller's question, which has its failover timeout and its position `index` in the metadata log.
-    /// After a yes, this broker does not vouch for the subject for a session, or until it has seen it fenced.
+    /// After a yes, this broker grants the subject no peer lease for a session, or until it has seen it fenced.
     pub fn give_up(
         &mut self,
         subject: Incarnation,
@@ -289,7 +290,7 @@ pub fn to_ping(image: &ClusterImage, me: Incarnation, timeout_ms: Option<u64>) -
     others.map(|(other, _)| other).collect()
 }
 
-/// The witnesses of a broker: all other active brokers, by id.
+/// The grantors of a broker: all other active brokers, by id.
 pub(crate) fn grantors_of(
     image: &ClusterImage,
     subject: NodeId,

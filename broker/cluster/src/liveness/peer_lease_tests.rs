@@ -10,7 +10,7 @@ const ROUND: u64 = TIMEOUT / ROUNDS_PER_TIMEOUT;
 /// The controller's position in the metadata log when it asks.
 const REQUESTED_AT: u64 = 100;
 
-/// The witness on broker 1 of three. Broker 2 is the subject.
+/// The grantor on broker 1 of three. Broker 2 is the subject.
 struct Bed {
     cluster: TestCluster,
     peer_leases: PeerLeases,
@@ -41,7 +41,7 @@ impl Bed {
         self.peer_leases.on_image(index, &self.cluster.image);
     }
 
-    /// Shows the witness an image with this index in which the subject is fenced, and the next in which it is not.
+    /// Shows the grantor an image with this index in which the subject is fenced, and the next in which it is not.
     fn fence_and_unfence(&mut self, index: u64) {
         self.cluster.fence(2);
         self.show(index);
@@ -159,7 +159,7 @@ fn a_broker_that_declared_another_broker_dead_accepts_its_pings_again_within_an_
 fn a_silent_broker_is_not_declared_dead_while_its_leader_lease_may_still_be_valid() {
     let mut bed = Bed::new();
     bed.pass(2 * SESSION);
-    assert!(!bed.give_up(), "it has never pinged, so it needs no vouch");
+    assert!(!bed.give_up(), "it has never pinged, so it needs no grant");
     assert!(bed.ping_with(TIMEOUT + 1, SESSION, true));
     bed.pass(2 * SESSION);
     assert!(!bed.give_up(), "its timeout is longer");
@@ -174,7 +174,7 @@ fn a_broker_waits_a_full_timeout_before_confirming_the_failure_of_a_peer_it_neve
     bed.pass(SESSION);
     for _ in 0..ROUNDS_PER_TIMEOUT {
         bed.introduce();
-        assert!(!bed.give_up(), "the last process may have vouched for it");
+        assert!(!bed.give_up(), "the last process may have granted it a lease");
         bed.pass(ROUND);
     }
     assert_eq!(bed.introduction_to(3), None, "only pings allow one");

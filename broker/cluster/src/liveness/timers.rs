@@ -6,20 +6,20 @@
 //! |---|---|---|---|
 //! | the session | the setting | 6 s | The controller fences a broker. |
 //! | the probe timeout | a third of it, at least 2 s | 2 s | A link or a disk is down ([`crate::liveness::health`]). |
-//! | the failover timeout | a fifth of it, if any | 1.2 s | The witnesses give a broker up ([`crate::liveness::witness`]). |
+//! | the failover timeout | a fifth of it, if any | 1.2 s | The grantors give a broker up ([`crate::liveness::peer_lease`]). |
 //!
 //! A rule that waits for exactly a session or a failover timeout has no entry here. The tests state the order that the timers
 //! must keep. The failover timeout is computed by `ClusterConfig::failover`, and the metadata quorum has a table of its own in
 //! `broker/quorum/src/timers.rs`.
 
 /// A lease as a fraction of the time for which others wait it out. The rest allows for clocks that run at different rates, and
-/// for the time between the check of the lease and the answer to the client.
+/// for the time between the check of the lease and the response to the client.
 pub const LEASE_OF_SESSION: (u64, u64) = (5, 6);
 
 /// Ticks of the controller in a session, which determine how soon an expired session is noticed.
 pub const TICKS_PER_SESSION: u32 = 12;
 
-/// A heartbeat times out after this share of a session. A later answer would renew the lease for hardly any time.
+/// A heartbeat times out after this share of a session. A later response would renew the lease for hardly any time.
 pub const HEARTBEAT_TIMEOUTS_PER_SESSION: u32 = 3;
 
 /// The pause between two heartbeats is at most this share of a session. `cluster.heartbeat.interval` may be longer, but the
@@ -36,7 +36,7 @@ const TIME_LIMIT_MIN_MS: u64 = 2000;
 /// Rounds of probes within the probe timeout. A broker counts its own rounds, so one that has stood still accuses nobody.
 pub const ROUNDS_PER_PROBE_TIMEOUT: u64 = 4;
 
-/// The measurements of another broker count for this many rounds, so that they outlast the wait for a verdict on its link.
+/// The measurements of another broker count for this many rounds, so that they outlast the wait for a check result on its link.
 pub(crate) const FRESH_ROUNDS: u64 = 2 * ROUNDS_PER_PROBE_TIMEOUT;
 
 /// Parts that become slow together are not all seen to be so in the same round, so a part must be slow in this many.
@@ -54,17 +54,17 @@ pub(crate) const PROBATION_HOLDS: u64 = 4;
 /// A broker whose registration takes this many times the probe timeout begins to probe, because a link may be the cause.
 pub const STUCK_TIME_LIMITS: u32 = 3;
 
-/// Rounds of pings in one failover timeout. A vouch lasts for several, so a single lost ping costs no lease.
+/// Rounds of pings in one failover timeout. A peer lease lasts for several, so a single lost ping costs no lease.
 pub const ROUNDS_PER_TIMEOUT: u64 = 6;
 
-/// A broker is given up only after this many of the witness's own rounds without a sign of life. Time alone would also pass
-/// while the witness stands still.
+/// A broker is given up only after this many of the grantor's own rounds without a sign of life. Time alone would also pass
+/// while the grantor stands still.
 pub const MISSED_ROUNDS_MIN: u8 = 5;
 
 /// How often the controller looks for suspects in one failover timeout. The pause between two looks adds to a failover.
 pub const LOOKS_PER_TIMEOUT: u64 = 12;
 
-/// A witness without a heartbeat for longer than this has probably failed with the suspect, and would not answer a question.
+/// A grantor without a heartbeat for longer than this has probably failed with the suspect, and would not answer a question.
 pub(crate) const fn quiet_grantor_ms(failover_timeout_ms: u64) -> u64 {
     failover_timeout_ms / 2
 }
@@ -82,7 +82,7 @@ impl Timers {
         Self { session_ms }
     }
 
-    /// The time without an answer after which a link or a disk is down.
+    /// The time without a response after which a link or a disk is down.
     #[must_use]
     pub fn probe_timeout_ms(self) -> u64 {
         (self.session_ms / 3).max(TIME_LIMIT_MIN_MS)
@@ -127,7 +127,7 @@ impl Timers {
 
 /// The controller replaces leaders that lack a healthy set.
 impl Timers {
-    /// A leader is replaced when it has lacked its healthy set for this long. The verdicts about one fault come from several brokers
+    /// A leader is replaced when it has lacked its healthy set for this long. The check results about one fault come from several brokers
     /// within a round or two, and the first of them may point at the wrong end of a link.
     pub(crate) fn settle_ms(self) -> u64 {
         self.probe_timeout_ms() / 3
@@ -139,8 +139,8 @@ impl Timers {
         self.probe_timeout_ms()
     }
 
-    /// For this long after a broker's return, the verdicts on it may still be those on its absence. One heartbeat unfences it,
-    /// whereas verdicts are renewed and passed on in rounds. A fault that begins after its return takes as long to be found.
+    /// For this long after a broker's return, the check results on it may still be those on its absence. One heartbeat unfences it,
+    /// whereas check results are renewed and passed on in rounds. A fault that begins after its return takes as long to be found.
     pub(crate) fn return_grace_ms(self) -> u64 {
         self.probe_timeout_ms()
     }
@@ -158,19 +158,19 @@ impl Timers {
         self.probe_timeout_ms() / 4
     }
 
-    /// A broker's metadata is outdated when it has been behind for this long, or has had no answer to a heartbeat and has no
+    /// A broker's metadata is outdated when it has been behind for this long, or has had no response to a heartbeat and has no
     /// lease. Until then, it or the controller may only be busy.
     pub(crate) fn outdated_ms(self) -> u64 {
         self.probe_timeout_ms()
     }
 
-    /// A broker without a majority stops its pings after this long without an answer to a heartbeat. The wait is short, because
-    /// the verdicts have already put the blame on this broker.
+    /// A broker without a majority stops its pings after this long without a response to a heartbeat. The wait is short, because
+    /// the check results have already put the blame on this broker.
     pub(crate) fn cut_off_ms(self) -> u64 {
         self.probe_timeout_ms() / 2
     }
 
-    /// The same for a broker that cannot call the controller. The wait lets the verdicts of the others show whether the
+    /// The same for a broker that cannot call the controller. The wait lets the check results of the others show whether the
     /// controller is deaf.
     pub(crate) fn shut_out_ms(self) -> u64 {
         self.probe_timeout_ms() * 3 / 2

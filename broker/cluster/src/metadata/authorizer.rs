@@ -16,7 +16,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 const USER: &str = "User";
 const GROUP: &str = "Group";
 
-/// Stands for the groups of a user whose token does not list them. It gets the denials of all groups, and the rights of none. No rule
+/// Stands for the groups of a user whose token does not list them. It gets the denials of all groups, and the permissions of none. No rule
 /// can name this group.
 pub const UNKNOWN_GROUPS: &str = Acl::ANY;
 

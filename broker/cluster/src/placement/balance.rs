@@ -126,7 +126,7 @@ pub fn next_wave(plan: &BalancePlan, image: &ClusterImage, moves_max: usize) -> 
     wave
 }
 
-/// Divides moves into those for which the disks and the memory have room now, and the others. A plan may be hours old.
+/// Divides moves into those for which the disks and the memory have capacity now, and the others. A plan may be hours old.
 pub(crate) fn split_by_space(
     targets: Vec<ReplicaTarget>,
     image: &ClusterImage,

@@ -384,7 +384,7 @@ mod tests {
     use crate::placement::node_loads::NodeLoad;
 
     /// The partitions that the search examines, if all replicas are on the first three of five brokers. The disk of the fifth
-    /// has no room, so nothing can move between most pairs of brokers.
+    /// has no space, so nothing can move between most pairs of brokers.
     fn looks(topics: u32, partitions: u32) -> usize {
         let mut image = TestCluster::of(5).image;
         for number in 1..=topics {

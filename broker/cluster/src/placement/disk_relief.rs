@@ -297,7 +297,7 @@ impl<'a> Disks<'a> {
                 continue;
             };
             let allowed = load.space(disk_percent_max).saturating_sub(disk.coming);
-            // The giver's own disk has no room below its own level.
+            // The giver's own disk has no space below its own level.
             let space = disk.space_until(level_max).min(allowed);
             if space > 0 && self.takes_replicas(*node) && has_capacity(self.image, *node) {
                 takers.push((disk.level_of(disk.peak()), *node, space));

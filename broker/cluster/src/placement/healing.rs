@@ -244,7 +244,7 @@ impl<'a> Need<'a> {
         partition: PartitionId,
         now: &'a PartitionImage,
     ) -> Option<Self> {
-        // A tick may ask this of every partition, so the usual answer allocates nothing.
+        // A tick may ask this of every partition, so the usual case allocates nothing.
         let stays = |node: &NodeId| must_leave(image, lost, *node).is_none();
         if is_complete(topic, now) && now.replicas.iter().all(stays) {
             return None;

@@ -333,7 +333,7 @@ fn evens_out(partition: &PartitionImage, held: &BTreeMap<NodeId, usize>) -> bool
         && sum(&partition.removing) > sum(&partition.adding) + partition.adding.len()
 }
 
-/// The metadata has no reasons, so a controller judges the moves of its predecessor by their effect.
+/// The metadata has no reasons, so a controller evaluates the moves of its predecessor by their effect.
 fn likely_reason(
     image: &ClusterImage,
     partition: &PartitionImage,

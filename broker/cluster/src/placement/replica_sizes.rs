@@ -133,7 +133,7 @@ impl<'a> Coming<'a> {
         self.bytes.get(&node).copied().unwrap_or(0)
     }
 
-    /// Whether the node's disk has room for `more` bytes beside those that are coming.
+    /// Whether the node's disk has space for `more` bytes beside those that are coming.
     pub(crate) fn leaves_space(&self, node: NodeId, more: u64, percent_max: u32) -> bool {
         let more = self.at(node).saturating_add(more);
         let load = self.loads.get(&node);

@@ -1,7 +1,7 @@
 //! What a replica that is not in sync still lacks, and which of its fetched bytes count against `replication.catchup.rate`.
 //!
 //! The rate says how fast a backlog shrinks, so what keeps pace with producers is free. Otherwise a replica would never catch
-//! up with producers that write faster than the rate. The advance of the leader's high watermark between two answers is a
+//! up with producers that write faster than the rate. The advance of the leader's high watermark between two responses is a
 //! *credit*, in offsets, because a follower does not know the size of records that it has not fetched.
 //!
 //! A leader stops its high watermark for a follower that is only some seconds behind, and comes no closer. Producers then wait
@@ -26,28 +26,28 @@ const STOPPED_MS: u64 = 250;
 /// The gap is compared between periods of at least this length.
 const PERIOD_MS: u64 = 5000;
 
-/// A leader's answer that a replica has applied.
+/// A leader's response that a replica has applied.
 #[derive(Debug, Clone, Copy)]
 pub struct Responded {
     /// The leader epoch of the request.
     pub epoch: LeaderEpoch,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// The end of the replica's log before the answer.
+    /// The end of the replica's log before the response.
     pub from: Offset,
     /// The end of its log now.
     pub to: Offset,
-    /// The record bytes in the answer.
+    /// The record bytes in the response.
     pub bytes: u64,
 }
 
 /// The backlog of one replica.
 #[derive(Debug, Clone, Default)]
 pub struct Backlog {
-    /// The last answer, and its time.
+    /// The last response, and its time.
     last: Option<(Responded, Moment)>,
     credit: Credit,
-    /// Of the last answer with records.
+    /// Of the last response with records.
     bytes_per_offset: u64,
     trend: Trend,
     watermarks: Watermarks,
@@ -56,7 +56,7 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Takes note of an answer, and returns how many of its bytes count against the rate.
+    /// Takes note of a response, and returns how many of its bytes count against the rate.
     ///
     /// `is_on_credit` says that the rate was used up at the time of the request. A batch comes whole and may exceed the credit.
     /// Later growth then pays for the excess, or else the smallest credit would buy batch after batch.
@@ -106,7 +106,7 @@ impl Backlog {
         self.credit.offsets().saturating_mul(bytes_per_offset)
     }
 
-    /// The time since the last answer, in ms; `u64::MAX` without one.
+    /// The time since the last response, in ms; `u64::MAX` without one.
     #[must_use]
     pub fn age_ms(&self, now: Moment) -> u64 {
         self.last.map_or(u64::MAX, |(_, at)| now.millis_since(at))
@@ -205,7 +205,7 @@ impl Credit {
     }
 }
 
-/// A gap rises with each write and falls with each answer. So it counts as growing only if it was larger throughout a period
+/// A gap rises with each write and falls with each response. So it counts as growing only if it was larger throughout a period
 /// than at any time in the last period but one.
 #[derive(Debug, Clone, Copy, Default)]
 struct Trend {

@@ -1,11 +1,11 @@
-//! A follower's view of its partition: the next request to the leader, and how to act on the answer.
+//! A follower's view of its partition: the next request to the leader, and how to act on the response.
 //!
 //! The follower reports its log end and the last leader epoch in its log. If the leader's log diverges before
 //! that end, the leader answers with the end of that epoch in its own log, or of the latest epoch before it.
 //! The follower truncates its log and asks again. Each round removes at least one epoch or some records, so
 //! there are at most as many rounds as epochs (KIP-320, KIP-595).
 //!
-//! Only an answer that found the logs in agreement may advance the high watermark: before that, the records
+//! Only a response that found the logs in agreement may advance the high watermark: before that, the records
 //! that the leader has committed may differ from the local ones at the same offsets.
 //!
 //! A follower never truncates below its own high watermark, nor any records from before an unclean election, because its high
@@ -26,7 +26,7 @@ pub struct PartitionFollower {
     /// the leader epoch.
     is_unclean: bool,
     high_watermark: Offset,
-    /// The leader's high watermark in the last answer that found the logs in agreement.
+    /// The leader's high watermark in the last response that found the logs in agreement.
     leader_high_watermark: Option<Offset>,
     /// See [`Self::is_confirmed`].
     is_confirmed: bool,
@@ -54,7 +54,7 @@ pub struct Ask {
     pub position: LogPosition,
 }
 
-/// The leader's answer.
+/// The leader's response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaderResponse {
     /// The logs agree up to the requested offset; records may follow.
@@ -74,9 +74,9 @@ pub enum LeaderResponse {
 /// What the caller has to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowerStep {
-    /// Ignore the answer: the log or the leader has changed since the request.
+    /// Ignore the response: the log or the leader has changed since the request.
     Drop,
-    /// Append the records of the answer, then call [`PartitionFollower::on_appended`].
+    /// Append the records of the response, then call [`PartitionFollower::on_appended`].
     Append,
     /// Truncate the log here, call [`PartitionFollower::on_cut`], then ask again.
     Truncate {
@@ -187,20 +187,20 @@ impl PartitionFollower {
         }
     }
 
-    /// Whether an answer of this leader has found the logs in agreement.
+    /// Whether a response of this leader has found the logs in agreement.
     #[must_use]
     pub fn has_agreed(&self) -> bool {
         self.leader_high_watermark.is_some()
     }
 
-    /// Whether the last fetch had an answer that agrees with the local log. Only then may consumers read that log: otherwise it
+    /// Whether the last fetch had a response that agrees with the local log. Only then may consumers read that log: otherwise it
     /// may have records that the leader lacks, or its high watermark may stand still while the leader commits.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.is_confirmed
     }
 
-    /// A fetch had no usable answer.
+    /// A fetch had no usable response.
     pub fn on_unanswered(&mut self) {
         self.is_confirmed = false;
     }
@@ -212,10 +212,10 @@ impl PartitionFollower {
         *requested == self.ask(LogPosition { log_start, ..now })
     }
 
-    /// Decides how to act on an answer. `epoch_end` looks up where an epoch ends in the local log.
+    /// Decides how to act on a response. `epoch_end` looks up where an epoch ends in the local log.
     ///
-    /// `leader_high_watermark` is the one in the answer. It counts only if the logs agree, and only once the
-    /// records of the answer are appended.
+    /// `leader_high_watermark` is the one in the response. It counts only if the logs agree, and only once the
+    /// records of the response are appended.
     #[must_use]
     pub fn on_response(
         &mut self,
@@ -306,7 +306,7 @@ impl PartitionFollower {
         FollowerStep::Truncate { to }
     }
 
-    /// The records of an answer in agreement are appended, or there were none.
+    /// The records of a response in agreement are appended, or there were none.
     pub fn on_appended(&mut self, log_end: Offset) {
         self.is_confirmed = true;
         self.high_watermark = self

@@ -223,7 +223,7 @@ pub struct FollowerFetch {
     pub is_report: bool,
 }
 
-/// The leader's answer to a follower.
+/// The leader's response to a follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchOutcome {
     /// Records from the requested offset up to the log end.
@@ -313,7 +313,7 @@ impl PartitionLeader {
         self.high_watermark
     }
 
-    /// The high watermark to send with an answer to a follower. It is zero when the logs diverge, because the
+    /// The high watermark to send with a response to a follower. It is zero when the logs diverge, because the
     /// follower may have other records below the leader's high watermark.
     #[must_use]
     pub fn high_watermark_for(&self, response: &FetchOutcome) -> Offset {

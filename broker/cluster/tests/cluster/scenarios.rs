@@ -143,7 +143,7 @@ fn applied(mut image: ClusterImage, records: &[MetadataRecord]) -> ClusterImage 
     image
 }
 
-/// Broker 1 has both partitions of a topic, and broker 2 has not reported any room on its disk.
+/// Broker 1 has both partitions of a topic, and broker 2 has not reported any space on its disk.
 #[test]
 fn moves_wait_for_a_disk_with_room() {
     let with_broker = |image, number: u8| {

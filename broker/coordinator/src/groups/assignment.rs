@@ -30,7 +30,7 @@ pub(super) fn due(draft: &Draft<'_>, live: &LiveGroup, effects: &Effects<'_>) ->
     is_due.then(|| live.assign_from.max(effects.at.now))
 }
 
-/// The topics of the members that are subscribed to now. New partitions for which the shard has no room are left out, until a
+/// The topics of the members that are subscribed to now. New partitions for which the shard has no capacity are left out, until a
 /// later look at the topics finds some.
 pub(super) fn subscriptions<'a>(
     draft: &Draft<'_>,
@@ -80,7 +80,7 @@ pub(super) fn is_outdated(draft: &Draft<'_>, live: &mut LiveGroup, effects: &Eff
 /// Checks that the first member of a group would get partitions, if there are any for it.
 ///
 /// # Errors
-/// `Busy` if the shard has no room for them.
+/// `Busy` if the shard has no capacity for them.
 pub(super) fn check_capacity(
     draft: &Draft<'_>,
     live: &mut LiveGroup,

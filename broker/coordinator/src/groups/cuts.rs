@@ -88,7 +88,7 @@ fn unclean_epoch(was: Option<&PartitionImage>, is: &PartitionImage) -> Option<Le
     is_unclean.then_some(is.leader_epoch)
 }
 
-/// Lowers the offsets above the cuts, as far as the decision has room. Returns their number.
+/// Lowers the offsets above the cuts, as far as the decision has capacity. Returns their number.
 pub(super) fn lower(
     groups: &BTreeMap<GroupId, Group>,
     cuts: &Cuts,

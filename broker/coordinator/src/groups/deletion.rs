@@ -1,11 +1,11 @@
 //! Deleting groups and offsets: on request, when a topic is deleted, and when nobody has used a group for long.
 //!
 //! A consumer without an offset skips or repeats records. So the offsets of an unused group expire only when the logs have
-//! moved past all of them, or when the coordinator needs their room.
+//! moved past all of them, or when the coordinator needs the capacity that they use.
 //!
 //! - A group is *unused* when it has had no member and no commit for `offsets.retention`. Only the shard's uptime counts
 //!   (`shard::uptime`). An offset whose leader does not tell its log start is kept.
-//! - A coordinator needs room when it has more than 37,500 groups, or they use more than three eighths of their memory. It then
+//! - A coordinator needs capacity when it has more than 37,500 groups, or they use more than three eighths of their memory. It then
 //!   deletes unused groups wherever their offsets point, the oldest first, and logs a warning for each.
 //! - Nothing expires for 10 minutes after the cluster's time has jumped or the coordinator has changed, which leaves time to
 //!   correct a wrong clock.
@@ -41,7 +41,7 @@ const LOOKED_AT_MAX: usize = 20_000;
 /// A group without members and offsets stays this long, in ms. Kafka Connect ignores a worker whose generation is lower than
 /// that of its predecessor.
 const EMPTY_KEPT_MS: i64 = 10 * 60_000;
-/// Most such groups that stay, so that they cannot take the room of others. One with a long id counts as several.
+/// Most such groups that stay, so that they cannot use up the capacity for others. One with a long id counts as several.
 pub(super) const EMPTY_KEPT_MAX: usize = 5_000;
 
 /// A round through all groups, a part of them in each tick.
@@ -325,7 +325,7 @@ fn forget_deleted_topics(group_id: &GroupId, stored: &StoredGroup, effects: &mut
     }
 }
 
-/// Deletes a group without members, as far as the decision has room. The group itself goes last. Returns whether nothing
+/// Deletes a group without members, as far as the decision has capacity. The group itself goes last. Returns whether nothing
 /// is left.
 fn delete(group_id: &GroupId, stored: &StoredGroup, effects: &mut Effects<'_>) -> bool {
     let group_id = group_id.to_string();

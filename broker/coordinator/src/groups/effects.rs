@@ -89,7 +89,7 @@ impl<'a> Effects<'a> {
         self.bytes + drafted >= STEP_BYTES_MAX
     }
 
-    /// Checks that a group may grow by so many bytes. What only replaces other state always has room.
+    /// Checks that a group may grow by so many bytes. What only replaces other state always fits.
     ///
     /// # Errors
     /// `Busy`
@@ -98,7 +98,7 @@ impl<'a> Effects<'a> {
     }
 
     /// Like [`Self::check_capacity`], for offsets in a transaction. They are gone when it ends, and usually replace others
-    /// then. So they have some room of their own, and transactions go on when the groups use the rest.
+    /// then. So they have some capacity of their own, and transactions go on when the groups use the rest.
     pub(super) fn check_capacity_for_pending(&self, growth: usize) -> Result<(), ShardError> {
         let bytes_max = self.settings.bytes_max;
         self.check_limit(growth, bytes_max + bytes_max / PENDING_SHARE)
@@ -143,7 +143,7 @@ impl<'a> Effects<'a> {
     }
 }
 
-/// The refusal of whatever needs more memory than the groups may use.
+/// The error for whatever needs more memory than the groups may use.
 pub(super) fn no_capacity(bytes_max: usize) -> ShardError {
     let message = format!(
         "the groups of the coordinator would exceed their share of its memory, which is {bytes_max} bytes for this request: \

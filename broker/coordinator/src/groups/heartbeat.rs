@@ -124,7 +124,7 @@ pub(super) fn heartbeat(
     }
 }
 
-/// Remembers the sender. The next visit compares its rights with the assignment, or forgets it if it has not become a member.
+/// Remembers the sender. The next visit compares its permissions with the assignment, or forgets it if it has not become a member.
 fn note_user(stored: &StoredGroup, live: &mut LiveGroup, id: &str, effects: &mut Effects<'_>) {
     let user = effects.user.take();
     if live.users.get(id) != Some(&user) {
@@ -244,7 +244,7 @@ fn join(
     Ok(())
 }
 
-/// Checks that the group has room for a member, and the shard too.
+/// Checks that the group has capacity for a member, and the shard too.
 pub(super) fn check_capacity(
     draft: &Draft<'_>,
     id: &str,
@@ -309,7 +309,7 @@ fn stay(
         release(&mut draft, &id, owned);
         session.watch_revocation(draft.member(&id), effects);
     }
-    // A member that has missed an answer hears of its present epoch before it gets another one.
+    // A member that has missed a response hears of its present epoch before it gets another one.
     let has_changed = is_present && advance(&mut draft, &id, owned.as_deref());
     session.watch_revocation(draft.member(&id), effects);
     let is_different = owned.is_some_and(|owned| !owns_exactly(&draft, &id, &owned));

@@ -19,7 +19,7 @@
 //!
 //! When a coordinator is full, any request that would add to its groups gets `Busy`. Existing members go on, and still take over
 //! the partitions of members that have left. Commits still replace existing offsets. New partitions are assigned only when there is
-//! room again.
+//! capacity again.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{GroupRecord, MemberValue, OffsetValue, PendingOffsetValue};
@@ -62,7 +62,7 @@ pub(super) const LARGEST_STEP_BYTES: usize = DECISION_BYTES_MAX - STEP_BYTES_MAX
 /// The key of every member repeats the group id. Maximum of [`excess_bytes`] over all members of a group.
 const EXCESS_BYTES_MAX: usize = 1_000_000;
 
-/// Fields of fixed size in a key and its value, with room for later fields.
+/// Fields of fixed size in a key and its value, with space for later fields.
 const FIXED_BYTES: usize = 80;
 /// Memory of a name beyond its text: a pointer, counts of references, and the allocator's share.
 const NAME_OVERHEAD_BYTES: usize = 48;
@@ -187,7 +187,7 @@ pub(super) const fn excess_bytes(group_id: &str) -> usize {
     group_id.len().saturating_sub(ID_BYTES_MAX)
 }
 
-/// Checks that a group with so many members has room for another one.
+/// Checks that a group with so many members has capacity for another one.
 pub(super) fn check_members(group_id: &str, members: usize) -> Result<(), ShardError> {
     let max = MEMBERS_MAX.min(EXCESS_BYTES_MAX / excess_bytes(group_id).max(1));
     let message = match max {

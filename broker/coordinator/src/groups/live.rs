@@ -26,7 +26,7 @@ pub(super) struct LiveGroup {
     pub(super) topics_may_differ: bool,
     /// The topics of the last assignment. After a change of the coordinator, they are those of the targets.
     pub(super) assigned: Option<TopicSizes>,
-    /// The sender of each member's last heartbeat, where rights are enforced.
+    /// The sender of each member's last heartbeat, where permissions are enforced.
     pub(super) users: BTreeMap<MemberId, Option<MemberUser>>,
     /// The topics that match each pattern.
     pub(super) matches: Matches,

@@ -20,7 +20,7 @@
 //!
 //! # Deletion
 //!
-//! `deletion` says when offsets expire, when a coordinator deletes unused groups to make room, and when it forgets an empty group.
+//! `deletion` says when offsets expire, when a coordinator deletes unused groups to free capacity, and when it forgets an empty group.
 
 use std::collections::BTreeSet;
 
@@ -411,7 +411,7 @@ pub(super) fn fetch(
         None => BTreeSet::new(),
     };
     let requested = request.topics.map(|topics| {
-        // A partition that is named many times is answered once: each answer has the text of its commit.
+        // A partition that is named many times is answered once: each response has the text of its commit.
         let once: BTreeSet<TopicPartition> = topics.iter().flat_map(partitions_of).collect();
         let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
         if once.len() == count {

@@ -47,7 +47,7 @@ pub enum GroupRequest {
         /// The client's address.
         client_host: String,
     },
-    /// One of the two heartbeats above from a user, whose rights limit what its pattern matches.
+    /// One of the two heartbeats above from a user, whose permissions limit what its pattern matches.
     OfUser(MemberUser, Box<GroupRequest>),
     /// Commits offsets.
     Commit(OffsetCommitRequest),

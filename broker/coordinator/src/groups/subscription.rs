@@ -126,7 +126,7 @@ pub(super) struct Subscriptions<'a> {
     pub(super) selected: Vec<Selected>,
     /// The first topic, in the order of names, that was left out because the group has too many partitions.
     pub(super) left_out: Option<&'a TopicName>,
-    /// A topic with partitions for which the shard has no room.
+    /// A topic with partitions for which the shard has no capacity.
     pub(super) without_capacity: Option<&'a TopicName>,
 }
 

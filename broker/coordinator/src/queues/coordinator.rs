@@ -246,7 +246,7 @@ impl Queues {
     /// Decides on a request. `is_group`: a consumer group has the name of its queue.
     ///
     /// # Errors
-    /// The refusal, which changes nothing.
+    /// The error, which changes nothing.
     pub fn decide(
         &mut self,
         request: QueueRequest,
@@ -281,7 +281,7 @@ impl Queues {
         Ok((effects.records, reply))
     }
 
-    /// Leaves room for half as much again as is there, within `ceiling`. A coordinator with a larger budget may have stored it.
+    /// Leaves capacity for half as much again as is there, within `ceiling`. A coordinator with a larger budget may have stored it.
     pub(crate) fn raise_budget(&mut self, ceiling: usize) {
         let needed = self.bytes.max(4 * self.member_bytes);
         self.bytes_max = self.bytes_max.max(ceiling.min(needed + needed / 2));

@@ -173,7 +173,7 @@ struct PendingRpcs {
     retry_at: Moment,
     /// Other pending RPCs in flight.
     others: usize,
-    /// Partitions that may have one, once there is room.
+    /// Partitions that may have one, once there is capacity.
     deferred: BTreeSet<Key>,
     parsed: Option<(QueueDefinition, Arc<QueueSettings>)>,
 }

@@ -175,7 +175,7 @@ impl QueuePartition {
             && !self.settings.is_paused
     }
 
-    /// Looks at the offsets from `next` to before `end`, as far as there is room. `records` are those among them that are to
+    /// Looks at the offsets from `next` to before `end`, as far as there is capacity. `records` are those among them that are to
     /// be delivered, in ascending order; earlier ones are ignored.
     pub fn admit(&mut self, records: impl Iterator<Item = Seen>, end: Offset, now: Moment) {
         let (next, mut room) = (self.next, self.capacity_left());

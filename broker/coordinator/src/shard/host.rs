@@ -12,7 +12,7 @@
 //! log. Nothing that a log or a partition calls may take the lock of a shard.
 //!
 //! - `load` reads the log, in steps
-//! - `response` the refusals, and the check of the lease
+//! - `response` the errors, and the check of the lease
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -19,7 +19,7 @@ use super::request::{Identity, ProducerRequest};
 use super::rules::{identity, rejection};
 use crate::shard::ShardError;
 
-/// The code of the refusal after which a connection must be closed. A producer that still uses it opens a new one.
+/// The code of the error after which a connection must be closed. A producer that still uses it opens a new one.
 pub const OUTDATED_CONNECTION: ErrorCode = ErrorCode::PreconditionFailed;
 
 /// The last connection that the producer of a transactional id has used. It is not stored: its number has a meaning only in

@@ -82,7 +82,7 @@ impl Idle {
             true => &self.initialized,
             false => &self.all,
         };
-        // A full coordinator must make room also while nothing expires.
+        // A full coordinator must free capacity also while nothing expires.
         unchanged(ids, now.due(), IDLE_MS_MIN).next()
     }
 }

@@ -9,7 +9,7 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::TransactionVersion;
 
-/// Whether [`of_write`] needs the answer to a `Verify`, which changes nothing and judges the identity as Kafka does.
+/// Whether [`of_write`] needs the response to a `Verify`, which changes nothing and checks the identity as Kafka does.
 #[must_use]
 pub fn needs_look_up(version: TransactionVersion, refused: ErrorCode) -> bool {
     version == TransactionVersion::Two
@@ -21,7 +21,7 @@ pub fn needs_look_up(version: TransactionVersion, refused: ErrorCode) -> bool {
         )
 }
 
-/// The error for records or offsets whose partition the coordinator has refused. `looked_up` is the refusal of the `Verify`,
+/// The error for records or offsets whose partition the coordinator has refused. `looked_up` is the error from the `Verify`,
 /// if there was one.
 #[must_use]
 pub fn of_write(refused: ErrorCode, looked_up: Option<ErrorCode>) -> ErrorCode {

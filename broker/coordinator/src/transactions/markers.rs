@@ -1,7 +1,7 @@
 //! The markers that a coordinator of transactions has still to write: to which brokers they go, and when again.
 //!
 //! ```text
-//! coordinator ─ Reply::Markers ─▶ on_markers ─▶ due ─ one request for each leader ─▶ on_answer ─ MarkersWritten ─▶ coordinator
+//! coordinator ─ Reply::Markers ─▶ on_markers ─▶ due ─ one request for each leader ─▶ on_response ─ MarkersWritten ─▶ coordinator
 //! ```
 //! `next_request` has the requests to the coordinator, and `write` what the leaders do.
 //!

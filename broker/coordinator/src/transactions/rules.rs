@@ -33,7 +33,7 @@ pub(super) struct Circumstances<'a> {
 /// The result of a request: a response, or `None` if the request is held until the transaction has ended.
 pub(super) type Outcome = Result<Option<Reply>, ShardError>;
 
-/// A refusal with its reason.
+/// An error with its reason.
 pub(super) fn rejection<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ShardError> {
     let message = message.into();
     Err(ShardError { code, message })
@@ -106,7 +106,7 @@ impl Circumstances<'_> {
 /// Applies a request to the state of its transactional id.
 ///
 /// # Errors
-/// The refusal; the state is unchanged.
+/// The error; the state is unchanged.
 pub(super) fn decide(
     state: &mut Option<Transaction>,
     request: &ProducerRequest,

@@ -329,7 +329,7 @@ impl Plan {
         }
         self.world.note(format_args!("the core is {core:?}"));
         self.mend_all(&core)?;
-        // A running broker comes to this verdict about a slow link or disk, and the quorum relies on it.
+        // A running broker's checks give this result for a slow link or disk, and the quorum relies on it.
         let is_evaluated = self.is_anything_slow() || self.world.random.bool();
         for (id, process) in self.world.processes() {
             if is_evaluated && !core.contains(&id) {

@@ -135,7 +135,7 @@ async fn candidates_are_given_time() -> bool {
     cluster.replicate(1..=3, 1).await;
     let (leader, term) = cluster.leader().await;
     let [voter, candidate] = followers(leader);
-    // Without answers to its probes, no voter stands.
+    // Without responses to its probes, no voter stands.
     cluster.step_down(&[voter, candidate]);
     cluster.stop(leader).await;
     let leaders = || [voter, candidate].map(|id| cluster.quorum(id).leader());

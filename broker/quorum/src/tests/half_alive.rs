@@ -1,4 +1,4 @@
-//! Voters that can call each other only in part, and verdicts about their fitness.
+//! Voters that can call each other only in part, and the results of checks of their fitness.
 //!
 //! A busy machine may cause an election at any time, so these tests demand only what must come about in the end. `check_quorum`
 //! and `election_backoff` test the times.
@@ -29,7 +29,7 @@ fn has_majority(id: u32, voters: u32, cuts: &[(u32, u32)]) -> bool {
     (1..=voters).filter(is_linked).count() * 2 > voters as usize
 }
 
-/// Makes these the only cuts, and gives every voter the verdict that follows from them.
+/// Makes these the only cuts, and gives every voter the fitness that follows from them.
 fn impose(cluster: &Cluster, voters: u32, cuts: &[(u32, u32)]) {
     cluster.cut_only(cuts);
     let mut view = HealthView::default();
@@ -145,7 +145,7 @@ async fn a_leader_that_receives_no_requests_is_replaced_despite_its_longer_log()
     settle(&cluster, 3).await;
 }
 
-/// The voter that still hears the leader is needed for a majority. No voter has a verdict.
+/// The voter that still hears the leader is needed for a majority. No voter has a check result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_is_elected_if_the_old_leader_reaches_only_one_of_four_followers() {
     let cluster = Cluster::with_timeout(5, TIMEOUT).await;

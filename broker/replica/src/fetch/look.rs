@@ -36,7 +36,7 @@ use crate::storage_error::read_error;
 /// Most reads of one partition that only skip batches without records.
 const SKIPS_MAX: u32 = 16;
 
-/// After so many partitions whose next batch does not fit, the answer counts as full. Each attempt may read from the disk.
+/// After so many partitions whose next batch does not fit, the response counts as full. Each attempt may read from the disk.
 const MISSES_MAX: u32 = 32;
 
 /// Shorter slices are sent from the map: a copy costs less than opening the file and a system call of their own.
@@ -60,7 +60,7 @@ pub(super) struct Found {
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
-    /// Room that Kafka would have filled with parts of batches. Later partitions do not get it, so they get the same records.
+    /// Capacity that Kafka would have filled with parts of batches. Later partitions do not get it, so they get the same records.
     forfeited: usize,
     /// Partitions whose next batch did not fit.
     misses: u32,
@@ -69,10 +69,10 @@ pub(super) struct Found {
     pub(super) redirects: Vec<FetchRedirect>,
     /// The partitions whose high watermarks a follower needs at once, for its consumers.
     pub(super) announced: Vec<Key>,
-    /// The answer must not wait: it has an error, a redirect, an announcement, a diverging log or a slice that cannot grow, or no
+    /// The response must not wait: it has an error, a redirect, an announcement, a diverging log or a slice that cannot grow, or no
     /// partition will bring more.
     pub(super) is_final: bool,
-    /// A high watermark waits for this answer, and so for all of its records.
+    /// A high watermark waits for this response, and so for all of its records.
     is_awaited: bool,
 }
 
@@ -89,12 +89,12 @@ pub(super) struct Cold {
     work: Work,
 }
 
-/// The limits into which every batch but the first of an answer must fit.
+/// The limits into which every batch but the first of a response must fit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Strictness {
-    /// For followers, which take one more batch while any room is left.
+    /// For followers, which take one more batch while any capacity is left.
     None,
-    /// For Highwater's consumers, which need not let partitions take turns unless the answer is full.
+    /// For Highwater's consumers, which need not let partitions take turns unless the response is full.
     FetchOutput,
     /// For Kafka's clients.
     ResponseAndPartition,
@@ -114,13 +114,13 @@ pub(super) struct Bounds {
     recheck: Recheck,
     /// The reader is a consumer, and this broker is a follower.
     is_at_follower: bool,
-    /// What a read from the disk is, unless the answer [is awaited](Found::is_awaited).
+    /// What a read from the disk is, unless the response [is awaited](Found::is_awaited).
     work: Work,
     /// The read may wait for the disk to find its batches.
     may_wait: bool,
     /// How often the read may begin again behind batches without records.
     skips: u32,
-    /// How many more bytes fit into the answer.
+    /// How many more bytes fit into the response.
     left: usize,
     /// Most bytes that the reader wants of this partition.
     bytes_max: u32,
@@ -318,13 +318,13 @@ impl Found {
         Ok(result)
     }
 
-    /// The first batch of an answer is sent whole, whatever its size, so that a reader always makes
+    /// The first batch of a response is sent whole, whatever its size, so that a reader always makes
     /// progress. Partitions for which no bytes are left get nothing this time. A look that will be repeated reads no more.
     fn has_capacity(&self, bounds: &Bounds) -> bool {
         !self.is_unlocated && ((bounds.left > 0 && self.misses < MISSES_MAX) || self.bytes == 0)
     }
 
-    /// Whether the answer takes records of this size. A read returns one batch even if that exceeds the limits, and librdkafka
+    /// Whether the response takes records of this size. A read returns one batch even if that exceeds the limits, and librdkafka
     /// drops its connection at a response that is larger than it has asked for.
     pub(super) fn admits(&mut self, bounds: &Bounds, bytes: usize) -> bool {
         let fits = match bounds.strictness {
@@ -447,7 +447,7 @@ impl Found {
     }
 }
 
-/// The refusal for a read that has failed. What a follower cannot read, the leader may still have.
+/// The error for a read that has failed. What a follower cannot read, the leader may still have.
 fn unreadable(partition: &Partition, error: &ReadError, is_at_follower: bool) -> ApiError {
     let rejection = read_error(partition, error);
     match is_at_follower {
@@ -462,7 +462,7 @@ struct ByFollower<'a> {
     replica: &'a FetchReplica,
     requested: &'a FetchPartition,
     seen: Option<Moment>,
-    /// How many more bytes fit into the answer; `None`: the request wants no records.
+    /// How many more bytes fit into the response; `None`: the request wants no records.
     left: Option<usize>,
 }
 

@@ -9,7 +9,7 @@
 //! | The follower serves a consumer of its rack if | The leader redirects if |
 //! |---|---|
 //! | it has a lease, and is in the ISR of its image | the follower is in the ISR, and its broker is active |
-//! | its last fetch had an answer that agrees with its log | the follower has caught up lately, and is neither slow nor down |
+//! | its last fetch had a response that agrees with its log | the follower has caught up lately, and is neither slow nor down |
 //! | the offset is within its local log | the offset is committed, and within the log that the follower has reported |
 //! | the topic is not compacted | the topic is not compacted, and the offset is not in a part that once was |
 //!
@@ -134,7 +134,7 @@ pub fn divergence(
     }))
 }
 
-/// The refusal of a follower.
+/// The error with which a follower refuses a fetch.
 pub(super) fn back_to_leader(reason: &str) -> ApiError {
     let message = format!(
         "this broker does not lead the partition, and cannot serve it as a follower: {reason}"

@@ -107,12 +107,12 @@ impl Scene {
         (fetch.unwrap(), sent)
     }
 
-    /// The follower fetches, and applies the answer. Returns whether the leader has answered without waiting.
+    /// The follower fetches, and applies the response. Returns whether the leader has answered without waiting.
     fn replicate(&mut self) -> bool {
         self.replicate_with(|_| {})
     }
 
-    /// Like [`Self::replicate`], with an answer that is changed on its way.
+    /// Like [`Self::replicate`], with a response that is changed on its way.
     fn replicate_with(&mut self, change: impl FnOnce(&mut FetchResponse)) -> bool {
         let (mut fetch, sent) = self.poll();
         let is_prompt = fetch.is_enough();

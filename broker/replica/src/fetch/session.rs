@@ -2,13 +2,13 @@
 //! only partitions with something new.
 //!
 //! Without a session, a follower of thousands of partitions would list all of them several times a second,
-//! idle or not, and get an answer for each. The leader remembers the requested partitions, tracks which of
+//! idle or not, and get a response for each. The leader remembers the requested partitions, tracks which of
 //! them advanced, and reads only those. A partition that the follower omits is unchanged. From time to time
 //! the leader examines all partitions: the fetch proves that the follower is alive, and high watermarks have
 //! moved. Such a *round* is skipped while nothing has changed on the broker (`partition/rest.rs`).
 //!
 //! Each fetch counts as a fetch of every partition of the session. So a follower that keeps fetching stays in sync, and a silent
-//! one does not. A follower has one session. A request that is out of order is refused, because a lost answer may have had news.
+//! one does not. A follower has one session. A request that is out of order is refused, because a lost response may have had news.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -69,10 +69,10 @@ pub(super) struct Session {
     marks: Arc<DirtyKeys>,
     /// Partitions of which this broker had no replica yet, so that nothing marks them.
     unwatched: BTreeSet<Key>,
-    /// Partitions that did not fit into the last answer.
+    /// Partitions that did not fit into the last response.
     left_out: Vec<Key>,
     looked_at_all: Moment,
-    /// No request has named a partition and no answer has had news since then.
+    /// No request has named a partition and no response has had news since then.
     is_idle: bool,
     /// The broker's count of changes at that time.
     changes: Option<u64>,
@@ -128,7 +128,7 @@ impl FetchSessions {
         found.ok_or_else(|| ApiError::new(ErrorCode::PreconditionFailed, message))
     }
 
-    /// Begins a session, and replaces any other of the follower. A session begins once: the answer to a copy of its first
+    /// Begins a session, and replaces any other of the follower. A session begins once: the response to a copy of its first
     /// request could have news that the follower never gets. The first request of an earlier session may arrive in between.
     fn begin(&self, replica: &FetchReplica, id: u64, now: Moment) -> Option<Box<Session>> {
         let mut of = self.of.lock();
@@ -293,7 +293,7 @@ impl Session {
         self.examined.add(outdated);
     }
 
-    /// Examines the partitions again that may be in the answer, and those that have progressed since.
+    /// Examines the partitions again that may be in the response, and those that have progressed since.
     pub(super) fn look_again(&mut self, fetches: &Fetches<'_>, request: &FetchRequest) -> Found {
         // Take the marks before reading: later progress marks the partition again.
         self.take_marks(fetches);
@@ -386,7 +386,7 @@ impl Session {
             || known != Some(ends(result))
     }
 
-    /// While the request waits, only partitions that may be in the answer are examined again: those with
+    /// While the request waits, only partitions that may be in the response are examined again: those with
     /// something new, and the `requested` ones, whose progress may commit records.
     fn narrow(&mut self, found: &Found, requested: BTreeSet<Key>) {
         let mut kept = requested;
@@ -403,7 +403,7 @@ impl Session {
         self.examined.known = self.examined.order.iter().copied().collect();
     }
 
-    /// Keeps these partitions in the answer even without news: a follower serves consumers only after an answer that agrees
+    /// Keeps these partitions in the response even without news: a follower serves consumers only after a response that agrees
     /// with its log, and the last one may have had the same ends without agreeing.
     pub(super) fn repeat_ends(&mut self, keys: &[Key]) {
         for key in keys {
@@ -413,7 +413,7 @@ impl Session {
         }
     }
 
-    /// Keeps only the results that the follower does not know yet. `is_full`: the answer had no room for more
+    /// Keeps only the results that the follower does not know yet. `is_full`: the response had no capacity for more
     /// records.
     pub(super) fn keep_news(&mut self, topics: &mut Vec<FetchTopicResult>, is_full: bool) {
         for topic in topics.iter_mut() {

@@ -137,7 +137,7 @@ impl Pair {
         })
     }
 
-    /// Fetches once, and applies the answer. Returns the number of partitions in the request and in the answer.
+    /// Fetches once, and applies the response. Returns the number of partitions in the request and in the response.
     fn fetch(&mut self) -> (usize, usize) {
         let (request, sent) = self.plan();
         assert!(request.replica.as_ref().unwrap().session.is_some());
@@ -488,7 +488,7 @@ fn a_late_fetch_from_an_old_session_does_not_make_the_leader_accept_a_duplicate_
     assert_eq!(copy, Err(ErrorCode::PreconditionFailed));
 }
 
-/// Its request lacks the partitions that have not changed: an answer without them would say that they have no
+/// Its request lacks the partitions that have not changed: a response without them would say that they have no
 /// news.
 #[test]
 fn an_incremental_fetch_is_refused_if_the_follower_has_no_fetch_session() {

@@ -14,7 +14,7 @@ use super::{Fetches, NEVER_WAITS};
 use crate::partition::Partition;
 use crate::storage_error::read_error;
 
-/// Most offers in an answer, and most bytes of logs that are scanned for them. The follower syncs several files for each,
+/// Most offers in a response, and most bytes of logs that are scanned for them. The follower syncs several files for each,
 /// while its other partitions wait.
 const OFFERS_MAX: usize = 256;
 const SCANNED_BYTES_MAX: u64 = 256 << 20;
@@ -136,7 +136,7 @@ impl Found {
         result
     }
 
-    /// Makes offers while the answer has room. The first is always made, so that busy partitions starve none.
+    /// Makes offers while the response has capacity. The first is always made, so that busy partitions starve none.
     pub(super) fn make_offers(&mut self, bytes_max: usize) {
         let mut scanned = 0;
         for Offer { partition, place } in std::mem::take(&mut self.offers) {

@@ -3,7 +3,7 @@
 //! `replication.catchup.rate` counts only the bytes beyond a partition's growth ([`Backlog`]). The throttles of moves count all
 //! bytes, as Kafka's tools expect.
 //!
-//! A replica learns of growth only from answers, and may wait for a throttle much longer than a credit lasts. So the waiting
+//! A replica learns of growth only from responses, and may wait for a throttle much longer than a credit lasts. So the waiting
 //! replicas take a *look* at intervals: a fetch that wants no records, and that the leader answers at once.
 
 use std::collections::BTreeMap;

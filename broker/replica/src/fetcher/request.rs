@@ -1,4 +1,4 @@
-//! One fetch for many partitions, and matching its answer to them.
+//! One fetch for many partitions, and matching its response to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::partition::Partition;
 /// Most partitions per request; the others are in the next one.
 pub(super) const PARTITIONS_MAX: usize = 20_000;
 
-/// Most bytes per partition in one answer, so that the other partitions get their share.
+/// Most bytes per partition in one response, so that the other partitions get their share.
 pub(super) const PARTITION_BYTES_MAX: u32 = 4 << 20;
 
 /// The request for one partition.
@@ -42,7 +42,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// An empty fetch of this broker. Without room for records, it wants none and the leader does not wait.
+    /// An empty fetch of this broker. Without disk space for records, it wants none and the leader does not wait.
     pub(super) fn new(now: &Situation) -> Self {
         Self {
             request: FetchRequest {
@@ -133,7 +133,7 @@ impl Draft {
     }
 }
 
-/// Matches the results of an answer to the requested partitions. `None`: the answer does not fit the request.
+/// Matches the results of a response to the requested partitions. `None`: the response does not fit the request.
 pub(super) fn paired(
     requested: Vec<PartitionRequest>,
     response: FetchResponse,

@@ -3,7 +3,7 @@
 //!
 //! After each request, the session has exactly the partitions that a full fetch would have. So it outlasts whatever happens to
 //! single partitions: one that leaves the fetcher or pauses is forgotten, and one that comes is named. Otherwise each move
-//! and each refusal would cost a fetch of all partitions.
+//! and each error would cost a fetch of all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,7 +123,7 @@ impl Session {
         }
     }
 
-    /// Matches the results of an answer to the requested partitions. `None`: the answer does not fit the
+    /// Matches the results of a response to the requested partitions. `None`: the response does not fit the
     /// session.
     pub(super) fn paired(&mut self, response: FetchResponse) -> Option<Vec<Received>> {
         let mut paired = Vec::new();

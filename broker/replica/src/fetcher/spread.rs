@@ -1,18 +1,18 @@
-//! Spreads the appends of one answer over several threads.
+//! Spreads the appends of one response over several threads.
 //!
-//! One thread appends all records of a partition. So an answer keeps many threads busy only if it has many partitions, and
+//! One thread appends all records of a partition. So a response keeps many threads busy only if it has many partitions, and
 //! two partitions with a backlog must not fill it.
-//! So while the answers of a session are full, the limit for each partition falls from 4 MiB towards 1 MiB.
+//! So while the responses of a session are full, the limit for each partition falls from 4 MiB towards 1 MiB.
 
 use super::request::PARTITION_BYTES_MAX;
 
 /// Another thread is woken for each so many bytes. Appending them takes several times as long as the wake-up.
 const THREAD_BYTES_MIN: usize = 256 << 10;
 
-/// A partition is never held to fewer bytes, because each answer may cost it a sync.
+/// A partition is never held to fewer bytes, because each response may cost it a sync.
 const PARTITION_BYTES_MIN: u32 = 1 << 20;
 
-/// How the record bytes of an answer are spread over its partitions.
+/// How the record bytes of a response are spread over its partitions.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Spread {
     bytes: usize,
@@ -24,7 +24,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// The spread of an answer whose partitions have so many record bytes.
+    /// The spread of a response whose partitions have so many record bytes.
     pub fn of(partition_bytes: impl IntoIterator<Item = usize>) -> Self {
         let mut spread = Self::default();
         for bytes in partition_bytes {
@@ -36,14 +36,14 @@ impl Spread {
         spread
     }
 
-    /// The number of threads that should append the answer, from 1 to `threads_max`.
+    /// The number of threads that should append the response, from 1 to `threads_max`.
     pub fn threads(&self, threads_max: usize) -> usize {
         let worthwhile = 1 + (self.bytes - self.largest_bytes) / THREAD_BYTES_MIN;
         let possible = self.partitions.min(threads_max).max(1);
         worthwhile.min(possible)
     }
 
-    /// The bytes to request for each partition after this answer. If it was full, its large partitions leave room for one
+    /// The bytes to request for each partition after this response. If it was full, its large partitions leave capacity for one
     /// more, until each thread has one.
     pub(super) fn partition_bytes_max(&self, response_bytes_max: u32, threads_max: usize) -> u32 {
         let sharing = u32::try_from(self.large_partitions.min(threads_max)).unwrap_or(u32::MAX);

@@ -308,7 +308,7 @@ fn a_new_replica_is_filled_from_a_compacted_log() {
 }
 
 /// A log that has received records without knowing the settled end cannot be continued. So a log that restarts within an
-/// answer must not forget it.
+/// response must not forget it.
 #[test]
 fn a_new_replica_catches_up_with_a_compacted_log_whose_start_offset_is_inside_a_batch() {
     let [a, b, c] = two_and_a_new_one();

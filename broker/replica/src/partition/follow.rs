@@ -1,4 +1,4 @@
-//! The follower's side of replication: requests to the leader, and applying its answers to the local log.
+//! The follower's side of replication: requests to the leader, and applying its responses to the local log.
 
 use std::sync::Arc;
 
@@ -22,24 +22,24 @@ use crate::mutant::{Mutant, mutate};
 /// processor's cache when they are copied.
 const RUN_BYTES: usize = 512 << 10;
 
-/// The outcome of a leader's answer.
+/// The outcome of a leader's response.
 #[derive(Debug)]
 pub enum Followed {
-    /// The answer was applied.
+    /// The response was applied.
     Took,
     /// The local log was truncated to agree with the leader's; fetch again at once.
     Cut,
-    /// The answer was ignored: the log or the leader has changed since the request.
+    /// The response was ignored: the log or the leader has changed since the request.
     Dropped,
     /// The leader refuses the fetch; its metadata or this broker's is out of date.
     Refused(ErrorCode),
     /// The replica was quarantined.
     Quarantined,
-    /// The answer could not be applied; a later one may succeed.
+    /// The response could not be applied; a later one may succeed.
     Failed(FollowError),
 }
 
-/// Why an answer could not be applied.
+/// Why a response could not be applied.
 #[derive(Debug, Error)]
 pub enum FollowError {
     #[error("the leader sent a batch that does not verify: {0}")]
@@ -85,7 +85,7 @@ impl Partition {
     pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
         let was_catching_up = self.log.is_catching_up();
         self.log.set_catching_up(is_catching_up);
-        // After the flag: either this call or `take_in` sees the records of an answer that is being applied.
+        // After the flag: either this call or `take_in` sees the records of a response that is being applied.
         if was_catching_up && !is_catching_up && self.log.durable_end() < self.log.end() {
             self.request_durable();
         }
@@ -106,7 +106,7 @@ impl Partition {
         }
     }
 
-    /// Whether applying an answer may wait for the disk, because it truncates or trims the log.
+    /// Whether applying a response may wait for the disk, because it truncates or trims the log.
     pub fn waits_for_disk(&self, result: &FetchPartitionResult) -> bool {
         result.diverging.is_some()
             || result.error == ErrorCode::OffsetOutOfRange
@@ -122,7 +122,7 @@ impl Partition {
             || self.may_lack_marker(self.log.end(), result)
     }
 
-    /// Applies an answer of the leader.
+    /// Applies a response of the leader.
     pub fn on_followed(
         &self,
         requested: &Ask,
@@ -299,7 +299,7 @@ impl Partition {
         open.iter().any(|one| ended.contains(&one.first))
     }
 
-    /// Appends the records of an answer. Only then does the leader's high watermark count. `false`: the log cannot be
+    /// Appends the records of a response. Only then does the leader's high watermark count. `false`: the log cannot be
     /// continued.
     fn take_in(
         &self,
@@ -328,7 +328,7 @@ impl Partition {
                 } else {
                     self.restart(first)?;
                 }
-                // The restarted log has forgotten it, and would be restarted again because of the next answer.
+                // The restarted log has forgotten it, and would be restarted again because of the next response.
                 cleaned::settle_at(&self.log, result.settled_end.unwrap_or_default())?;
             }
             self.log.append_copy(run, result.time_floor, now)?;
@@ -362,7 +362,7 @@ impl Partition {
     }
 
     /// Changes the follower's state and publishes its high watermark. The caller holds `transition`, so the
-    /// role cannot have changed since the answer was found to be current.
+    /// role cannot have changed since the response was found to be current.
     pub(super) fn on_follower(&self, change: impl FnOnce(&mut PartitionFollower)) {
         let mut state = self.state.lock();
         let Role::Follower(follower) = &mut state.role else {
@@ -378,7 +378,7 @@ impl Partition {
     }
 }
 
-/// The part behind `end` of a filler that begins before it, and the filler's length in the answer. The leader has
+/// The part behind `end` of a filler that begins before it, and the filler's length in the response. The leader has
 /// compacted batches of which this log has only the first.
 fn filler_behind(records: &[u8], end: Offset) -> Option<(EmptyBatch, usize)> {
     let header = BatchHeader::parse(records).ok()?;

@@ -77,7 +77,7 @@ impl Partition {
             self.report_at_once(&state);
         }
         if mutate!(!is_confirmed, FollowerServesBeforeAgreement => false) {
-            return Err("it waits for an answer of the leader");
+            return Err("it waits for a response from the leader");
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl Partition {
         self.readers.commits_left.load(Ordering::Relaxed) > 0
     }
 
-    /// A fetch from this leader had no usable answer: the waiting consumers go back to the leader.
+    /// A fetch from this leader had no usable response: the waiting consumers go back to the leader.
     pub(crate) fn on_unanswered(&self, leader: NodeId) {
         if let Role::Follower(follower) = &mut self.state.lock().role
             && follower.leader() == leader

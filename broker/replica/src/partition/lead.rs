@@ -71,7 +71,7 @@ pub enum PartitionAppendError {
     /// Another broker leads the partition, or none.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// The disk has no room for the leader epoch.
+    /// The disk has no space for the leader epoch.
     #[error("the leader epoch cannot be written: {0}")]
     EpochNotWritten(Arc<str>),
     /// The log refused the batches.
@@ -92,7 +92,7 @@ pub enum Acknowledgement {
     NotLeader,
 }
 
-/// The leader's answer to a follower's fetch.
+/// The leader's response to a follower's fetch.
 #[derive(Debug)]
 pub struct ForFollower {
     /// Records, or where the logs diverge.
@@ -160,7 +160,7 @@ impl Partition {
     }
 
     /// Leads the partition in this epoch, or applies newer metadata of the same epoch. An older epoch is ignored. Only
-    /// a compacted log that was still being filled writes anything for it. If the disk has no room for that, the partition
+    /// a compacted log that was still being filled writes anything for it. If the disk has no space for that, the partition
     /// is led without appends until [`Self::write_epoch`] succeeds.
     ///
     /// # Errors
@@ -258,7 +258,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether this broker leads the partition in an epoch that the disk had no room for.
+    /// Whether this broker leads the partition in an epoch that the disk had no space for.
     pub fn lacks_epoch(&self) -> bool {
         let state = self.state.lock();
         state.unwritten_epoch.is_some() && matches!(state.role, Role::Leader(_))

@@ -2,7 +2,7 @@
 //!
 //! A broker counts the changes of all its logs and replicas together. While the count stands still, ticks and the rounds of fetch
 //! sessions visit no partition, and only record their times. One busy partition makes them visit all. The leader learns these times
-//! before it judges a follower, so it decides as if it had been visited.
+//! before it evaluates a follower, so it decides as if it had been visited.
 //!
 //! This holds only if whatever a visit could find is noted as a [change](highwater_storage::Changes): another role, high watermark,
 //! setting or pointer into the tier, a follower's request outside its session, and each event that leaves a leader not at rest.

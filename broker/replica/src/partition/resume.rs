@@ -7,7 +7,7 @@
 //! 2  n  producer snapshot, which has the offset
 //! ```
 //!
-//! A result without `records` had no room for the offer, and the follower asks again.
+//! A result without `records` had no capacity for the offer, and the follower asks again.
 //!
 //! The offer has the open transactions too, so the follower recognizes retries and indexes later aborts just as the leader does. A
 //! follower that would give up local records resumes only after it has read a manifest that covers them. Otherwise only one copy of

@@ -179,7 +179,7 @@ fn a_follower_stops_replicating_and_keeps_its_log_if_it_has_a_newer_epoch_than_t
     a.lead(9, &[1], 1);
     a.append(1, "later", Acks::Leader).unwrap();
     b.lead_over(&[&a], 10, &[2], 1);
-    // The answer of a leader whose log was rolled back.
+    // The response of a leader whose log was rolled back.
     let followed = a.pull_changed(&b, |result| result.error = ErrorCode::EpochAhead);
     assert!(matches!(followed, Followed::Quarantined));
     assert_eq!(a.epochs(), [9]);
@@ -251,7 +251,7 @@ fn role_changes_and_fetch_responses_of_a_stale_leader_epoch_are_ignored() {
     a.follow(&b, 6, false);
     a.lead(5, &[1, 2], 1);
     assert_eq!(a.partition.leads_in(), None);
-    // An answer of the earlier leader is ignored, too.
+    // A response of the earlier leader is ignored, too.
     b.lead(6, &[1, 2], 1);
     b.append(1, "x", Acks::Leader).unwrap();
     let (ask, _) = a.partition.ask().unwrap();

@@ -199,7 +199,7 @@ mod tests {
         let found = a
             .partition
             .on_follower_fetch(&fetch, true, Moment::default());
-        // Before the answer is complete, the transaction ends, and a consumer gets it.
+        // Before the response is complete, the transaction ends, and a consumer gets it.
         end_transaction(&a.partition, 7, 1, COMMIT);
         assert_eq!(a.partition.last_stable(), Offset::new(2));
         let found = found.unwrap();

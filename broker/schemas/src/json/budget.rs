@@ -216,8 +216,8 @@ pub(super) fn visit() {
     });
 }
 
-/// Begins the search for the reason of a refusal. It gets new steps, but only the time that is left. `error_bytes` is the most that
-/// an error takes beside its value.
+/// Begins the search for the reason why a record is refused. It gets new steps, but only the time that is left. `error_bytes` is the most
+/// that an error takes beside its value.
 pub(super) fn begin_errors(error_bytes: usize) {
     charge(|budget| {
         budget.error_bytes = Some(error_bytes);

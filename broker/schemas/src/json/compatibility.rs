@@ -1,7 +1,7 @@
 //! Whether a reader's schema accepts every document that a writer's schema accepts.
 //!
-//! The general question takes exponential time, so the judge looks for a proof by a fixed set of rules, and refuses a change
-//! for which it finds none. Each rule keeps one invariant: **the judge may forget what the writer promises, but never what
+//! The general question takes exponential time, so the prover looks for a proof by a fixed set of rules, and refuses a change
+//! for which it finds none. Each rule keeps one invariant: **the prover may forget what the writer promises, but never what
 //! the reader demands.**
 //!
 //! `build` translates each draft into the one notation of `graph`. `prover` takes the reader's rules one at a time, and hands

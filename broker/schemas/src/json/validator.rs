@@ -109,7 +109,7 @@ impl Validator {
                 return None;
             }
             is_refused = true;
-            // Finding the reason can cost far more than the verdict. An error's path can be as long as the record.
+            // Finding the reason can cost far more than the check itself. An error's path can be as long as the record.
             budget::begin_errors(ERROR_BYTES + sizes.text + self.largest_constant);
             compiled.validate(node).err().map(|error| describe(&error))
         });
@@ -265,7 +265,7 @@ fn most_specific<'e>(error: &'e ValidationError<'e>) -> &'e ValidationError<'e> 
     }
 }
 
-/// A value in few enough characters to leave room for the reason.
+/// A value in few enough characters to leave space for the reason.
 fn shown(value: &Value) -> String {
     match value {
         Value::Object(_) => "the object".to_owned(),

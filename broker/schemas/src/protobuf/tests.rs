@@ -372,7 +372,7 @@ fn a_scalar_type_reads_only_those_whose_values_it_holds() {
 
 #[test]
 fn compatibility_is_judged_by_the_wire_format() {
-    // Writer | reader | what the refusal says.
+    // Writer | reader | what the error says.
     let cases = "int32 a = 1; bool gone = 2; | int64 renamed = 1; bool new = 3; |
         bytes a = 1; | string a = 1; |A.a: the reader's string
         repeated int32 a = 1 [packed = false]; | int32 a = 1; |A.a: only the writer

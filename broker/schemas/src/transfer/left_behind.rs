@@ -80,7 +80,7 @@ pub(super) fn unsupported(what: &str) -> Failure {
 }
 
 /// Whether a copy can go on after this failure. A registry that is away, or refuses the login, would fail every request.
-/// Status 500 can be the answer for a single stored schema that the registry cannot parse.
+/// Status 500 can be the response for a single stored schema that the registry cannot parse.
 pub(super) fn concerns_one_item(failure: &Failure) -> bool {
     matches!(failure.status(), 400 | 403 | 409 | 413 | 414 | 422 | 500)
 }

@@ -48,7 +48,7 @@ fn check_gained(
         let target = settings.dead_letters.filter(|_| may_copy)?;
         let topics = topics.or_else(|| queues.subscription(name, worker?))?;
         let gained = topics.iter().filter(|one| queue.topic(one).is_none());
-        // Nobody has chosen this topic, and share consumers expect to need no right on it.
+        // Nobody has chosen this topic, and share consumers expect to need no permission on it.
         let is_own = settings.is_share_group && target.as_str() == share_group_dead_letters(name);
         Some((Vec::from_iter(gained.cloned()), target, is_own))
     })?;
@@ -231,13 +231,13 @@ impl Guarded for m::LeaseRequest {
             |at| permissions.check_topic(Read, at.topic_id),
             |at, error| Poll::refused(*at, error),
         );
-        // The refusals do not wait long for records.
+        // The denials do not wait long for records.
         if !refused.is_empty() {
             self.wait_ms_max = self.wait_ms_max.min(100);
         }
         let (checked_at, queue) = (permissions.index(), self.queue.clone());
         Ok(Some(Box::new(move |permissions, response| {
-            // A caller that has lost a right while it waited gets no records. Their leases run out.
+            // A caller that has lost a permission while it waited gets no records. Their leases run out.
             for one in response
                 .partitions
                 .iter_mut()

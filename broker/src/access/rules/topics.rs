@@ -13,7 +13,7 @@ use highwater_replica::api_error::ApiError;
 use crate::access::parts::sift;
 use crate::access::{Guard, Guarded, Permissions};
 
-/// Makes the result of a topic in which every partition has the refusal, and these other fields.
+/// Makes the result of a topic in which every partition has the denial, and these other fields.
 macro_rules! each_partition {
     ($topic:ident, $partition:ident { $($field:ident: $value:expr),* }) => {
         |topic, error| {

@@ -311,7 +311,7 @@ async fn denied_requests_and_acl_changes_are_written_to_the_audit_log() {
     let of = |api: &'static str| lines().filter(move |line| line["api"] == api);
     let counts = || of("Produce").map(|line| line["count"].as_u64().unwrap());
     let is_complete = async || counts().sum::<u64>() == 3;
-    eventually("all refusals are written at the end", is_complete).await;
+    eventually("all denials are written at the end", is_complete).await;
     for line in of("Produce") {
         let said =
             ["principal", "outcome", "operation", "resource", "reason"].map(|key| &line[key]);

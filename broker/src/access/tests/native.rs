@@ -81,7 +81,7 @@ impl Protocol for Native {
     }
 
     fn refuses(shown: &str, _: Option<ResourceKind>) -> bool {
-        // Metrics count the refusals of other requests by their codes.
+        // Metrics count the denials of other requests by their codes.
         let has_metrics = ["Ok(DescribeLoadResponse", "Ok(DumpDiagnosticsResponse"];
         !has_metrics.iter().any(|start| shown.starts_with(start))
             && (shown.contains("NotAuthorized") || shown.contains("AuthenticationRequired"))

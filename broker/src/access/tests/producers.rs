@@ -100,7 +100,7 @@ async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
         );
     }
     let is_foreign = |line: &serde_json::Value| line["reason"] == "foreign producer id";
-    world.audited("the refusals are recorded", is_foreign).await;
+    world.audited("the denials are recorded", is_foreign).await;
     world.broker.shutdown().await.unwrap();
 }
 
@@ -149,7 +149,7 @@ async fn transactional_produce_requires_the_transactional_id_that_owns_the_produ
     let error = written(&world, &mut mallory, &honest).await;
     assert_eq!(error, ErrorCode::None);
     let before = world.state();
-    // A confirmation holds for one pair of ids only, and a refusal is none.
+    // A confirmation holds for one pair of ids only, and a denial is no confirmation.
     for _ in 0..2 {
         for peer in [&mut mallory, &mut bob] {
             let error = written(&world, peer, &batch(other, 2)).await;

@@ -48,7 +48,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Bytes that the request holds until it is answered. Forwarding makes a copy of the batches, and so does a refusal.
+    /// Bytes that the request holds until it is answered. Forwarding makes a copy of the batches, and so does an error.
     pub(super) fn memory(&self) -> usize {
         let partitions = self.partitions.values();
         let of_partitions = partitions.map(|load| 2 * load.records.len() + PARTITION_BYTES);
@@ -120,7 +120,7 @@ pub(super) struct Batcher {
     places: Vec<RecordSlot>,
     /// The outcome of a record until its leader has written or refused it.
     unwritten: Failed,
-    /// The first refusal with each code. Later ones share its message.
+    /// The first error with each code. Later ones share its message.
     errors: Vec<Arc<ApiError>>,
 }
 

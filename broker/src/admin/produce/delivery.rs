@@ -1,6 +1,6 @@
 //! Brings batches to the leaders of their partitions, with the caller's permissions and `acks=all`.
 //!
-//! The batches have no sequence numbers. So they are sent again only after a refusal which proves that nothing was appended,
+//! The batches have no sequence numbers. So they are sent again only after an error which proves that nothing was appended,
 //! and one request never stores a record twice. If a leader names records as the cause, the others go again without them.
 
 use std::collections::BTreeMap;
@@ -234,7 +234,7 @@ impl Delivery<'_> {
     }
 }
 
-/// Notes what an answer means for the records of a partition. Returns whether those that are left are sent again.
+/// Notes what an outcome means for the records of a partition. Returns whether those that are left are sent again.
 fn settle(load: &mut Load, response: PartitionOutcome, places: &mut [RecordSlot]) -> bool {
     let error = match response {
         Ok(base) => {

@@ -126,7 +126,7 @@ pub(super) fn reply(is_fluent_bit: bool, places: &[RecordSlot]) -> Reply {
             offset: Some(offset.get()),
             ..Entry::default()
         },
-        // Only the first record of a refusal has the whole message, which limits the size of the response.
+        // Only the first record that an error affects has the whole message, which limits the size of the response.
         Err(failed) => {
             let is_first = explained.insert(Arc::as_ptr(&failed.error));
             failed_entry(failed, is_first && !is_fluent_bit)

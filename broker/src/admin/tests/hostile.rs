@@ -4,7 +4,7 @@ use std::ops::RangeBounds;
 
 use super::*;
 
-/// Whether the server has closed without an answer, or has answered with one of these statuses.
+/// Whether the server has closed without a response, or has answered with one of these statuses.
 fn is_closed_or(statuses: impl RangeBounds<u16>, response: &str) -> bool {
     response.is_empty() || statuses.contains(&HttpResponse::parse(response).status)
 }

@@ -1,4 +1,4 @@
-//! `openapi.json` says what the routes do, and answers are what it says.
+//! `openapi.json` says what the routes do, and responses are what it says.
 
 use std::collections::BTreeSet;
 

@@ -219,7 +219,7 @@ async fn concurrent_scram_attempts_do_not_bypass_the_failed_login_rate_limit() {
     let began = Instant::now();
     let mut polled = Vec::new();
     for guess in prepared {
-        // In this order, and without waiting for the refusals.
+        // In this order, and without waiting for the errors.
         let mut guess = Box::pin(futures_util::future::maybe_done(guess));
         futures_util::FutureExt::now_or_never(guess.as_mut());
         polled.push(guess);

@@ -1,4 +1,4 @@
-//! Judges one message of a login.
+//! Validates one message of a login.
 //!
 //! A user that does not exist gets keys that fit no password, and takes the same path as one that does. So neither the
 //! messages nor their times tell them apart.
@@ -26,7 +26,7 @@ use crate::auth::caller::Caller;
 use crate::service::api_error;
 use crate::shared::Shared;
 
-/// A refusal waits for this time, and for up to twice as long in addition.
+/// An error response waits for this time, and for up to twice as long in addition.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
 
 /// One step of a login.
@@ -42,7 +42,7 @@ pub(super) struct Attempt {
 enum Denial {
     /// The credentials are wrong. `user` is the name that the client claims, if it is known.
     Wrong { user: String, reason: String },
-    /// They were not judged; the client may know why.
+    /// They were not checked; the client may know why.
     NotNow(&'static str),
 }
 
@@ -106,7 +106,7 @@ impl Attempt {
         let keys = self.keys(user, &ScramHash::ALL);
         let passwords = &self.shared.security.logins.plain;
         self.check_turn(user)?;
-        // Each verdict is counted before anything waits, so guesses that arrive together are limited, too.
+        // Each outcome is counted before anything waits, so guesses that arrive together are limited, too.
         let is_right = match passwords.recall(user, &keys, &password) {
             Some(is_right) => is_right,
             None => {
@@ -147,7 +147,7 @@ impl Attempt {
             "the authorization identity is not the user of the token"
         } else if local.is_some() {
             // Otherwise, an account named `admin` at the provider would be the administrator here.
-            "the cluster has a user of this name, so the provider cannot vouch for it"
+            "the cluster has a user of this name, so the provider cannot attest to it"
         } else {
             let expires = claims.expires;
             let unknown = [UNKNOWN_GROUPS.to_owned()];

@@ -179,7 +179,7 @@ async fn append(
     served: &Arc<Served>,
     name: &TopicName,
 ) -> Result<DeadLetters, ApiError> {
-    // With security on, nobody's right to create the topic, or to see its records, has been checked.
+    // With security on, nobody's permission to create the topic, or to see its records, has been checked.
     if shared.security.mode == SecurityMode::Off
         && shared
             .cluster
@@ -239,7 +239,7 @@ async fn append(
     Ok(letters)
 }
 
-/// Kafka's clients do not create it. It gets room for the largest record of `source` with a letter's headers, if frames and
+/// Kafka's clients do not create it. It gets capacity for the largest record of `source` with a letter's headers, if frames and
 /// segments allow that.
 async fn create_dead_letter_topic(
     shared: &Arc<Shared>,

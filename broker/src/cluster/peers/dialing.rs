@@ -95,7 +95,7 @@ impl Dialing {
         connection.call(request, left()).await
     }
 
-    /// Says Hello at an address as a client of this cluster. Returns the refusal if an older broker answers.
+    /// Says Hello at an address as a client of this cluster. Returns the error if an older broker answers.
     pub(crate) async fn find_older(
         &self,
         address: &str,

@@ -20,12 +20,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// The handling of a request. Its output is the frame of the answer, if there is one.
+/// The handling of a request. Its output is the frame of the response, if there is one.
 pub(crate) type Handling = Pin<Box<dyn Future<Output = Option<Vec<Bytes>>> + Send>>;
 type Handler = Arc<dyn Fn(RequestHeader, Decoder) -> Handling + Send + Sync>;
 
 /// A broker that answers with the frames of its handler. It handles the requests of a connection concurrently, and
-/// sends each answer as soon as it is ready.
+/// sends each response as soon as it is ready.
 pub(crate) struct TestBroker {
     pub(crate) address: SocketAddr,
     stop: CancellationToken,
@@ -99,7 +99,7 @@ impl TestBroker {
     }
 }
 
-/// Encodes the answer of a handler.
+/// Encodes the response of a handler.
 pub(crate) fn respond<B: Wire>(header: RequestHeader, body: &B) -> Option<Vec<Bytes>> {
     Some(encode_response(body, header.version, header.correlation))
 }
@@ -125,7 +125,7 @@ async fn serve(
                 if header.api == Api::Hello.code() {
                     let _: HelloRequest = decode_body(input, header.version).expect("a Hello");
                     hellos.fetch_add(1, Ordering::SeqCst);
-                    let hello = respond(header, &hello(node, cluster)).expect("an answer");
+                    let hello = respond(header, &hello(node, cluster)).expect("a response");
                     let _ = responses.send(hello).await;
                     continue;
                 }

@@ -71,10 +71,10 @@ async fn failure(peers: &Peers, number: u32) -> RequestError {
     response.expect_err("the probe fails")
 }
 
-/// Sends a probe, which must get its own answer.
+/// Sends a probe, which must get its own response.
 async fn assert_echoed(peers: &Peers, number: u32) {
     let response = send_probe(peers, number).await;
-    assert_eq!(response.expect("an answer").term, u64::from(number));
+    assert_eq!(response.expect("a response").term, u64::from(number));
 }
 
 #[track_caller]
@@ -268,7 +268,7 @@ async fn a_late_response_is_not_matched_to_another_request() {
         })
     })
     .await;
-    // After the first answer the connection is open, however busy the machine is.
+    // After the first response the connection is open, however busy the machine is.
     assert!(send_probe(&peers, 7).await.is_ok());
     let short = Duration::from_millis(30);
     let error = peers.call(OTHER, &probe(1), short).await;
@@ -321,7 +321,7 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
 #[tokio::test]
 async fn an_invalid_response_frame_closes_the_connection() {
     let garbage: [&'static [u8]; 3] = [
-        // A frame of 4 GiB, a frame without room for a header, and an error about bytes that were not a request.
+        // A frame of 4 GiB, a frame too short for a header, and an error about bytes that were not a request.
         &[0xff, 0xff, 0xff, 0xff, 1, 2, 3],
         &[0, 0, 0, 2, 7, 7],
         &[0, 0, 0, 8, 0, 0, 0, 0, 0, 1, 0, 0],
@@ -437,7 +437,7 @@ async fn call_at_sends_one_request_to_an_address() {
     let broker = echoing(ClusterId::random()).await;
     let (dialing, address) = (Dialing::default(), broker.address.to_string());
     let response = dialing.call_at(&address, &probe(5), TIME_LIMIT).await;
-    assert_eq!(response.expect("an answer").term, 5);
+    assert_eq!(response.expect("a response").term, 5);
     assert_eq!(broker.hellos(), 1);
     broker.stop();
     let is_gone = async || std::net::TcpStream::connect(broker.address).is_err();

@@ -1,6 +1,6 @@
 //! One seed, as a broker without a cluster sees it: its addresses, and who answers there.
 //!
-//! A name may stand for one broker with several addresses, or for several brokers. Its answers may come in any order, and may
+//! A name may stand for one broker with several addresses, or for several brokers. The resolver's responses may come in any order, and may
 //! name only some of the addresses each time.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(super) struct Seed {
     pub(super) name: String,
     /// When the name last resolved to each address.
     resolved: BTreeMap<SocketAddr, Instant>,
-    /// The answers of the last round.
+    /// The responses of the last round.
     pub(super) responses: BTreeMap<SocketAddr, Option<DiscoverResponse>>,
 }
 
@@ -56,7 +56,7 @@ impl Seed {
         split.map_or(self.name.as_str(), |(host, _)| host)
     }
 
-    /// Takes note of an answer of the resolver. Returns the addresses to ask.
+    /// Takes note of a response of the resolver. Returns the addresses to ask.
     pub(super) fn on_resolved(&mut self, found: &[SocketAddr], now: Instant) -> Vec<SocketAddr> {
         self.resolved.extend(found.iter().map(|at| (*at, now)));
         let resolved = &mut self.resolved;

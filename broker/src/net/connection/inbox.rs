@@ -28,7 +28,7 @@ const LARGE_READ_BYTES: usize = 1 << 20;
 const FIRST_FRAME_BYTES_MAX: u32 = 256 << 10;
 
 thread_local! {
-    /// Takes the reads of connections that have no room of their own. So an idle connection needs no buffer, and one with
+    /// Takes the reads of connections that have no buffer space of their own. So an idle connection needs no buffer, and one with
     /// small requests needs only as much as it has received.
     static THREAD_BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
@@ -77,7 +77,7 @@ impl Inbox {
         self.buffer.is_empty()
     }
 
-    /// Makes room for the next read: for the missing part of the frame in progress, but for at most
+    /// Makes space for the next read: for the missing part of the frame in progress, but for at most
     /// four times the bytes that have arrived, because a length field alone must not cause an
     /// allocation.
     ///
@@ -91,7 +91,7 @@ impl Inbox {
             None => READ_BYTES,
         };
         let available = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
-        // Room for the whole frame first, while few bytes have to move for it.
+        // Space for the whole frame first, while few bytes have to move for it.
         if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(available.min(missing)) {
             return;
         }
@@ -107,7 +107,7 @@ impl Inbox {
         self.capacity = self.capacity.max(capacity);
     }
 
-    /// Makes room, waiting for memory if necessary, and reads.
+    /// Makes space, waiting for memory if necessary, and reads.
     ///
     /// Cancel safety: no bytes are lost.
     pub(super) async fn fill(

@@ -110,7 +110,7 @@ impl Wire {
             if let Err(reason) = checked {
                 shared.metrics.logins().failed.inc();
                 if !matches!(dialect, Dialect::Kafka(_)) {
-                    // Otherwise every handshake would have room for this state.
+                    // Otherwise every handshake would reserve memory for this state.
                     Box::pin(handshake::refuse_certificate(stream, &reason)).await;
                 }
                 return Err(Failure::Refused(reason));
@@ -227,7 +227,7 @@ impl SocketWriter<'_> {
         })
     }
 
-    /// Memory for ciphertext that waits for room in the socket, in bytes.
+    /// Memory for ciphertext that waits for buffer space in the socket, in bytes.
     pub(super) fn held(&self) -> usize {
         self.encryption.map_or(0, Encryption::held)
     }

@@ -26,7 +26,7 @@ use crate::cluster::lease;
 use crate::resources::disk_space::Writers;
 use crate::resources::spawn;
 
-/// How long an answer may take beyond the time that the leader was asked to wait for records.
+/// How long a response may take beyond the time that the leader was asked to wait for records.
 const RESPONSE_GRACE: Duration = Duration::from_secs(5);
 /// Shortest time between two fetches if the first one brought nothing new: a leader that is stopping answers
 /// without waiting.
@@ -36,12 +36,12 @@ const REPORT_PAUSE: Duration = Duration::from_millis(20);
 /// Assignment changes arrive in bursts; wait this long to batch them.
 const GATHER: Duration = Duration::from_millis(2);
 /// How long a request stands at least before it is given up for one with other partitions. The next one names all
-/// partitions, so a stream of changes must not cause a request each. An answer ends the wait.
+/// partitions, so a stream of changes must not cause a request each. A response ends the wait.
 const KEPT_PER_PARTITION: Duration = Duration::from_micros(50);
 const KEPT_MAX: Duration = Duration::from_millis(200);
-/// Pause between two fetches while the disk has no room for records.
+/// Pause between two fetches while the disk has no space for records.
 const DISK_FULL: Duration = Duration::from_millis(200);
-/// Threads for answers that wait for the disk: after a change of leaders, thousands of logs may have to be truncated.
+/// Threads for responses that wait for the disk: after a change of leaders, thousands of logs may have to be truncated.
 const SLOW_THREADS: usize = 16;
 /// Pause while this broker is not registered.
 const UNREGISTERED: Duration = Duration::from_millis(50);
@@ -83,7 +83,7 @@ struct Task<'a> {
     shared: &'a Arc<Shared>,
     source: &'a Arc<Source>,
     fetcher_kind: FetcherKind,
-    /// Writes the records of the last answer to the disk, while the next one is fetched.
+    /// Writes the records of the last response to the disk, while the next one is fetched.
     writing_back: Option<JoinHandle<()>>,
     /// The metadata of this round, from which `rates` was computed.
     image: Arc<ClusterImage>,
@@ -95,7 +95,7 @@ struct Task<'a> {
 }
 
 impl Task<'_> {
-    /// Sends one request and applies its answer. Returns how long to wait before the next.
+    /// Sends one request and applies its response. Returns how long to wait before the next.
     async fn round(&mut self, seen: usize) -> Option<Duration> {
         let shared = self.shared;
         let deps = &shared.deps;
@@ -130,7 +130,7 @@ impl Task<'_> {
             self.source.changed(self.fetcher_kind, seen).await;
             let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
             let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
-            // A late answer to a short poll shows a busy leader, which a fetch of all partitions would make busier.
+            // A late response to a short poll shows a busy leader, which a fetch of all partitions would make busier.
             if self.fetcher_kind == FetcherKind::InSync && long_poll <= kept {
                 std::future::pending::<()>().await;
             }
@@ -173,7 +173,7 @@ impl Task<'_> {
             return Some(DISK_FULL);
         }
         let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
-        // A follower with consumers gets an answer for each commit, and the next records must not wait because of it.
+        // A follower with consumers gets a response for each commit, and the next records must not wait because of it.
         rest.filter(|_| !is_due && !applied.iter().any(|one| one.has_committed))
     }
 
@@ -200,7 +200,7 @@ impl Task<'_> {
         (total.0.min(share.0), total.1.max(share.1))
     }
 
-    /// Applies the answers. Those that have to wait for the disk are applied on a thread that may block.
+    /// Applies the responses. Those that have to wait for the disk are applied on a thread that may block.
     async fn take_in(&self, mut received: Vec<Received>) -> Vec<Applied> {
         let now = self.shared.deps.clock.stamp();
         for one in &received {
@@ -239,7 +239,7 @@ impl Task<'_> {
         }
     }
 
-    /// Applies answers that only append on so many other threads, each of which takes one partition after the other.
+    /// Applies responses that only append on so many other threads, each of which takes one partition after the other.
     /// Meanwhile this thread is free to report the syncs of the first ones.
     async fn append_on(
         &self,
@@ -268,7 +268,7 @@ impl Task<'_> {
         applied
     }
 
-    /// Applies answers that only append on this thread, with one commit of the journal for all.
+    /// Applies responses that only append on this thread, with one commit of the journal for all.
     fn append_here(&self, received: &[Received], now: Timestamp) -> Vec<Applied> {
         let gathering = self.shared.deps.engine.gather();
         let applied = received.iter().map(|one| one.apply(now)).collect();

@@ -34,11 +34,11 @@ struct Network {
     is_cut: AtomicBool,
     refuses: AtomicBool,
     fetches: AtomicUsize,
-    /// New long polls get no answer.
+    /// New long polls get no response.
     holds_polls: AtomicBool,
-    /// Requests that name the partition [`key`] get no answer.
+    /// Requests that name the partition [`key`] get no response.
     holds_first_partition: AtomicBool,
-    /// Each request without an answer owns a clone until the follower cancels it.
+    /// Each request without a response owns a clone until the follower cancels it.
     held_polls: Arc<()>,
 }
 
@@ -84,7 +84,7 @@ impl Network {
         fetch.bring_in();
         let mut topics = fetch.finish(leader.fetches().sessions).topics;
         if self.refuses.load(Ordering::Acquire) {
-            // Within a session, an answer has only the partitions with news.
+            // Within a session, a response has only the partitions with news.
             for result in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
                 result.error = ErrorCode::NotLeader;
             }
@@ -217,7 +217,7 @@ fn an_acknowledgement_does_not_wait_for_the_backlog_of_another_partition() {
 fn a_replica_that_has_caught_up_takes_part_in_commits_before_the_metadata_has_it_in_the_isr() {
     let (network, [a, b, _c]) = replicas(Durability::Synced);
     a.lead(1, &[1], 1);
-    // An answer has room for only one of these.
+    // A response has capacity for only one of these.
     let value = "x".repeat(600_000);
     for _ in 0..3 {
         a.append(1, &value, Acks::All).unwrap();
@@ -245,7 +245,7 @@ fn large_responses_for_many_partitions_are_replicated_and_committed_with_any_num
         let (network, [a, b, _c]) = replicas(Durability::Synced);
         let pairs = [1, 2, 3, 4, 5, 6].map(|number| a.lead_another(number, &b));
         for (led, tag) in pairs.iter().map(|pair| &pair[0]).zip('a'..='f') {
-            // An answer has 1 MiB, so each has two or three partitions, and leaves out others.
+            // A response has 1 MiB, so each has two or three partitions, and leaves out others.
             let records = batch(1, &tag.to_string().repeat(300_000));
             for _ in 0..2 {
                 led.append_as_leader(&records, Acks::All, Timestamp::from_millis(5))
@@ -307,7 +307,7 @@ fn a_follower_retries_fetches_until_the_leader_stops_refusing_them() {
     network.refuses.store(true, Ordering::Release);
     let follower = Follower::start(&b, &network);
     follower.follow(&a, 1);
-    wait_for("a few refusals", || {
+    wait_for("a few errors", || {
         network.fetches.load(Ordering::Relaxed) >= 4
     });
     assert_eq!(b.log().end(), at(0));
@@ -352,7 +352,7 @@ fn shutdown_cancels_the_waiting_fetch_and_ends_all_fetching() {
     wait_for("nothing can fetch", || Arc::strong_count(&network) == 1);
 }
 
-/// A disk that followers fill to its last byte has no room for the files that the next start writes.
+/// A disk that followers fill to its last byte has no space for the files that the next start writes.
 #[test]
 fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_room() {
     let (network, [a, b, _c]) = replicas(Durability::Replicated);

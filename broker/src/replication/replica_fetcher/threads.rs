@@ -1,16 +1,16 @@
 //! How many threads the fetchers have on a machine.
 //!
-//! One thread for every four cores receives answers, and up to one for every two cores appends a large answer. Both numbers are 1
+//! One thread for every four cores receives responses, and up to one for every two cores appends a large response. Both numbers are 1
 //! on up to two cores, and otherwise at least 2.
 
 /// The numbers of threads for fetching from all leaders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ThreadCounts {
-    /// Threads that receive answers, and append the small ones.
+    /// Threads that receive responses, and append the small ones.
     pub(super) workers: usize,
-    /// The most threads that append one large answer together.
+    /// The most threads that append one large response together.
     pub(super) appenders: usize,
-    /// The size of the pool for the appenders of all leaders, and for answers that wait for the disk. Its threads are started
+    /// The size of the pool for the appenders of all leaders, and for responses that wait for the disk. Its threads are started
     /// on demand.
     pub(super) blocking_max: usize,
 }

@@ -4,14 +4,14 @@
 //! without waiting. If the first one is refused, say because the partition is not open yet, the second one would be appended.
 //! librdkafka concludes from its acknowledgement that the first one is in the log, and reports both as delivered.
 //!
-//! So after a refusal, a connection refuses the following batches of the producer for that partition, until the sequence
+//! So after an error, a connection refuses the following batches of the producer for that partition, until the sequence
 //! numbers go back: clients repeat their oldest unacknowledged batch first. If a gap was filled elsewhere and the log has
 //! forgotten the producer since, that costs one retry.
 //!
-//! A gap outlasts the producer's epoch. After a final refusal, Java's producer numbers its batches in flight from 0 in a new
+//! A gap outlasts the producer's epoch. After a final error, Java's producer numbers its batches in flight from 0 in a new
 //! epoch, and may send a later batch before it repeats them.
 //!
-//! A log that knows the producer judges the order itself. But while the gap is open, the client must not hear that a batch is
+//! A log that knows the producer checks the order itself. But while the gap is open, the client must not hear that a batch is
 //! out of order: librdkafka would begin a new epoch, in which the log does not recognize the retry of a batch that has timed out.
 
 use std::collections::HashMap;
@@ -70,7 +70,7 @@ impl Gaps {
         self.has_overflowed
     }
 
-    /// Records a refusal.
+    /// Records an error.
     pub(super) fn open(&mut self, topic: &TopicRef, partition: PartitionId, batch: ProducerStamp) {
         let Some(key) = self.key(topic, partition, batch) else {
             return;

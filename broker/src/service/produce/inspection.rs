@@ -35,7 +35,7 @@ use crate::shared::Shared;
 /// The timestamp of a record that has none.
 const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 
-/// What the batches for a partition are judged by, as of the arrival of their request.
+/// What the batches for a partition are checked against, as of the arrival of their request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rules {
     pub(super) timestamps: TimestampPolicy,

@@ -95,7 +95,7 @@ impl Postponed {
         let (rules, records) = (self.checked.rules, self.batches.records.clone());
         let quick_check = rules.quick_check(shared, &partition);
         // Producers limit a request by its compressed size, and with `acks=0` they never repeat it. Each partition waits for
-        // a turn of its own, so it takes no more from other connections than a request of its own would.
+        // a permit of its own, so it takes no more from other connections than a request of its own would.
         let mut lent = if rules.is_strict {
             decompression.clone()
         } else {

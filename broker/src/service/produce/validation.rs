@@ -124,7 +124,7 @@ impl Validation {
     /// Checks the verified batches for a partition.
     ///
     /// # Errors
-    /// `SchemaMismatch`; `Busy` if the verdict needs the registry and that does not answer; those of [`Pass::run`].
+    /// `SchemaMismatch`; `Busy` if the check needs the registry and that does not answer; those of [`Pass::run`].
     pub(super) async fn check(
         &mut self,
         shared: &Arc<Shared>,
@@ -134,7 +134,7 @@ impl Validation {
     ) -> Result<(), ProduceError> {
         let topic = topic_of(&shared.cluster, &shared.coordinators, partition);
         if look_up::usable(shared, &topic).is_none() {
-            // Without an answer, what is known stays in force.
+            // Without a response, what is known stays in force.
             let deadline = self.deadline();
             look_up::catch_up(shared, &topic, self.arrived, deadline).await;
         }
@@ -160,7 +160,7 @@ impl Validation {
             }
             findings = self.run(pass.clone()).await?;
         }
-        // One bad record decides, even if others could not be judged.
+        // One bad record decides, even if others could not be validated.
         if let Some(reason) = findings.reason.take() {
             return Err(ProduceError::InvalidRecords {
                 error: api_error(ErrorCode::SchemaMismatch, reason),

@@ -17,13 +17,13 @@ use super::identity::{Identity, Source};
 use super::routes::RegistryRequest;
 use super::{Reply, json, reads, unavailable};
 
-/// After this time no further version is compared, so that the answer comes before a relaying broker gives up.
+/// After this time no further version is compared, so that the response comes before a relaying broker gives up.
 pub(super) const COMPARE_MAX: Duration = Duration::from_secs(3);
 
 /// A level that is not transitive looks at so many versions for values that would be misread.
 const MISREAD_VERSIONS_MAX: usize = 20;
 
-/// What `judge` finds between a new schema and a version, in the directions that the level demands.
+/// What `evaluate` finds between a new schema and a version, in the directions that the level demands.
 fn objections(
     new: &Schema,
     (version, old): (u32, &Schema),

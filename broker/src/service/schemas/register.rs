@@ -115,7 +115,7 @@ impl RegistryRequest<'_> {
         }
     }
 
-    /// Records may carry the id of an imported schema, so it is neither judged nor respelled.
+    /// Records may carry the id of an imported schema, so it is neither checked nor respelled.
     fn imported(
         &self,
         subject: &str,

@@ -14,7 +14,7 @@ pub(crate) struct Demand {
     arrived: Notify,
 }
 
-/// The requests that one pass serves. Dropping them tells them that the task had no right to write.
+/// The requests that one pass serves. Dropping them tells them that the task was not allowed to write.
 #[derive(Debug)]
 pub(crate) struct Requesters(Vec<oneshot::Sender<Outcome>>);
 

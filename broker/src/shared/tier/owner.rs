@@ -124,7 +124,7 @@ impl Owner {
             })
     }
 
-    /// See [`SuspectMarks::compare`]. Returns the doubts that are left.
+    /// See [`SuspectMarks::compare`]. Returns the suspect marks that are left.
     pub(crate) fn compare(
         &self,
         newest: Option<&Catalog>,

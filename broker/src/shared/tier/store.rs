@@ -220,7 +220,7 @@ impl TierStore {
             error.map(|error| format!("cannot write the schemas: {error}"));
     }
 
-    /// Reads the files of credentials and trust that have changed. Returns the refusals, and logs each once.
+    /// Reads the files of credentials and trust that have changed. Returns the errors, and logs each once.
     fn review_files(&self) -> Vec<String> {
         // Large uploads may be rare, and must know the last good content too when a file is refused.
         let _ = opened(self.bulk.as_ref());

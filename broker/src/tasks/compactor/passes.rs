@@ -42,7 +42,7 @@ struct State {
     is_stopped: bool,
 }
 
-/// The right to make a pass over a log. Dropping it frees the log and what the pass has held.
+/// A permit to make a pass over a log. Dropping it frees the log and what the pass has held.
 #[derive(Debug)]
 pub(super) struct Permit<'a> {
     passes: &'a Passes,

@@ -12,10 +12,10 @@ use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
 use crate::telemetry::lag::{LAGS_MAX, QueueBacklog};
 
-/// A queue takes at least the room of so many partitions, which limits the series to those of 1,000 queues.
+/// A queue takes at least the capacity of so many partitions, which limits the series to those of 1,000 queues.
 const CAPACITY_MIN: usize = LAGS_MAX / 1000;
 
-/// The queues that the metrics have room for, and the number of the others.
+/// The queues that the metrics have capacity for, and the number of the others.
 pub(super) async fn look(shared: &Shared, client: &ClusterClient) -> (Vec<QueueBacklog>, u64) {
     let (chosen, left_out) = choose(shared);
     let views = measure(client, &chosen, shared.clock.stamp()).await;

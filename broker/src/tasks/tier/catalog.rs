@@ -272,7 +272,7 @@ async fn groups(client: &ClusterClient) -> (Vec<m::OffsetFetchGroupResult>, bool
         asking.insert(node, groups_of(client, node));
     }
     let responses = join_all(asking.into_values()).await;
-    // A group that has moved may be in two answers, or in none.
+    // A group that has moved may be in two responses, or in none.
     let is_stable = !leaders.contains(&None) && leaders == coordinator_nodes(&client.image());
     let is_complete = is_stable && responses.iter().all(|(_, is_complete)| *is_complete);
     let groups = responses.into_iter().flat_map(|(groups, _)| groups);
@@ -394,7 +394,8 @@ async fn handled_letters(
     if pages.len() > pages_max {
         warn!(
             queue,
-            "the catalog has no room for all handled dead letters, so a recovery would bring some back: redrive or discard the oldest letters"
+            "the catalog has no space for all handled dead letters, so a recovery would bring some back: \
+             redrive or discard the oldest letters"
         );
         pages.truncate(pages_max);
     }

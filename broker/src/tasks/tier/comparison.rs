@@ -46,7 +46,7 @@ async fn finds_claim(shared: Arc<Shared>) -> bool {
     false
 }
 
-/// Returns when no doubt is left.
+/// Returns when no suspect mark is left.
 pub(super) async fn run(shared: Arc<Shared>) {
     let owner = &shared.replicas.tier.owner;
     // Without a lease, the image may still be catching up.

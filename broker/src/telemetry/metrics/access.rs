@@ -1,4 +1,4 @@
-//! The counters of refusals, of quotas, and of the audit log.
+//! The counters of denials, of quotas, and of the audit log.
 
 use std::collections::HashSet;
 

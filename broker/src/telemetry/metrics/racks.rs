@@ -41,7 +41,7 @@ impl RackCounters {
         }
     }
 
-    /// Counts an answer that is sent.
+    /// Counts a response that is sent.
     pub(super) fn fetched(&self, delivery: Delivery) {
         match delivery.is_same_rack {
             None => {}

@@ -1,7 +1,7 @@
 //! A slot is the subject of one load: wanted, in flight, or in memory.
 //!
 //! A load takes its memory before it starts. Loads that readers wait for start in turns by connection, and none overtakes
-//! one that lacks memory. A loaded slot makes room only when its readers have moved on or have had their time. Otherwise
+//! one that lacks memory. A loaded slot is evicted only when its readers have moved on or have had their time. Otherwise
 //! more readers than the cache has blocks would drop each other's blocks unread.
 
 use std::cmp::Reverse;
@@ -414,7 +414,7 @@ impl Slots {
         }
         due.sort_unstable();
         for ((need, turn), spot, bytes) in due {
-            // Read-ahead leaves room for the first load of another reader.
+            // Read-ahead leaves capacity for the first load of another reader.
             let reserved = if need == Need::Ahead {
                 self.limits.loads_max / 4
             } else {
@@ -458,7 +458,7 @@ impl Slots {
         loads
     }
 
-    /// The slots that may make room, the least recently used last.
+    /// The slots that may be evicted, the least recently used last.
     fn spare(&self, now: Moment) -> Vec<(Reverse<Moment>, Spot)> {
         let spare = self.all.iter().filter(|(_, slot)| slot.is_spare(now));
         let mut spare: Vec<_> = spare

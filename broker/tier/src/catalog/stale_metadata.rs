@@ -17,10 +17,10 @@ use highwater_replica::key::Key;
 use super::{Catalog, CatalogTopic};
 
 pub(super) const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
-/// A doubt about this setting stands for deletions that the metadata lacks. An operator rejects them by changing it.
+/// A suspect mark on this setting stands for deletions that the metadata lacks. An operator rejects them by changing it.
 pub(super) const TIERED: &str = "tiered";
 
-/// The doubts of one broker. They only ever end. The default has none.
+/// The suspect marks of one broker. They are only ever removed. The default has none.
 #[derive(Debug, Clone, Default)]
 pub struct SuspectMarks {
     /// Each with the topic's own value at the start.
@@ -69,7 +69,7 @@ impl Catalog {
 }
 
 impl SuspectMarks {
-    /// Doubts everything in the first image of a broker.
+    /// Marks everything in the first image of a broker as suspect.
     #[must_use]
     pub fn of(image: &ClusterImage) -> Self {
         let (mut settings, mut uncompared) = (BTreeMap::new(), BTreeSet::new());
@@ -93,7 +93,7 @@ impl SuspectMarks {
         }
     }
 
-    /// Ends the doubts about settings that were changed since the start.
+    /// Removes the suspect marks from settings that were changed since the start.
     pub fn on_image(&mut self, image: &ClusterImage) {
         self.settings.retain(|(id, key), first| {
             image
@@ -102,7 +102,7 @@ impl SuspectMarks {
         });
     }
 
-    /// Ends the doubts that the newest catalog does not support. The image must have been taken after it was read.
+    /// Removes the suspect marks that the newest catalog does not support. The image must have been taken after it was read.
     pub fn compare(
         &mut self,
         newest: Option<&Catalog>,

@@ -1,5 +1,5 @@
-//! What proves that an object is missing or too short. One answer does not: a server whose disks are coming back denies
-//! objects that it has, and a gateway can cut an answer off. A listing that begins after that answer must agree.
+//! What proves that an object is missing or too short. One response does not: a server whose disks are coming back denies
+//! objects that it has, and a gateway can cut a response off. A listing that begins after that response must agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! A tiered partition and a plain one get the same seeded history, and must answer and delete alike.
 //!
-//! Retention removes pieces from one and segments from the other, so their starts may differ within the documented bounds. Answers
+//! Retention removes pieces from one and segments from the other, so their starts may differ within the documented bounds. Responses
 //! depend on the start. So `answers` compares them with those of a third, plain partition that is trimmed along with the tiered one.
 
 use std::collections::VecDeque;

@@ -13,7 +13,7 @@ use crate::queues::{SavedLetters, SavedQueue};
 use crate::testing::run;
 
 /// A queue with three partitions, in which only the record `stuck` before `next` is unfinished. Each page counts as 15 bytes,
-/// and a response has room for two.
+/// and a response has capacity for two.
 pub(super) fn saved(stuck: u8, next: u64, mut bytes_left: usize) -> SavedQueue {
     let at = |number| TopicPartition {
         topic_id: KEY.0,

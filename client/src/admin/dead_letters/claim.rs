@@ -148,7 +148,7 @@ impl<'a> Claim<'a> {
         Err(refused(self.queue, ErrorCode::PreconditionFailed, message))
     }
 
-    /// Checks that the caller has the right, and the coordinator the room, to store this.
+    /// Checks that the caller has the permission, and the coordinator the capacity, to store this.
     pub(super) async fn validate(&self, progress: &Progress) -> Result<(), AdminError> {
         let mut request = progress.request(self.queue);
         request.validate_only = true;
@@ -209,7 +209,7 @@ fn check_alone(
 
 /// The marks of a mirror are copied when it is promoted. Until then, letters that the source has discarded seem pending.
 async fn check_not_mirror(admin: &Admin, queue: &str, dead: &str) -> Result<(), AdminError> {
-    // A redrive does not need the right DescribeConfigs, and the walk reports a missing topic.
+    // A redrive does not need the permission DescribeConfigs, and the walk reports a missing topic.
     let ignored = [ErrorCode::NotAuthorized, ErrorCode::UnknownTopicOrPartition].map(Some);
     let settings = match admin.describe_configs(dead, Some(&[m::MIRROR_ID])).await {
         Err(error) if ignored.contains(&error.broker_code()) => return Ok(()),

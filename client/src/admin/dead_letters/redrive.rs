@@ -226,7 +226,7 @@ impl Run<'_> {
                 let source = (topic.as_str(), source);
                 let mut count = self.relist(step.at, source, letters, false).await?;
                 if count == 0 {
-                    // The wait for room may be long, and the caller may give it up.
+                    // The wait for capacity may be long, and the caller may give it up.
                     self.claim.store(&step.progress(*handled)).await?;
                     count = self.relist(step.at, source, &letters[..1], true).await?;
                 }
@@ -259,7 +259,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Has the leader list the originals of the first letters again, as many as it has room for. Returns their number.
+    /// Has the leader list the originals of the first letters again, as many as it has capacity for. Returns their number.
     async fn relist(
         &mut self,
         at: TopicPartition,

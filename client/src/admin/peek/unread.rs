@@ -98,7 +98,7 @@ impl Scan<'_> {
         !self.found.has_more && (self.held_ms == 0 || self.peek.wants(JobState::Delayed))
     }
 
-    /// Without a choice of states, the list is merely shorter. With one, an empty list must not pass for the answer.
+    /// Without a choice of states, the list is merely shorter. With one, an empty list must not pass for the result.
     fn give_up(&mut self, next: Offset) -> Result<(), AdminError> {
         self.found.has_more = true;
         if self.peek.states.is_empty() {

@@ -19,10 +19,10 @@ use super::{Finished, PartitionQueue, QueueOptions};
 /// Every topic accepts batches of this size, because `max.message.bytes` is at least 1 KiB.
 const BYTES_ALWAYS_ACCEPTED: usize = 1 << 10;
 
-/// After this time without a refusal, full batches are tried again, because the limit may have been raised.
+/// After this time without a size error, full batches are tried again, because the limit may have been raised.
 const LIMIT_LASTS: Duration = Duration::from_secs(60);
 
-/// The size of batches, before compression, to which a partition keeps since a refusal.
+/// The size of batches, before compression, to which a partition keeps since a size error.
 #[derive(Debug)]
 pub(super) struct SizeLimit {
     bytes: usize,

@@ -41,7 +41,7 @@ pub fn ends_of(log: &Log) -> Vec<u64> {
     log.iter().map(|records| records.len() as u64).collect()
 }
 
-/// What happens to a batch. An answer never denies an append that has happened.
+/// What happens to a batch. A response never denies an append that has happened.
 #[derive(Debug, Clone, Copy)]
 pub enum BatchFault {
     RespondSlowly,

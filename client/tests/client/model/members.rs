@@ -248,7 +248,7 @@ impl Member {
         }
     }
 
-    /// Sometimes pauses partitions for one call. Returns the patience for that call.
+    /// Sometimes pauses partitions for one call. Returns the timeout for that call.
     fn steer(&mut self, consumer: &mut Consumer) -> CancelAfter {
         if !self.paused.is_empty() {
             consumer.resume(&self.paused);

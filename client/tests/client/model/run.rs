@@ -20,7 +20,7 @@ use super::rules;
 use super::timing::{join, pause};
 use crate::support::{DEADLINE, QUICK_BACKOFF};
 
-/// The request timeout of a hasty client, and so the price of a lost answer.
+/// The request timeout of a hasty client, and so the price of a lost response.
 const HASTY_TIMEOUT: Duration = Duration::from_millis(1200);
 
 pub async fn run(plan: &Plan) {

@@ -20,7 +20,7 @@ fn values(count: u64) -> Vec<String> {
     (0..count).map(value).collect()
 }
 
-/// Refuses larger batches. Returns the number of refusals.
+/// Refuses larger batches. Returns the number of errors that it has sent.
 fn limit_batches(broker: &FakeBroker, bytes_max: usize) -> Arc<AtomicUsize> {
     let errors = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&errors);

@@ -41,7 +41,7 @@ pub enum CoordinatorAction {
 
 pub(super) type GroupScript = Box<dyn FnMut(GroupCall) -> CoordinatorAction + Send>;
 
-/// Time between two looks of a held request at its answer.
+/// Time between two looks of a held request at its response.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
 
 pub(super) fn find_coordinator(

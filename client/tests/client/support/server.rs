@@ -245,7 +245,7 @@ impl FakeBroker {
         *self.shared.world.script.lock() = Some(Box::new(script));
     }
 
-    /// Applies these verdicts to the first produce requests. Later ones are appended.
+    /// Applies these actions to the first produce requests. Later ones are appended.
     pub fn on_first_produces(&self, verdicts: Vec<BrokerAction>) {
         let mut verdicts = verdicts.into_iter();
         self.on_produce(move |_| verdicts.next().unwrap_or(BrokerAction::Append));

@@ -71,7 +71,7 @@ impl<M: Machine<Settings: Default>> Shard<M> {
         run(&mut self.machine, &at)
     }
 
-    /// Carries out a request. Its answer may come later.
+    /// Carries out a request. Its response may come later.
     pub fn ask(&mut self, request: M::Request, now_ms: u64) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -95,12 +95,12 @@ impl<M: Machine<Settings: Default>> Shard<M> {
         self.responses.extend(decision.replies);
     }
 
-    /// The answer to a request, once.
+    /// The response to a request, once.
     pub fn respond(&mut self, ticket: Ticket) -> Option<M::Reply> {
         self.responses.remove(&ticket)
     }
 
-    /// Another coordinator reads the log. Nobody gets an answer from the old one.
+    /// Another coordinator reads the log. Nobody gets a response from the old one.
     pub fn fail_over(&mut self, now_ms: u64) {
         self.epoch += 1;
         self.responses.clear();

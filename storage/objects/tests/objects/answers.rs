@@ -1,4 +1,4 @@
-//! What a store makes of good and bad answers.
+//! What a store makes of good and bad responses.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -19,7 +19,7 @@ async fn impatient(millis: u64, script: &[Reply]) -> Store {
     mock.store(|options| options.time_limit = Duration::from_millis(millis))
 }
 
-/// An answer that lacks the end of its body.
+/// A response that lacks the end of its body.
 fn unfinished() -> String {
     respond(200, "", "hello").replace("hello", "he")
 }

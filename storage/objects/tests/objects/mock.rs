@@ -18,7 +18,7 @@ pub(super) type Respond = dyn Fn(&str) -> String + Send + Sync;
 
 #[derive(Clone)]
 pub(super) enum Reply {
-    /// Sends this, and waits for the next request. With less than a whole answer, that is a stall.
+    /// Sends this, and waits for the next request. With less than a whole response, that is a stall.
     Send(String),
     /// Sends this, and closes the connection.
     Cut(String),

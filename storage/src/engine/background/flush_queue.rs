@@ -25,7 +25,7 @@ pub(crate) enum FlushReason {
 }
 
 impl FlushReason {
-    /// Whether nobody waits for such a sync, so that it takes turns at the disk.
+    /// Whether nobody waits for such a sync, so that it needs a permit for the disk.
     pub(crate) const fn is_paced(self) -> bool {
         matches!(self, Self::Timer | Self::WriteBack)
     }
@@ -46,7 +46,7 @@ pub(super) enum FlushThread {
 #[derive(Debug, Default)]
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
-    /// A sync mostly waits for the disk's answers, so no log should wait for another one's.
+    /// A sync mostly waits for the disk's responses, so no log should wait for another one's.
     overlaps: bool,
     stopped: bool,
 }
@@ -74,7 +74,7 @@ pub(crate) struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// `overlaps` is the verdict of the scheduler.
+    /// `overlaps` is the decision of the scheduler.
     pub(crate) fn request(&self, log: Arc<Log>, overlaps: bool) {
         let mut state = self.state.lock();
         if !state.stopped {

@@ -141,7 +141,7 @@ fn a_follower_that_has_forgotten_a_producer_does_not_store_its_retry_as_the_lead
     let other = follower(60);
     let mut table = follower(70);
     assert!(table.get(ProducerId::new(0)).is_none());
-    // Neither room nor a truncation brings the producer back.
+    // Neither free capacity nor a truncation brings the producer back.
     drop(other);
     table.replace(table.clone());
     for minute in 0..10 {

@@ -1,10 +1,10 @@
-//! The verdicts on the batches of producers.
+//! The results of checking the batches of producers.
 
 use highwater_protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use thiserror::Error;
 
-/// The verdict on a batch from a producer.
+/// The result of checking a batch from a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SequenceCheck {
     /// Append the batch.
@@ -41,7 +41,7 @@ pub enum SequenceCheck {
     },
 }
 
-/// The verdict on batches of which either all or none are appended.
+/// The result of checking batches of which either all or none are appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchesCheck {
     /// Append the batches.
@@ -99,7 +99,7 @@ pub enum SequenceError {
     PartlyDuplicate,
 }
 
-/// Converts the verdict on a single batch.
+/// Converts the result for a single batch.
 pub(super) fn one(
     header: &BatchHeader,
     check: SequenceCheck,

@@ -250,14 +250,14 @@ impl Producers {
         self.known.insert(id, Entry::new(producer));
     }
 
-    /// The verdict on a batch. A batch without a producer id is appended.
+    /// The result of checking a batch. A batch without a producer id is appended.
     #[must_use]
     pub fn check(&self, header: &BatchHeader) -> SequenceCheck {
         let known = header.producer.and_then(|stamp| self.get(stamp.id));
         Producer::check(known, header)
     }
 
-    /// The verdict on batches of which either all or none are appended. Each is checked as if those before it were in
+    /// The result of checking batches of which either all or none are appended. Each is checked as if those before it were in
     /// the log.
     ///
     /// # Errors
@@ -413,7 +413,7 @@ impl Producers {
         share.map_or(own, |share| own.max(share.pressure(more)))
     }
 
-    /// Removes one producer if room for `more` is short. Returns whether it did.
+    /// Removes one producer if capacity for `more` is short. Returns whether it did.
     fn displace(&mut self, more: usize) -> bool {
         let Some(id) = self.first_to_forget(self.pressure(more)) else {
             return false;
@@ -502,7 +502,7 @@ impl Producers {
         self.silent.front().map(|(id, _)| *id)
     }
 
-    /// Forgets producers without a batch for [`IDLE_MS_MAX`], and those for which room is short. Called periodically.
+    /// Forgets producers without a batch for [`IDLE_MS_MAX`], and those for which capacity is short. Called periodically.
     ///
     /// A producer that is known only from the log counts as active now, because its timestamps say nothing about this
     /// broker's clock. If that clock seems to have jumped since the last call, all producers count as active now: a

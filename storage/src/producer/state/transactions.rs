@@ -1,9 +1,9 @@
 //! Transactions of producers in a partition.
 //!
 //! A transaction begins with a producer's first transactional batch and ends with a marker, which the transaction
-//! coordinator requests. The verdict on a marker with epoch `m`, if the producer's epoch here is `E`:
+//! coordinator requests. The result of checking a marker with epoch `m`, if the producer's epoch here is `E`:
 //!
-//! | case | verdict |
+//! | case | result |
 //! |---|---|
 //! | a later coordinator has ended a transaction of the producer | refused |
 //! | unknown producer, or `m > E` | append, also if no transaction is open |
@@ -71,7 +71,7 @@ pub struct EndedTransaction {
     pub stable: Offset,
 }
 
-/// The verdict on a marker.
+/// The result of checking a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerCheck {
     /// Append the marker.
@@ -119,7 +119,7 @@ impl Producer {
             .is_none_or(|last| last.last_offset < self.last_offset)
     }
 
-    /// The verdict on a batch of a producer; `None` if the producer is unknown.
+    /// The result of checking a batch of a producer; `None` if the producer is unknown.
     pub(super) fn check(known: Option<&Self>, header: &BatchHeader) -> SequenceCheck {
         let Some(stamp) = &header.producer else {
             return SequenceCheck::Append;
@@ -192,7 +192,7 @@ impl Producers {
         })
     }
 
-    /// The verdict on a marker for a transaction with this version of the protocol.
+    /// The result of checking a marker for a transaction with this version of the protocol.
     ///
     /// # Errors
     /// [`MarkerError`] if the marker is outdated.

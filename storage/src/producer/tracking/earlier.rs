@@ -90,7 +90,7 @@ impl ProducersAt {
 #[derive(Debug, Default)]
 pub(crate) struct Earlier {
     tier_end: AtomicU64,
-    /// The snapshot at the log start, while the disk has no room for it. Changed under the lock of syncs.
+    /// The snapshot at the log start, while the disk has no space for it. Changed under the lock of syncs.
     pub(crate) unsaved: Mutex<Option<ProducerSnapshot>>,
 }
 
@@ -237,7 +237,7 @@ pub(crate) fn producers_for_start(log: &Log, to: Offset) -> Result<Option<Derive
     }
 }
 
-/// Writes the snapshot at the log start: a new one, whose batches are synced, or one that found no room before.
+/// Writes the snapshot at the log start: a new one, whose batches are synced, or one that found no space before.
 pub(crate) fn save_start_producers(
     log: &Log,
     _sync: &SyncState,

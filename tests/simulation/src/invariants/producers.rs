@@ -2,7 +2,7 @@
 //!
 //! - P1: in one log, the sequence numbers of a producer have no gaps. They start at any number in its first epoch, and
 //!   at 0 in each later one. P3: no batch of an earlier producer epoch follows one of a later epoch.
-//! - P2: the verdict on a batch follows from the batches in the log. It is a duplicate with its offset if it is one of
+//! - P2: the outcome for a batch follows from the batches in the log. It is a duplicate with its offset if it is one of
 //!   the last five of its producer, is appended if it is the next one, and is rejected otherwise.
 //! - P4: a batch that is acknowledged twice has the same offset both times.
 //! - P5: the order of sequence numbers is the order of offsets.
@@ -20,7 +20,7 @@ use highwater_replica::partition::Appended;
 use super::{Fact, Oracle, Shadow, Writer};
 use crate::node::Waiting;
 
-/// The correct verdict on a batch, according to the log.
+/// The correct outcome for a batch, according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExpectedCheck {
     Append,
@@ -99,7 +99,7 @@ impl Oracle {
         }
     }
 
-    /// The correct verdict on a batch, according to the log of a replica. `None` if it is unknown.
+    /// The correct outcome for a batch, according to the log of a replica. `None` if it is unknown.
     pub(crate) fn verdict(&self, node: usize, key: Key, batch: &[u8]) -> Option<ExpectedCheck> {
         let from = self.producers_known_from(key)?;
         let ((id, epoch), sequence, count) =
@@ -149,7 +149,7 @@ impl Oracle {
         })
     }
 
-    /// Compares the actual verdict on a batch with the correct one, `known`.
+    /// Compares the actual outcome for a batch with the correct one, `known`.
     pub(crate) fn on_verdict(
         &mut self,
         key: Key,

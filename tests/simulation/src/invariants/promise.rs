@@ -3,7 +3,7 @@
 //!
 //! - R34: every partition acknowledges a write in every 10 s.
 //! - R35: after 10 s, a broker names the right leaders or none.
-//! - R36: after 10 s, there is a verdict about every fault that stays. Without a fault, there is none.
+//! - R36: after 10 s, a check reports every fault that stays. Without a fault, no check reports one.
 //! - R37: leaders change a few times for each fault, and never without one. A follower whose link keeps failing stays out
 //!   of the ISR.
 
@@ -169,7 +169,7 @@ impl Promise {
         Ok(())
     }
 
-    /// A single fault must be named exactly. Of several, one may hide another, and any verdict about the broker will do.
+    /// A single fault must be named exactly. Of several, one may hide another, and any check result about the broker will do.
     fn check_conditions(&self, cluster: &Cluster) -> Result<(), Breach> {
         let is_single = self.spells.len() == 1;
         let staying = self.spells.iter().filter(|spell| spell.rhythm.is_none());
@@ -187,7 +187,7 @@ impl Promise {
                     false => accuses(view, spell.node),
                 });
                 if is_due && !is_named && cluster.ailments.present.contains(ailment) {
-                    return Err(("R36", format!("no broker has a verdict about {ailment:?}")));
+                    return Err(("R36", format!("no broker has detected {ailment:?}")));
                 }
             }
         }
@@ -229,7 +229,7 @@ fn check_no_condition(cluster: &Cluster) -> Result<(), Breach> {
     match views(cluster).find(|(_, view)| view.troubled_nodes().next().is_some()) {
         Some((node, _)) => Err((
             "R36",
-            format!("broker {node} has a verdict without a fault"),
+            format!("broker {node} reports trouble without a fault"),
         )),
         None => Ok(()),
     }

@@ -139,7 +139,7 @@ impl Oracle {
         leads: impl Fn(Key) -> Option<(LeaderEpoch, Offset)>,
     ) {
         let session = self.sessions.get(&(node, leader));
-        // A late copy of an earlier round knows nothing of the partitions that were added since, and nobody reads its answer.
+        // A late copy of an earlier round knows nothing of the partitions that were added since, and nobody reads its response.
         let is_requested =
             |session: &&Session| Some((session.id, session.round)) == session_of(request);
         let Some(session) = session.filter(is_requested) else {

@@ -46,7 +46,7 @@ pub struct TierUse {
     pub evictions: usize,
     /// How often a follower has skipped stored records.
     pub resumes: usize,
-    /// Answers to readers with records from the store.
+    /// Responses to readers with records from the store.
     pub cold_reads: usize,
     /// Deletions of objects.
     pub swept: usize,

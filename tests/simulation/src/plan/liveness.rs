@@ -14,7 +14,7 @@ pub struct HealthPlan {
     /// The clock of the probes runs this many times as fast as the broker's. The product's time limit is never less than 2 s,
     /// which would outlast nearly all faults of a plan with short sessions.
     pub speed: u64,
-    /// Whether brokers get verdicts without any reason while the faults last.
+    /// Whether brokers get wrong conditions of links and disks while the faults last.
     pub has_wrong_conditions: bool,
 }
 
@@ -88,13 +88,13 @@ pub(crate) struct Pace {
     pub(crate) election_ms: u64,
     /// At most between two deliveries of metadata, without faults.
     pub(crate) metadata_ms: u64,
-    /// A fetch without an answer is given up after this time.
+    /// A fetch without a response is given up after this time.
     pub(crate) fetch_ms: u64,
     /// A leader without new records waits up to this long for them.
     pub(crate) long_poll_ms: u32,
     /// At most between two looks of a waiting fetch.
     pub(crate) poll_ms: u64,
-    /// Proposals without an answer are sent again after this time.
+    /// Proposals without a response are sent again after this time.
     pub(crate) alter_ms: u64,
     /// The spread of the time between two rounds of housekeeping.
     pub(crate) housekeeping_ms: u64,

@@ -24,7 +24,7 @@ pub struct QueuePlan {
     pub(crate) has_dead_letters: bool,
     /// Batches have many small records, so that the state has several pages.
     pub(crate) is_wide: bool,
-    /// The coordinator has room for only a few dozen unfinished records.
+    /// The coordinator has capacity for only a few dozen unfinished records.
     pub(crate) is_cramped: bool,
     /// Operators also give up records of the coordinator.
     pub(crate) loses_state: bool,

@@ -28,7 +28,7 @@ pub struct TierPlan {
     pub(crate) delay_ms: u64,
     /// Maximum time until listings have a new object, in ms.
     pub(crate) listing_ms: u64,
-    /// The seed of the answers that make intact objects look lost, if the store gives any.
+    /// The seed of the responses that make intact objects look lost, if the store gives any.
     pub(crate) misleading_seed: Option<u64>,
 }
 

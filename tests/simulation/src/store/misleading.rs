@@ -1,10 +1,10 @@
-//! Answers that make an intact object look lost. They have their own dice, so they leave other plans as they are.
+//! Responses that make an intact object look lost. They have their own dice, so they leave other plans as they are.
 
 use highwater_storage::io::sim_disk::Dice;
 
 use super::{Request, Store, StoreResponse};
 
-/// One in this many requests begins a spell of misleading answers.
+/// One in this many requests begins a spell of misleading responses.
 const SPELL_EVERY: u64 = 60;
 /// Long enough to outlast the repetitions of a read.
 const SPELL_REQUESTS_MAX: u64 = 8;

@@ -45,7 +45,7 @@ fn plan_for(mutant: Mutant, seed: u64, trial: Trial) -> Plan {
     match mutant {
         // `replica.lag.time.max` alone misses the promise only narrowly.
         Mutant::TroubledFollowerStays => liveness.within_ms = 6000,
-        // Without witnesses, the former leader keeps its lease for seconds, and its successor has to wait as long.
+        // Without peer leases, the former leader keeps its lease for seconds, and its successor has to wait as long.
         Mutant::ReplacedLeaderDroppedAtOnce => {
             liveness.within_ms = 15_000;
             plan.failover = None;

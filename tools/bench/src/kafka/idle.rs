@@ -75,7 +75,7 @@ impl Consumer {
             let remedy = "use fewer partitions, or a larger network.in.flight.bytes.max";
             ensure!(
                 session_id != 0,
-                "the broker has no room for the fetch session: {remedy}"
+                "the broker has no capacity for the fetch session: {remedy}"
             );
             consumer.next.session_id = session_id;
             consumer.next.topics.clear();

@@ -19,7 +19,7 @@ use super::workloads::Shape;
 use crate::pace::{Pace, Schedule};
 use crate::payload::Payload;
 
-/// Room for the fields of a record besides its key and value.
+/// Space for the fields of a record besides its key and value.
 const RECORD_FIELDS_BYTES: u64 = 16;
 
 /// When batches are sent.

@@ -21,7 +21,7 @@ use super::workloads::{Activity, Kind, LARGE, Shape, Workload};
 use crate::meter::Meter;
 use crate::pace::Schedule;
 
-/// Retention keeps the size divided by this. The rest is room for segments that are not deleted yet.
+/// Retention keeps the size divided by this. The rest is space for segments that are not deleted yet.
 const RETENTION_DIVISOR: u64 = 4;
 /// The interval at which the brokers' memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);

@@ -32,7 +32,7 @@ impl Caller {
         matches!(self, Self::Named(names) if names.iter().any(|name| name == user))
     }
 
-    /// Whether the ACL may decide if the caller can read and change ACLs. With that right, the caller can regain every other.
+    /// Whether the ACL may decide if the caller can read and change ACLs. With that permission, the caller can regain every other.
     pub(super) fn depends_on(&self, acl: &Acl) -> bool {
         use AclOperation::{All, Alter, Describe};
         let applies = match (self, acl.principal.strip_prefix("User:")) {

@@ -121,7 +121,7 @@ impl Change {
         }
     }
 
-    /// Asks the controller whether it would make the change, if the request has a way to ask. It judges the present
+    /// Asks the controller whether it would make the change, if the request has a way to ask. It checks against the present
     /// state, so the part that depends on one of the `earlier` changes is left out.
     pub(super) async fn validate(&self, admin: &Admin, earlier: &[Self]) -> Result<(), Failure> {
         match self {

@@ -161,7 +161,7 @@ async fn logs_in(
                 code: ErrorCode::AuthenticationFailed,
                 ..
             }) => return Ok(false),
-            // After ten failed logins, a broker judges only one a second.
+            // After ten failed logins, a broker checks only one a second.
             Err(error) if error.is_retriable() && began.elapsed() < connect.timeout => {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }

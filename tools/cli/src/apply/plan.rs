@@ -269,7 +269,7 @@ impl Plan {
         if let Some(name) = deleted {
             self.problem(
                 "PreconditionFailed",
-                format!("the file gives rights to the user {name}, whom --prune would delete with all its rights"),
+                format!("the file gives permissions to the user {name}, whom --prune would delete with all its permissions"),
                 "declare the user, or remove its ACLs from the file",
             );
         }
@@ -321,12 +321,12 @@ impl Plan {
     }
 }
 
-/// The place of a change in the order. If a run stops half-way, no principal has a right that it has neither before nor after
+/// The place of a change in the order. If a run stops half-way, no principal has a permission that it has neither before nor after
 /// the whole plan, and an administrator is left.
 fn rank(change: &Change, caller: &Caller) -> u8 {
     let denies = |acl: &Acl| acl.permission == AclPermission::Deny;
     match change {
-        // Topics come before ACLs, which may take the caller's rights to them away.
+        // Topics come before ACLs, which may take the caller's permissions to them away.
         Change::CreateTopic(..)
         | Change::AddPartitions { .. }
         | Change::SetReplicas { .. }

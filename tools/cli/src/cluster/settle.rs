@@ -73,7 +73,7 @@ pub(crate) async fn until_online(
     let mut wait = Wait::new(session, advice);
     loop {
         let reason = match session.admin().describe_cluster().await {
-            // Such an answer comes from the metadata of one broker, which may be old.
+            // Such a response comes from the metadata of one broker, which may be old.
             Ok(cluster) if cluster.controller_id.is_none() => {
                 Some("a controller has to be elected".to_owned())
             }

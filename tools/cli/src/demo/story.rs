@@ -48,7 +48,7 @@ const HANDOVER_MS_MAX: u64 = 1_000;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Starts the brokers and the stream, kills a leader, restarts it, and judges the responses to
+/// Starts the brokers and the stream, kills a leader, restarts it, and checks the responses to
 /// clients.
 pub(super) async fn tell(
     args: &DemoArgs,

@@ -385,12 +385,12 @@ impl Feed {
         Ok(if enough { Flow::Enough } else { Flow::More })
     }
 
-    /// Sends a record that the broker may refuse, and waits for the result, so that no later record is stored after a
-    /// refusal.
+    /// Sends a record that the broker may refuse, and waits for the result, so that no later record is stored after an
+    /// error.
     async fn send_alone(&mut self, record: RecordSlices<'_>) -> Result<(), Failure> {
         let options = &self.options;
         options.rules.check(&record, options.compression)?;
-        // A refusal applies to a whole batch, so the records before this one must not share it.
+        // An error applies to a whole batch, so the records before this one must not share it.
         // Failures are reported by the acknowledgements, which have the causes.
         let _ = self.producer.flush().await;
         let (topic, partition) = (options.topic.as_str(), options.partition);

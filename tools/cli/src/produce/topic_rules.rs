@@ -38,7 +38,7 @@ impl TopicRules {
             || self.needs_keys && record.key.is_none()
     }
 
-    /// Refuses a record as the broker would. With `--acks 0` its refusal would go unnoticed.
+    /// Refuses a record as the broker would. With `--acks 0` the broker's error would go unnoticed.
     pub(super) fn check(
         self,
         record: &RecordSlices<'_>,

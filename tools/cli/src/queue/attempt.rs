@@ -32,7 +32,7 @@ pub(super) enum Verdict {
 pub(super) struct Attempt {
     pub(super) ended: Ended,
     pub(super) verdict: Verdict,
-    /// The broker's answer to the verdict.
+    /// The broker's response to the verdict.
     pub(super) settled: Result<(), QueueError>,
     /// The record, and how its program has ended.
     pub(super) summary: String,

@@ -1,4 +1,4 @@
-//! Schemas in files, and the options by which other verbs find schemas.
+//! Schemas in files, and the options by which other subcommands find schemas.
 
 use std::path::{Path, PathBuf};
 

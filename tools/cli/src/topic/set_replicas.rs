@@ -89,7 +89,7 @@ pub(super) async fn run(args: &SetReplicasArgs, session: &Session) -> Outcome {
 }
 
 /// Waits until every partition of a topic has this number of replicas. Fails if the change is cancelled or replaced, or
-/// if nothing moves for `patience`.
+/// if nothing moves for `wait_timeout`.
 pub(crate) async fn wait(
     admin: &Admin,
     name: &str,

@@ -82,7 +82,7 @@ async fn refuse_group(admin: &Admin, name: &str) -> Result<(), Failure> {
     match admin.describe_group(name).await {
         Ok(_) => Err(Failure::error(format!("group {name} already exists")).hint(OTHER_NAME)),
         Err(error) if error.is_retriable() => Err(error.into()),
-        // It does not exist, or the user has no right on it.
+        // It does not exist, or the user has no permission on it.
         Err(_) => Ok(()),
     }
 }
@@ -165,7 +165,7 @@ async fn create_queues(
         for queue in plan.queues().into_iter().take(created) {
             admin.delete_queue(&queue.name).await?;
         }
-        // No other part needs the right to configure a group.
+        // No other part needs the permission to configure a group.
         if error.broker_code() != Some(ErrorCode::NotAuthorized) {
             return Err(not_created(error));
         }

@@ -1,4 +1,4 @@
-//! Answers for the consumer group and for the transactional id.
+//! Responses for the consumer group and for the transactional id.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::log::Refused;
 use crate::script::Script;
 use crate::stage::Stage;
 
-/// Most attempts: a client with more ignores a permanent refusal by all three brokers.
+/// Most attempts: a client with more ignores a permanent error from all three brokers.
 const ATTEMPTS_MAX: usize = 12;
 
 /// Every Hello is refused permanently.
@@ -26,7 +26,7 @@ impl Script for WrongCluster {
         let attempts = stage.journal.connections.len();
         if attempts > ATTEMPTS_MAX {
             findings.fault(format!(
-                "it connected {attempts} times, though each answer was that the cluster is another one: that \
+                "it connected {attempts} times, though each response said that the cluster is another one: that \
                  is for the application to know"
             ));
         }

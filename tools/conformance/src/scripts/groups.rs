@@ -32,7 +32,7 @@ fn has_handled_first(stage: &Stage) -> bool {
     stage.group.committed >= Some(FIRST_END)
 }
 
-/// Judges a member that has returned `expected`, without the last value.
+/// Evaluates a member that has returned `expected`, without the last value.
 fn evaluate_member(stage: &Stage, findings: &mut Findings, expected: &[&str]) {
     let expected: Vec<&str> = expected.iter().copied().chain([END]).collect();
     findings.evaluate_reading(stage, &expected);
@@ -295,7 +295,7 @@ impl Script for ExpiredSession {
     }
 }
 
-/// Judges a member that has kept its membership and its partition.
+/// Evaluates a member that has kept its membership and its partition.
 fn evaluate_undisturbed(stage: &Stage, findings: &mut Findings) {
     evaluate_member(stage, findings, &["0", "1", "2", "3", "4", "5", "6"]);
     let joins = stage.group.joins;

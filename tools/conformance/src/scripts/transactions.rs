@@ -63,7 +63,7 @@ impl Script for LateMarkers {
     }
 
     fn on_end(&mut self, stage: &mut Stage, _: &EndTransactionRequest) -> Act {
-        // The client is judged right after its last transaction.
+        // The client is evaluated right after its last transaction.
         let last = stage.journal.sent.last();
         let is_last = last.is_some_and(|sent| sent.reaches(NUMBERS_COUNT - 1));
         stage.transactions.are_markers_late = !is_last;

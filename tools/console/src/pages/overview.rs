@@ -17,7 +17,7 @@ use crate::address;
 use crate::look::{self, Page, Section, Tone};
 use crate::visit::{PageResult, Visit};
 
-/// The brokers audit the question for hidden topics as a refusal, so it is not repeated with every update.
+/// The brokers audit the question for hidden topics as a denial, so it is not repeated with every update.
 const PERMISSIONS_LIFETIME: Duration = Duration::from_secs(30);
 
 pub(super) async fn page(visit: Visit) -> PageResult {

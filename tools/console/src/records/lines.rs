@@ -31,7 +31,7 @@ pub(super) enum Note {
 }
 
 impl Note {
-    /// The error of the whole topic if its cause is a missing right.
+    /// The error of the whole topic if its cause is a missing permission.
     pub(super) fn refused(error: &ReadError) -> Option<Self> {
         let text = "The records need the right Read on this topic, which you do not have.";
         let is_refused = error.broker_code() == Some(ErrorCode::NotAuthorized);

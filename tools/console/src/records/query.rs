@@ -108,7 +108,7 @@ impl Query {
     }
 }
 
-/// The refusal of a request for too many partitions.
+/// The error for a request that names too many partitions.
 pub(super) fn too_many_partitions() -> Problem {
     Problem::bad(format!(
         "Partitions: one search reads at most {PARTITIONS_MAX}. Name them, for example 0-{}.",

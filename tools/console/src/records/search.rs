@@ -36,7 +36,7 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// The budget that the searches of one console share.
 #[derive(Debug, Clone)]
 pub(super) struct Budget {
-    /// A search needs a turn to read more than `free_bytes`. So a short list never waits for long searches.
+    /// A search needs a permit to read more than `free_bytes`. So a short list never waits for long searches.
     pub(super) turns: Arc<Semaphore>,
     pub(super) free_bytes: u64,
     /// A response ends after this many bytes of batches.

@@ -15,7 +15,7 @@ use super::query::{Order, Query};
 pub(super) struct Hit {
     pub(super) offset: u64,
     pub(super) time: i64,
-    /// `None` if there was no room for the line. The record is then read again when its turn comes.
+    /// `None` if there was no capacity for the line. The record is then read again when its turn comes.
     pub(super) line: Option<Vec<u8>>,
     /// Number of values before the hit, since the window was opened, that are not JSON.
     not_json: u64,
@@ -44,7 +44,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// A window that keeps at most `hits_max` hits, with lines of at most `room` bytes in all.
+    /// A window that keeps at most `hits_max` hits, with lines of at most `capacity` bytes in all.
     pub(super) fn new(offsets: Range<u64>, hits_max: usize, capacity: usize) -> Self {
         Self {
             reached: offsets.start,

@@ -71,7 +71,7 @@ fn called(faults: &Faults, from: NodeId, wanted: PartCondition) -> Option<String
     (!ends.is_empty()).then(|| listed(ends.iter()))
 }
 
-/// The brokers that have judged a link. One with many faulty links is the likely cause, and comes first.
+/// The brokers that have reported a link as faulty. One with many faulty links is the likely cause, and comes first.
 fn callers(faults: &Faults) -> Vec<NodeId> {
     let mut callers: Vec<NodeId> = faults.links.keys().map(|(from, _)| *from).collect();
     callers.dedup();

@@ -162,7 +162,7 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-/// `judge` returns the rest of a sentence that begins with the queue.
+/// `evaluator` returns the rest of a sentence that begins with the queue.
 fn queues(
     snapshot: &ClusterSnapshot,
     evaluator: fn(&Queues, &QueueView) -> Option<String>,
@@ -180,7 +180,7 @@ fn oldest(counts: &QueueCounts) -> Duration {
     Duration::try_from_secs_f64(counts.oldest_seconds).unwrap_or_default()
 }
 
-/// Why a partition is full. Records that wait for a fixed delay take no room.
+/// Why a partition is full. Records that wait for a fixed delay use no capacity.
 fn cause(report: &QueueReport, delay: &str) -> String {
     let waiting = match delay {
         "header" => "are delayed or backing off",

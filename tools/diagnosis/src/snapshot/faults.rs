@@ -1,4 +1,4 @@
-//! The links and disks that do not work, as the brokers judge them, and the signs that a broker runs.
+//! The links and disks that do not work, as the brokers assess them, and the signs that a broker runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use highwater_protocol::messages::PartCondition;
 
 use super::{ClusterSnapshot, Gap};
 
-/// A link takes at least this long to count as down, in ms. So a verdict about a younger process is about its predecessor.
+/// A link takes at least this long to count as down, in ms. So an assessment of a younger process is about its predecessor.
 const EVALUATION_MIN_MS: u64 = 2000;
 
 /// The links and disks that are not sound.
@@ -101,7 +101,7 @@ impl ClusterSnapshot {
     }
 }
 
-/// Asks the brokers that clients are not told about, and returns the responses, and the refusals of those that are starting.
+/// Asks the brokers that clients are not told about, and returns the responses, and the errors of those that are starting.
 pub(super) async fn ask_inactive(
     admin: &Admin,
     cluster: &ClusterDescription,

@@ -40,7 +40,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Why some groups cannot be judged.
+    /// Why some groups cannot be evaluated.
     #[must_use]
     pub fn gap(&self) -> Option<Gap> {
         let is_unmeasured = |group: &&Group| group.measured_positions().is_none();
@@ -68,7 +68,7 @@ pub struct Group {
     pub positions: Part<Vec<GroupPosition>>,
     /// Those of `positions` without a committed offset, with only the records since the group's last commit in the topic.
     recent: Vec<GroupPosition>,
-    /// All partitions of the topics in `positions`, also those that the snapshot had no room for.
+    /// All partitions of the topics in `positions`, also those that the snapshot had no capacity for.
     pub partitions: usize,
     /// The topics in `positions` that its members do not read. They are looked for only if records have waited for long.
     pub left_topics: BTreeSet<String>,
@@ -203,7 +203,7 @@ pub(super) async fn locate(
     all
 }
 
-/// `room` is the number of partitions without a committed offset that may still be added.
+/// `capacity` is the number of partitions without a committed offset that may still be added.
 async fn find_committed(
     admin: &Admin,
     groups: &mut [&mut Group],

@@ -41,7 +41,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// Why some queues cannot be judged.
+    /// Why some queues cannot be evaluated.
     pub(crate) fn gap(&self) -> Option<Gap> {
         let measured = self.views.values().filter(|one| one.counts.is_measured);
         let others = (self.names.len() - measured.count()) as u64;

@@ -1,4 +1,4 @@
-//! The verdicts of several brokers are put into the snapshot of a real one, to test which of them count.
+//! The assessments of several brokers are put into the snapshot of a real one, to test which of them count.
 
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{BrokerLoad, ErrorCode, NewTopic, NodeId, PartitionId};

@@ -19,7 +19,7 @@ const MISSES_MAX: usize = 1024;
 /// A look-up that has failed is not repeated for this long.
 const MISSES_KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// A request whose answer the cache lacks.
+/// A request whose result the cache lacks.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Question {
     Schema(SchemaId),
@@ -96,7 +96,7 @@ impl Cache {
         response.ok_or(Question::HasSubject(part))
     }
 
-    /// Stores an answer even if the request fails, so that the caller makes progress. A failed request never makes a record
+    /// Stores a result even if the request fails, so that the caller makes progress. A failed request never makes a record
     /// pass for plain data.
     pub(super) async fn ask(&mut self, question: Question) {
         match question {

@@ -1,4 +1,4 @@
-//! Lists as CSV. The rows are made from a verb's JSON, so the columns have its stable names and its exact numbers.
+//! Lists as CSV. The rows are made from a subcommand's JSON, so the columns have its stable names and its exact numbers.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// Where a verb's JSON has its list, and how the table begins.
+/// Where a subcommand's JSON has its list, and how the table begins.
 #[derive(Debug, Clone, Copy)]
 pub struct CsvLayout {
     /// The JSON pointer of the list; empty if the result is the list.

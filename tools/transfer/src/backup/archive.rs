@@ -22,7 +22,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::printable;
 use crate::packing::Packing;
 
-/// The codes of failures that are a verdict on the backup.
+/// The codes of failures that show a fault of the backup itself.
 pub(super) const VERDICTS: [&str; 2] = ["BackupDamaged", "BackupIncomplete"];
 
 /// A larger manifest on this machine is read into memory only after it has matched its checksum.

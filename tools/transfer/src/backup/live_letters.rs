@@ -23,7 +23,7 @@ pub(super) async fn check(
     retry_timeout: Duration,
 ) -> Result<Option<String>, AdminError> {
     match patiently(retry_timeout, || compare(admin, saved, topics, locked)).await {
-        // A restore needs no right on a topic that it leaves alone.
+        // A restore needs no permission on a topic that it leaves alone.
         Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Ok(Some(format!(
             "queue {:?} does not deliver jobs whose dead letters were redriven since the backup, and this user cannot \
                  check whether there are any: {error}",

@@ -514,7 +514,7 @@ impl<'a> Restore<'a> {
         if !target.exists {
             self.create(target, self.new_topic(target)).await?;
         }
-        // Also without changes: the right to unlock the topic is needed at the end.
+        // Also without changes: the permission to unlock the topic is needed at the end.
         let changes = || self.overrides.iter().map(|(key, value)| (key, Some(value)));
         patiently(self.retry_timeout, || {
             self.admin.alter_configs(name, changes())

@@ -167,7 +167,7 @@ impl Local {
 
     fn finish(&mut self, manifest: &[u8], seal: &str) -> Result<(), Failure> {
         self.add(MANIFEST, manifest)?;
-        // After a power loss, a seal must not exist without the files for which it vouches.
+        // After a power loss, a seal must not exist without the files to which it attests.
         self.sync()?;
         self.add(SEAL, seal.as_bytes())?;
         let finished = match &mut self.target {

@@ -51,7 +51,7 @@ impl Upload {
         written.map_err(|error| self.unwritable(&error))
     }
 
-    /// Readers ignore an object that stays, so a backup needs no right to delete.
+    /// Readers ignore an object that stays, so a backup needs no permission to delete.
     pub(super) async fn discard(&self, name: &str) {
         let _ = self.store.delete(name).await;
     }

@@ -324,7 +324,7 @@ impl PartitionCopy<'_> {
         );
         Failure::new(Exit::Timeout, "SourceStalled", message).hint(
             "the same command continues from here; slow tiered storage needs a larger --timeout, \
-             and a compacted topic the right DescribeConfigs there",
+             and a compacted topic the permission DescribeConfigs there",
         )
     }
 

@@ -269,7 +269,7 @@ impl PartitionReader<'_> {
         Problem::refused(&self.source.topic, code)
     }
 
-    /// The next records from an offset on. Without new records the answer comes after [`FETCH_WAIT`].
+    /// The next records from an offset on. Without new records the response comes after [`FETCH_WAIT`].
     pub(super) async fn fetch(&mut self, offset: i64) -> Result<Fetched, Failure> {
         let cluster = &self.source.cluster;
         cluster

@@ -119,7 +119,7 @@ pub(super) async fn release(admin: &Admin) {
         }
         delete(admin, &marks).await
     };
-    // The user need not have any right on rules, and a mark that stays grants nothing.
+    // The user need not have any permission on rules, and a mark that stays grants nothing.
     let _: Result<(), AdminError> = Box::pin(released).await;
 }
 

@@ -1,6 +1,6 @@
 //! Compares all that an application can observe, besides records, with the source: at the end of a promotion, or in a dry run.
 //!
-//! It changes nothing and never fails, because it uses rights that a mirror does not need. What it cannot read is a finding too.
+//! It changes nothing and never fails, because it uses permissions that a mirror does not need. What it cannot read is a finding too.
 
 mod cluster;
 mod groups;
@@ -21,7 +21,7 @@ use crate::pattern::Pattern;
 use crate::source::connection::Connection;
 use crate::source::{Cluster, Problem, explain};
 
-/// Lists leave out what the user may not describe. A refusal for this name shows that the user may not describe every name.
+/// Lists leave out what the user may not describe. A denial for this name shows that the user may not describe every name.
 const ANY_NAME: &str = Acl::ANY_ENDING;
 
 /// What is compared with the source.

@@ -108,7 +108,7 @@ impl Cursor {
         self.end == 0
     }
 
-    /// It comes with the first chunk, which must not be appended until the doubt is resolved.
+    /// It comes with the first chunk, which must not be appended until the discrepancy is resolved.
     pub(super) fn take_doubt(&mut self) -> Option<Discrepancy> {
         let has_chunk = self.position >= self.end;
         self.discrepancy.take_if(|_| has_chunk)

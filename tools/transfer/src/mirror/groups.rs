@@ -78,7 +78,7 @@ fn check_coordinators(
         return Err(Problem::Passing(reason.to_owned()));
     }
     let has_error = |code: i16| before.topics.iter().any(|topic| topic.error_code == code);
-    // The user has a right only on the name that its source uses, so the other name is refused even if there is no such topic.
+    // The user has a permission only on the name that its source uses, so the other name is refused even if there is no such topic.
     let is_absent = has_error(codes::UNKNOWN_TOPIC_OR_PARTITION) && !job.groups.borrow().has_any;
     if leaders.is_empty() && has_error(codes::TOPIC_AUTHORIZATION_FAILED) && !is_absent {
         let message = format!(

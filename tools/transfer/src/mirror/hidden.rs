@@ -9,9 +9,9 @@ use crate::exit::{Exit, Failure};
 use crate::pattern::Pattern;
 use crate::source::{Cluster, Problem};
 
-/// A version of `Metadata` that has the user's rights on the cluster and on topics.
+/// A version of `Metadata` that has the user's permissions on the cluster and on topics.
 pub(super) const METADATA_WITH_PERMISSIONS: i16 = 9;
-/// Kafka reports rights as one bit for each operation, and a negative number if it does not tell them.
+/// Kafka reports permissions as one bit for each operation, and a negative number if it does not tell them.
 pub(super) const NO_PERMISSIONS: i32 = 0;
 
 pub(crate) async fn check(

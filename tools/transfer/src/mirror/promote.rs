@@ -448,7 +448,7 @@ async fn unlock(
     admin
         .alter_configs(&topic.name, [(MIRROR_ID, None::<&str>)])
         .await?;
-    // Producers do not retry the refusal of a leader that has not seen the change yet.
+    // Producers do not retry after the error from a leader that has not seen the change yet.
     let began = Instant::now();
     let by_leader = topic
         .partitions

@@ -53,7 +53,7 @@ pub(super) fn is_source(
     id == mirror_id(cluster, topic) || id == mirror_id(cluster, &without_id)
 }
 
-/// Names the cluster and the right in a refusal, which may have no message.
+/// Names the cluster and the permission in a denial, which may have no message.
 fn needing(right: &str, topic: &str, error: AdminError) -> AdminError {
     match error.broker_code() {
         Some(code @ ErrorCode::NotAuthorized) => AdminError::Refused {

@@ -294,7 +294,7 @@ impl TopicSync<'_> {
         }
     }
 
-    /// Gives the copy the settings of the source if they have changed. A refusal is reported, but does not stop the records.
+    /// Gives the copy the settings of the source if they have changed. An error is reported, but does not stop the records.
     async fn apply(&self, topic: &Topic, settings: SourceSettings) -> Result<(), Problem> {
         if *topic.settings.borrow() == settings {
             return Ok(());

@@ -49,7 +49,7 @@ struct PartitionCopy {
     retry_at: Instant,
     /// The end of the last chunk of this cursor.
     queued: Option<u64>,
-    /// The last round in which the source had room for its records.
+    /// The last round in which the source's response had space for its records.
     turn: u64,
 }
 
@@ -542,7 +542,7 @@ fn next_chunk(
     Ok(chunk)
 }
 
-/// Records why a response had no records although it had room for them.
+/// Records why a response had no records although it had space for them.
 fn on_no_records(partition: &Partition, position: u64, fetched: &PartitionData) {
     let (name, mut standing) = (&partition.name, partition.standing.borrow_mut());
     let ends = Ends {

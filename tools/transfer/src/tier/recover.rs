@@ -98,7 +98,7 @@ pub(super) async fn run(args: &RecoverArgs, session: &Session) -> Outcome {
     let remote = Remote::new(session);
     let registry = highwater_registry::Registry::of(session.client());
     let cluster = remote.admin.describe_cluster().await?.cluster_id;
-    // Directly, so that a refusal keeps its exit status.
+    // Directly, so that an error from the broker keeps its exit status.
     remote.ask(RecoveryStep::List, "owners/", 0..0).await?;
     if args.take_back {
         return take_back(&remote, cluster, session).await;

@@ -3,7 +3,7 @@
 //! the moment at which a member hears of the partition to the last one at which its client returned
 //! records, or at which it was still giving the partition up.
 //!
-//! A sweep over the tenures, in order of time, with the one that ends last: O(n log n).
+//! A sweep over the ownership periods, in order of time, with the one that ends last: O(n log n).
 
 use super::ownership_times::{OwnershipPeriod, OwnershipPeriods};
 use super::{Check, needs_groups};
@@ -13,7 +13,7 @@ use crate::history::{GroupHistory, History};
 pub(super) const CHECK: Check =
     Check::new("H12", "a partition has one owner in a group", run).unless(needs_groups);
 
-/// Adds a tenure to the proof of a finding.
+/// Adds an ownership period to the proof of a finding.
 fn owned_by(history: &History, period: &OwnershipPeriod<'_>, finding: Finding) -> Finding {
     let (process, what) = (history.process(period.process), "owned the partition");
     finding.proof(process, (period.from, period.until), what.to_owned())

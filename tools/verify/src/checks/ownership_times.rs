@@ -17,7 +17,7 @@ pub(super) struct OwnershipPeriod<'a> {
     pub(super) first: Option<&'a Poll>,
 }
 
-/// The tenures of a partition, and the polls of members that did not own it.
+/// The ownership periods of a partition, and the polls of members that did not own it.
 #[derive(Debug)]
 pub(super) struct OwnershipPeriods<'a> {
     pub(super) all: Vec<OwnershipPeriod<'a>>,

@@ -1,5 +1,5 @@
 //! **H4, phantoms.** Every record that was read is a value `v` with a valid checksum, with a
-//! `wrote(v)` to the same partition that did not fail. (H5 and H13 judge the values that are written
+//! `wrote(v)` to the same partition that did not fail. (H5 and H13 check the values that are written
 //! in transactions.)
 //!
 //! O(n log n).

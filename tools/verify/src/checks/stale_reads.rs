@@ -4,7 +4,7 @@
 //!
 //! Only the responses of ListOffsets count. A fetch response has a high watermark too, but a new
 //! leader may not know the true one yet and then reports a lower one; these are measured
-//! ([`longest_stale_fetch`]) and not judged.
+//! ([`longest_stale_fetch`]) and not checked.
 //!
 //! Sorted by time with the running maximum, then one search per response: O(n log n).
 
@@ -44,7 +44,7 @@ impl<'a> Acked<'a> {
         Some((*offset, *write))
     }
 
-    /// For how long an end that was requested at `asked` had been outdated.
+    /// For how long an end that was requested at `requested` had been outdated.
     fn staleness(&self, end: u64, requested: Moment) -> Option<Duration> {
         let first = self.0.partition_point(|(_, highest, _)| *highest < end);
         let (known, ..) = self.0.get(first)?;

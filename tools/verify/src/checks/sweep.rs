@@ -11,7 +11,7 @@ pub(super) struct Step<T> {
     pub(super) of: T,
 }
 
-/// Calls `judge` for each of the `later` operations, with the one of the `earlier` operations that
+/// Calls `evaluate` for each of the `later` operations, with the one of the `earlier` operations that
 /// has the highest number among those that were complete before it began. O(n log n).
 pub(super) fn with_highest_before<T: Copy>(
     mut earlier: Vec<Step<T>>,

@@ -58,7 +58,7 @@ fn run(history: &History, findings: &mut Findings) {
             Kind::Info if missing.len() < transaction.values.len() => {
                 "missing, although another value of its transaction counts"
             }
-            // H5 judges those that were aborted.
+            // H5 checks those that were aborted.
             Kind::Info | Kind::Fail => continue,
         };
         for (number, value) in missing {

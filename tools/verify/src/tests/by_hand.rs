@@ -13,7 +13,7 @@ fn the_checker_detects_two_different_values_at_one_offset() {
     assert!(story.found().contains(&"H1"), "{}", story.verdict());
     let told_twice = Story::first_acked().acked((10, 20), "1:0", 0);
     assert_eq!(told_twice.found(), ["H1"]);
-    // Records of acks=1 may make room for others before anybody has read them.
+    // Records of acks=1 may make space for others before anybody has read them.
     let mut weak = told_twice.read(100, &[(0, "1:0")]);
     weak.header.rules.acks = AckLevel::Leader;
     weak.accepted();

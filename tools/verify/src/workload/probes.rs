@@ -98,7 +98,7 @@ impl Probe {
         let response = match timeout(RESPONSE_TIMEOUT, requested).await {
             Ok(Ok(responses)) => responses.first().copied(),
             Ok(Err(error)) => {
-                tracing::debug!(%error, partition = %self.target.name(), "no answer to a probe");
+                tracing::debug!(%error, partition = %self.target.name(), "no response to a probe");
                 None
             }
             Err(_) => None,
@@ -131,7 +131,7 @@ impl Probe {
                 (Kind::Ok, self.empty(end.get(), end.get()))
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, partition = %self.target.name(), "no answer to a probe");
+                tracing::debug!(%error, partition = %self.target.name(), "no response to a probe");
                 (Kind::Info, self.empty(from, from))
             }
             Err(_) => (Kind::Info, self.empty(from, from)),

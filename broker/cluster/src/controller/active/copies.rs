@@ -60,8 +60,8 @@ impl Claims {
         self.0.remove(&node);
     }
 
-    /// The answer to a process that is known to run on a copy; `None` for any other. It is first told that its start is
-    /// outdated, so that it withdraws what its directory vouches for, and then refused for good.
+    /// The response to a process that is known to run on a copy; `None` for any other. It is first told that its start is
+    /// outdated, so that it withdraws what its directory attests, and then refused for good.
     pub(super) fn response_to_copy(
         &self,
         registry: &BrokerRegistry,

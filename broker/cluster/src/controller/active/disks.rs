@@ -147,7 +147,7 @@ impl ActiveController {
         self.memory.disks.filling_since_ms.len()
     }
 
-    /// Whether a broker is one of those, and no other disk has room for its replicas.
+    /// Whether a broker is one of those, and no other disk has space for its replicas.
     #[must_use]
     pub fn is_disk_stuck(&self, node: NodeId) -> bool {
         self.memory.disks.stuck.contains(&node)
@@ -177,7 +177,7 @@ impl ActiveController {
         }
     }
 
-    /// The moves of a wave for which there is room. The others leave the plan, but not while an arrival may be counted twice.
+    /// The moves of a wave for which there is disk space. The others leave the plan, but not while an arrival may be counted twice.
     pub(super) fn keep_moves_with_space(
         &mut self,
         now: &Situation<'_>,

@@ -32,7 +32,7 @@ use crate::placement::reassignment::partitions_of;
 use crate::replication::log_comparison::{LogOutline, confirmed, confirmed_by_rank, longest};
 use crate::replication::partition_change::{Election, PartitionChange, Standings};
 
-/// One question names at most this many partitions, so that its answer fits into a frame.
+/// One question names at most this many partitions, so that its response fits into a frame.
 const PARTITIONS_PER_QUESTION_MAX: usize = 1000;
 
 type Key = (TopicId, PartitionId);
@@ -42,7 +42,7 @@ type Key = (TopicId, PartitionId);
 pub struct LogQuestion {
     /// The broker.
     pub node: NodeId,
-    /// The partitions, each with its leader epoch before the question is sent. The answer holds only for that epoch.
+    /// The partitions, each with its leader epoch before the question is sent. The response holds only for that epoch.
     partitions: BTreeMap<Key, LeaderEpoch>,
 }
 
@@ -140,9 +140,9 @@ fn undecided(
 }
 
 impl ActiveController {
-    /// Elects leaders where the answers to [`log_questions`] suffice, or the wait for more is over. In a turn.
+    /// Elects leaders where the responses to [`log_questions`] suffice, or the wait for more is over. In a turn.
     ///
-    /// `open` are the questions that may still be answered. Their partitions get a leader only if no further answer could
+    /// `open` are the questions that may still be answered. Their partitions get a leader only if no further response could
     /// speak against it. Call this once more when no question is left, so that the last waits are forgotten.
     ///
     /// # Errors
@@ -285,7 +285,7 @@ impl ActiveController {
 }
 
 /// Whether a log is confirmed, and has every deletion of records that another one knows of. If it lacks one, a further
-/// answer may show a complete log that has it.
+/// response may show a complete log that has it.
 fn is_conclusive(logs: &[(NodeId, &LogOutline)]) -> bool {
     let leader = confirmed(logs);
     let highest_start = logs.iter().map(|(_, log)| log.start).max();
@@ -293,7 +293,7 @@ fn is_conclusive(logs: &[(NodeId, &LogOutline)]) -> bool {
         .any(|(node, log)| Some(*node) == leader && Some(log.start) == highest_start)
 }
 
-/// The usable logs in the answers that still hold: the broker is active under the same broker epoch, and the partition has
+/// The usable logs in the responses that still hold: the broker is active under the same broker epoch, and the partition has
 /// had no leader since the question.
 fn valid_outlines(
     image: &ClusterImage,

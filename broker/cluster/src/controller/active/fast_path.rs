@@ -1,6 +1,6 @@
 //! Answers heartbeats while the policy is busy with a decision, which may visit all partitions.
 //!
-//! The answer to a heartbeat that changes nothing depends on that decision only if it fences the sender. So the fast path answers only
+//! The response to a heartbeat that changes nothing depends on that decision only if it fences the sender. So the fast path answers only
 //! brokers that no decision of its moment can fence for their silence, and the policy learns of these heartbeats before it decides
 //! again. The outcome is the same as if they had arrived between the decision and its commit.
 

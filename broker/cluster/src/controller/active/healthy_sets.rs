@@ -317,13 +317,13 @@ impl Review<'_> {
         contact == Contact::Unheard
     }
 
-    /// Whether a broker may be on the far side of a network split, which looks sound until the verdicts on it arrive.
+    /// Whether a broker may be on the far side of a network split, which looks sound until the check results on it arrive.
     fn may_be_split_off(&self, node: NodeId) -> bool {
         let contact = presence::of(self.controller, &self.now, node).contact;
         node != self.controller.me && contact != Contact::Recent
     }
 
-    /// Whether the verdicts on a broker may still be those on its absence.
+    /// Whether the check results on a broker may still be those on its absence.
     fn has_just_returned(&self, node: NodeId) -> bool {
         let registry = self.controller.registry();
         let back_for_ms = registry.back_for_ms(node, self.now.now_ms);
@@ -342,7 +342,7 @@ impl Review<'_> {
         let is_plainly_ill =
             view.disk(leader) == Condition::Down || partners.filter(is_cut).count() >= 2;
         match election {
-            // Further verdicts cannot put the blame on another broker.
+            // Further check results cannot put the blame on another broker.
             _ if is_plainly_ill => 0,
             Election::Node(node) if self.strength(subject, node).all != Condition::Sound => {
                 self.controller.timers().settle_in_doubt_ms()
@@ -419,13 +419,13 @@ impl Review<'_> {
 
     /// The in-sync replicas that should leave. A leader drops them itself, unless they may have led before it.
     ///
-    /// `former` has the leaders that were replaced. If the controller's link with one of them is down, its verdicts do not
+    /// `former` has the leaders that were replaced. If the controller's link with one of them is down, its check results do not
     /// arrive here, and it may be unable to fetch from its successor. So it leaves once, provided that the successor has a healthy set
     /// without it.
     fn burdens(&self, subject: Subject<'_>, leader: NodeId, former: &[NodeId]) -> Vec<NodeId> {
         let (me, view) = (self.controller.me, &self.controller.health);
         let isr = &subject.partition.isr;
-        // A leader that knows nothing of the verdicts would take them back at once.
+        // A leader that knows nothing of the check results would take them back at once.
         if view.partner(me, leader) >= Condition::Slow {
             return Vec::new();
         }

@@ -1,6 +1,6 @@
 //! Sessions: heartbeats, registrations, reports of deaths, and removals.
 //!
-//! The answer to a heartbeat renews a lease. So it is given only after a round of the quorum that began after the heartbeat
+//! The response to a heartbeat renews a lease. So it is given only after a round of the quorum that began after the heartbeat
 //! arrived, and never to a broker whose fencing is decided but not yet durable. A fenced broker keeps its broker epoch, its data
 //! and its place in the ELR, and is unfenced when a heartbeat shows that it has applied its own fencing.
 
@@ -58,9 +58,9 @@ impl ActiveController {
     }
 
     /// Handles a heartbeat on arrival: an overloaded controller must not fence brokers for its own delay. Returns the
-    /// answer, or `None` if the heartbeat may change something and has to be decided in a turn.
+    /// response, or `None` if the heartbeat may change something and has to be decided in a turn.
     ///
-    /// The answer renews the broker's lease. So after the heartbeat has arrived, the caller must confirm that this node
+    /// The response renews the broker's lease. So after the heartbeat has arrived, the caller must confirm that this node
     /// still leads the quorum. `now.image` must be the latest image: the fencing of a broker is then either in the
     /// image, or known here as not yet durable.
     ///
@@ -138,7 +138,7 @@ impl ActiveController {
         }))
     }
 
-    /// The answer to a heartbeat, once its changes are applied. `index` is their position in the metadata log.
+    /// The response to a heartbeat, once its changes are applied. `index` is their position in the metadata log.
     pub fn respond_to_heartbeat(
         &mut self,
         now: &Situation<'_>,
@@ -261,7 +261,7 @@ impl ActiveController {
         self.dead.forget(node);
     }
 
-    /// Notes that a registration was refused with [`ControllerError::DuplicateBroker`]. In a turn. The first refusal of a
+    /// Notes that a registration was refused with [`ControllerError::DuplicateBroker`]. In a turn. The first such error for a
     /// process results in a record that changes nothing (`copies`).
     ///
     /// # Errors

@@ -6,7 +6,7 @@
 //!
 //! So the fencing of a broker that has failed is deferred while another one is *overdue*, and the ISR is large enough only
 //! with that one. When it sends a heartbeat or fails too, all that have failed are fenced in one decision. An early fencing
-//! applies the same test to the brokers that have not answered as witnesses. A controlled shutdown is in no hurry, so it also
+//! applies the same test to the brokers that have not answered as grantors. A controlled shutdown is in no hurry, so it also
 //! waits for the brokers that have not been heard since it began.
 //!
 //! The wait ends after one session. Nobody is overdue in the first moments of a network split. A broker that is killed and started

@@ -173,7 +173,7 @@ impl ActiveController {
 
     // ---- on request ----
 
-    /// Plans balancing. Returns the answer for the operator, and the plan. This takes long, so ask a copy of the policy.
+    /// Plans balancing. Returns the response for the operator, and the plan. This takes long, so ask a copy of the policy.
     #[must_use]
     pub fn plan_balancing(&mut self, now: &Situation<'_>) -> (BalanceResponse, BalancePlan) {
         let disk_percent_max = self.settings.healing.disk_percent_max;

@@ -1,22 +1,22 @@
-//! Early fencing: a silent broker is fenced before its session ends if its witnesses have given it up.
+//! Early fencing: a silent broker is fenced before its session ends if its grantors have given it up.
 //!
 //! ```text
-//! suspects -> ask each witness (crate::liveness::witness) -> turn: decide_silence
+//! suspects -> ask each grantor (crate::liveness::peer_lease) -> turn: decide_silence
 //! ```
 //!
-//! Two things can renew the broker's lease, and the turn rules out both: a heartbeat, and enough vouches. Those could come from
-//! witnesses that have not given it up, and from brokers that are no witnesses any more. No step depends on how long a
+//! Two things can renew the broker's lease, and the turn rules out both: a heartbeat, and enough grants of peer leases. Those could come
+//! from grantors that have not given it up, and from brokers that are no longer grantors. No step depends on how long a
 //! message, the turn or the commit takes.
 //!
-//! The turn counts the *missing* brokers, which might still vouch, and needs fewer of them than the lease needs vouches:
+//! The turn counts the *missing* brokers, which might still grant a peer lease, and needs fewer of them than the lease needs grants:
 //!
 //! - An active broker is missing unless it has said yes under its present broker epoch. One that has restarted has forgotten its
 //!   bans.
 //! - A broker that stopped being active less than a session ago is missing too. It may have been fenced early without knowing it.
 //!
-//! So the suspect has no lease when its fencing is committed. The vouches that a witness gave before its yes have run out, and its
+//! So the suspect has no lease when its fencing is committed. The peer leases that a grantor granted before its yes have run out, and its
 //! ban outlasts the suspect's lease from heartbeats. A broker that becomes active after the turn applies the fencing before it may
-//! vouch.
+//! grant a peer lease.
 //!
 //! An early fencing does not end the session. The broker may only have paused, so a copy of its directory must not take its place
 //! yet. Removals of nodes, healing, safe mode and handovers also still go by the session.
@@ -46,26 +46,26 @@ pub struct Suspicion {
     pub index: u64,
     /// The controller's failover timeout.
     pub timeout_ms: u64,
-    /// A time before the first witness is asked.
+    /// A time before the first grantor is asked.
     requested_ms: u64,
 }
 
-/// A suspicion, and the witnesses that have said yes, each with the epoch that its answer names.
+/// A suspicion, and the grantors that have said yes, each with the epoch that its response names.
 pub type Inquired = (Suspicion, Vec<Incarnation>);
 
-/// The brokers that could vouch for a suspect at one moment.
+/// The brokers that could grant a suspect a peer lease at one moment.
 #[derive(Debug)]
 struct Panel {
     /// All other active brokers, the controller's own first.
     grantors: Vec<Incarnation>,
     /// The nodes that have left the active brokers lately.
     former: BTreeSet<NodeId>,
-    /// How many of the witnesses may go on vouching too, without the suspect getting a lease from that.
+    /// How many of the grantors may go on granting peer leases too, without the suspect getting a lease from that.
     spare: usize,
 }
 
 impl Panel {
-    /// The brokers that may still vouch after these answers; `None` if they could hold a lease. An answer binds only the
+    /// The brokers that may still grant a peer lease after these responses; `None` if they could hold a lease. A response binds only the
     /// process that gave it: the next one knows nothing of the ban.
     fn missing(self, agreed: &[Incarnation]) -> Option<BTreeSet<NodeId>> {
         let others = self.grantors.iter().filter(|one| !agreed.contains(one));
@@ -78,7 +78,7 @@ impl Panel {
 }
 
 /// The nodes that have left the set of active brokers within the last session. They are not asked, but one that was fenced
-/// early may not know it, and vouch until its session ends.
+/// early may not know it, and grant peer leases until its session ends.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Departures {
     /// The active brokers at the last turn.
@@ -127,7 +127,7 @@ impl Departures {
 
 impl ActiveController {
     /// The unfenced brokers without a heartbeat for the failover timeout `timeout_ms`. Needs no turn. A broker that could
-    /// not be fenced whatever its witnesses say is left out, so that they do not stop vouching for it in vain.
+    /// not be fenced whatever its grantors say is left out, so that they do not stop granting it peer leases in vain.
     pub fn suspects(&mut self, now: &Situation<'_>, timeout_ms: u64) -> Vec<Suspicion> {
         if self.enter(now).is_err() {
             return Vec::new();
@@ -150,7 +150,7 @@ impl ActiveController {
             .collect()
     }
 
-    /// Fences the suspects that are still silent and that enough of their present witnesses have given up, all in one
+    /// Fences the suspects that are still silent and that enough of their present grantors have given up, all in one
     /// decision. In a turn. The reply names them.
     ///
     /// # Errors
@@ -182,15 +182,15 @@ impl ActiveController {
         Ok(Decision::new(fence_brokers(now.image, &given_up), given_up))
     }
 
-    /// The witnesses of a broker; `None` if they are too few, or if brokers that have left lately could give it a lease.
+    /// The grantors of a broker; `None` if they are too few, or if brokers that have left lately could give it a lease.
     fn panel(&self, now: &Situation<'_>, subject: NodeId) -> Option<Panel> {
         let period_ms = self.settings.session_ms;
         let former = self.memory.departures.recent(now, subject, period_ms);
         let mut grantors: Vec<Incarnation> = grantors_of(now.image, subject).collect();
         grantors.sort_by_key(|(node, _)| *node != self.me);
         // The subject's metadata may be old, so it may count fewer brokers. But it has never pinged one that it does not know,
-        // nor is it introduced to that one, which therefore neither says yes nor vouches. That does not hold for a removed node,
-        // so those are not counted.
+        // nor is it introduced to that one, which therefore neither says yes nor grants it a peer lease. That does not hold for a removed
+        // node, so those are not counted.
         let is_known = |node: &&NodeId| now.image.broker(**node).is_some();
         let brokers = 1 + grantors.len() + former.iter().filter(is_known).count();
         let spare = grants_needed(brokers).checked_sub(former.len() + 1)?;
@@ -201,7 +201,7 @@ impl ActiveController {
         })
     }
 
-    /// The witnesses to ask. Those that would probably not answer are left out, if the fencing can do without them.
+    /// The grantors to ask. Those that would probably not answer are left out, if the fencing can do without them.
     fn to_ask(&self, now: &Situation<'_>, panel: Panel, timeout_ms: u64) -> Vec<Incarnation> {
         let is_absent = |node: &NodeId| {
             let silent_ms = self.memory.registry.silent_ms(*node, now.now_ms);
@@ -217,7 +217,7 @@ impl ActiveController {
     }
 
     /// Whether the same incarnation is unfenced, and has sent no heartbeat since a timeout before the question. Silence up
-    /// to now would not do: the bans of the witnesses outlast only a session that began before the question.
+    /// to now would not do: the bans of the grantors outlast only a session that began before the question.
     fn is_still_silent(&self, now: &Situation<'_>, suspicion: &Suspicion) -> bool {
         let (node, epoch) = suspicion.subject;
         let registry = &self.memory.registry;

@@ -247,7 +247,7 @@ fn the_controller_does_not_acknowledge_a_heartbeat_from_a_broker_that_it_is_fenc
     let late = bed.heartbeat(3);
     let fencing = bed.decide(bed.begin_tick());
     assert_eq!(fencing.reply.events, [Event::Fenced { node: node(3) }]);
-    // An answer based on this image would renew the lease, although other brokers are about to lead.
+    // A response based on this image would renew the lease, although other brokers are about to lead.
     assert_eq!(bed.hear(&late), Ok(None));
     bed.cluster.apply(Ok(fencing));
     assert_eq!(bed.hear(&late), Ok(None));
@@ -456,7 +456,7 @@ fn when_too_many_nodes_are_joining_the_controller_evicts_one_that_never_replicat
         "all of them store the metadata"
     );
     assert_eq!(capacity(&mut bed, 105), Some(node(105)));
-    assert_eq!(capacity(&mut bed, 105), None, "there is room");
+    assert_eq!(capacity(&mut bed, 105), None, "there is capacity");
     let events = bed.pass(10 * 60 * 1000);
     let removed = |event: &&Event| matches!(event, Event::NewcomerRemoved { .. });
     assert_eq!(events.iter().filter(removed).count(), 15);
@@ -498,7 +498,7 @@ fn a_suspension_of_the_controller_does_not_count_as_a_heartbeat() {
     assert_eq!(registry.silent_ms(node(2), bed.now_ms), Some(SESSION));
     let silent = registry.silent_since(&bed.cluster.image, paused_ms);
     assert_eq!(silent, nodes(&[2, 3]));
-    // Its lease has run out, so the answer must not wait.
+    // Its lease has run out, so the response must not wait.
     let late = bed.heartbeat(2);
     assert_eq!(bed.ask(|policy, now| policy.time_limit_ms(now, &late)), 0);
 }

@@ -25,18 +25,18 @@ pub(super) const SLOW_MIN_MS: u64 = 100;
 /// A disk that works syncs one byte within this time, so one that has been far slower since its broker started is slow too.
 const DISK_BEST_MS: u64 = 25;
 
-/// The same for a link. No distance explains ten times as much, and such a link would soon bring no vouch in time.
+/// The same for a link. No distance explains ten times as much, and such a link would soon bring no peer lease in time.
 const LINK_BEST_MS: u64 = 50;
 
 /// See the module.
 #[derive(Debug, Clone)]
 pub(super) struct Gauge {
-    /// When the first probe since the last answer was sent.
+    /// When the first probe since the last response was sent.
     waits_since: Option<Moment>,
     /// The length of that wait at the latest round, in ms, and the rounds that have begun in it.
     waited_ms: u64,
     missed: u64,
-    /// Whether an answer has come since the last verdict.
+    /// Whether a response has come since the last check result.
     has_answered: bool,
     last_ms: u64,
     best_ms: u64,
@@ -100,12 +100,12 @@ impl Gauge {
         self.window_ms[WINDOW_ROUNDS - 1] = self.waited_ms.max(self.last_ms);
     }
 
-    /// The rounds that have begun since the first probe without an answer.
+    /// The rounds that have begun since the first probe without a response.
     pub(super) const fn missed(&self) -> u64 {
         self.missed
     }
 
-    /// For how long the present probe has had no answer, in ms.
+    /// For how long the present probe has had no response, in ms.
     pub(super) const fn waited_ms(&self) -> u64 {
         self.waited_ms
     }
@@ -173,7 +173,7 @@ impl Gauge {
         });
     }
 
-    /// The verdict of the latest round.
+    /// The check result of the latest round.
     pub(super) fn condition(&self) -> Condition {
         self.trouble.unwrap_or(Condition::Sound)
     }

@@ -1,6 +1,6 @@
-//! One broker's probes of its disk and of all other brokers, and its verdicts about them.
+//! One broker's probes of its disk and of all other brokers, and its check results about them.
 //!
-//! A verdict always rests on a comparison: what is equally slow everywhere is nobody's fault. Calls and answers both carry
+//! A check result always rests on a comparison: what is equally slow everywhere is nobody's fault. Calls and responses both carry
 //! all measurements of their sender, so a broker knows those of another one if either of them can call the other.
 //!
 //! Probes are padded, so that a link which loses only large packets counts as down. With the defaults that costs about 20 KB/s for
@@ -116,7 +116,7 @@ impl Monitor {
         self.throughput.busy_ms()
     }
 
-    /// Begins a round, and renews the verdicts. `due` is when it should have begun: its calls count from then, so that a
+    /// Begins a round, and renews the check results. `due` is when it should have begun: its calls count from then, so that a
     /// broker that gets too little CPU time sees itself as slow as the others see it.
     pub fn on_round(&mut self, image: &ClusterImage, due: Moment, now: Moment) -> Round {
         self.round += 1;
@@ -159,10 +159,10 @@ impl Monitor {
         round
     }
 
-    /// Takes the call of another broker, and returns the answer.
+    /// Takes the call of another broker, and returns the response.
     pub fn on_probe(&mut self, from: NodeId, probe: Probe) -> Probe {
         let padding_bytes = probe.padding.len();
-        // First, so that a new process is not told the verdict about its predecessor.
+        // First, so that a new process is not told the check result about its predecessor.
         self.hear(from, probe);
         self.probe(padding_bytes)
     }
@@ -185,20 +185,20 @@ impl Monitor {
         }
     }
 
-    /// The sync has ended after this time. An error counts as an answer: the logs deal with a disk that fails.
+    /// The sync has ended after this time. An error counts as a response: the logs deal with a disk that fails.
     pub fn on_synced(&mut self, took_ms: u64) {
         self.is_syncing = false;
         self.disk.on_response(took_ms);
     }
 
-    /// Whether this broker has lately had a call or an answer of that one, which therefore runs.
+    /// Whether this broker has lately had a call or a response of that one, which therefore runs.
     #[must_use]
     pub fn hears(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         peer.is_some_and(|peer| peer.fresh(self.round).is_some())
     }
 
-    /// The verdicts of this broker, and of those that it hears.
+    /// The check results of this broker, and of those that it hears.
     #[must_use]
     pub fn view(&self) -> HealthView {
         let mut view = HealthView::default();
@@ -219,7 +219,7 @@ impl Monitor {
         view
     }
 
-    /// Whether the process of a broker is too new for a verdict, so that those of others are about its predecessor.
+    /// Whether the process of a broker is too new for a check result, so that those of others are about its predecessor.
     fn has_just_met(&self, node: NodeId) -> bool {
         let met_in = self.peers.get(&node).and_then(|peer| peer.met_in);
         met_in.is_some_and(|round| self.round - round < ROUNDS_PER_PROBE_TIMEOUT)
@@ -305,7 +305,7 @@ impl Monitor {
     fn evaluate_links(&mut self, is_late: bool) {
         let (me, round) = (self.me, self.round);
         let quickest_ms = compared(self.quickest_link_ms());
-        // A broker that another one cannot call must judge its other links without delay, or it would blame that one alone.
+        // A broker that another one cannot call must evaluate its other links without delay, or it would blame that one alone.
         let is_accused = self.peers.values().any(|peer| {
             let back = peer.link_to(me, round);
             back.is_some_and(|back| back.condition == Condition::Down)
@@ -324,7 +324,7 @@ impl Monitor {
         for peer in self.peers.values_mut() {
             let link = &peer.link;
             let is_down = link.missed() >= missed_min && link.waited_ms() >= silence_min_ms;
-            // A broker that is only busy is slow to answer, but gets quick answers to its own calls.
+            // A broker that is only busy is slow to answer, but gets quick responses to its own calls.
             let is_mutual = is_late || peer.link_to(me, round).is_some_and(|back| back.is_slower);
             peer.link
                 .evaluate(is_down, is_mutual.then_some(quickest_ms));

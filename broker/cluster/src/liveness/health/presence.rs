@@ -1,6 +1,6 @@
 //! Whether a broker still presents itself as a working member of the cluster.
 //!
-//! A broker is *behind* while it has not applied a position of the metadata log that the answer to a heartbeat has named. It
+//! A broker is *behind* while it has not applied a position of the metadata log that the response to a heartbeat has named. It
 //! gets no lease then, but its heartbeats and pings would keep it from being fenced. So it falls silent, and the controller
 //! fences it like a broker that has died. That needs no further rule of safety, because silence is possible at any time.
 //!
@@ -35,7 +35,7 @@ pub struct Facts<'a> {
 pub struct Stance {
     /// Whether it sends heartbeats.
     pub sends_heartbeats: bool,
-    /// Whether it pings its witnesses, and answers their pings as a living broker.
+    /// Whether it pings its grantors, and answers their pings as a living broker.
     pub sends_pings: bool,
     /// Whether its metadata is recent enough to tell clients the leaders and the coordinators.
     pub guides_clients: bool,
@@ -46,9 +46,9 @@ pub struct Stance {
 enum State {
     /// Nothing shows that its metadata is outdated.
     Current,
-    /// At the last decision, it had neither a lease nor a recent answer.
+    /// At the last decision, it had neither a lease nor a recent response.
     Unanswered,
-    /// It has been behind for too long. The awaited position is old by the time it is applied, so only a later answer can tell
+    /// It has been behind for too long. The awaited position is old by the time it is applied, so only a later response can tell
     /// that the metadata is recent again.
     Outdated,
     /// It sends neither heartbeats nor pings until it has applied the awaited position, and is then `Outdated`.
@@ -59,12 +59,12 @@ enum State {
 #[derive(Debug, Clone)]
 pub struct Presence {
     timers: Timers,
-    /// The first position that an answer has named and that is not applied, with the time of that answer.
+    /// The first position that a response has named and that is not applied, with the time of that response.
     awaited: Option<(u64, Moment)>,
-    /// The time of the last answer, and whether it said that the broker is fenced.
+    /// The time of the last response, and whether it said that the broker is fenced.
     answered: Option<(Moment, bool)>,
     state: State,
-    /// The broker guides no client until it has published this position: that of the answer that made it `Current` again.
+    /// The broker guides no client until it has published this position: that of the response that made it `Current` again.
     missed: u64,
 }
 

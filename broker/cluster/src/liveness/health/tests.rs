@@ -1,4 +1,4 @@
-//! Monitors that probe each other in virtual time, and what a broker makes of their verdicts.
+//! Monitors that probe each other in virtual time, and what a broker makes of their check results.
 
 use highwater_protocol::messages::{BrokerHeartbeatResponse, Probe};
 
@@ -33,7 +33,7 @@ struct World {
     work: fn(u64) -> (u64, u64),
     completed: Completed,
     paused: BTreeSet<u32>,
-    /// The worst verdict that any broker has had.
+    /// The worst check result that any broker has had.
     worst: Condition,
 }
 
@@ -615,7 +615,7 @@ fn a_broker_that_keeps_lagging_behind_the_controller_does_not_serve_metadata_to_
     for (applied, round) in (8..12).zip(1..) {
         let now = round * 3000;
         assert!(!broker.does(&ill, applied - 1, now - 1)[2]);
-        assert!(!broker.does(&ill, applied, now)[2], "before the answer");
+        assert!(!broker.does(&ill, applied, now)[2], "before the response");
         broker.is_told(applied + 1, true, applied, now + 10);
         assert!(!broker.does(&ill, applied, now + 20)[2], "after it");
     }

@@ -30,7 +30,7 @@ pub struct Completed {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Throughput {
     /// The totals at the last rounds, the oldest first. They span the probe timeout. A shorter span could fall between the ends of two
-    /// large syncs, and with a longer one, work from before a hang would delay its verdict.
+    /// large syncs, and with a longer one, work from before a hang would delay its check result.
     samples: VecDeque<(Moment, Completed)>,
     is_busy: bool,
     busy_ms: u64,
@@ -56,7 +56,7 @@ impl Throughput {
         self.samples.push_back((now, total));
     }
 
-    /// The verdict of the latest round.
+    /// The check result of the latest round.
     pub(super) const fn is_busy(&self) -> bool {
         self.is_busy
     }

@@ -1,4 +1,4 @@
-//! The verdicts about all links and disks of a cluster. What no broker has reported counts as sound.
+//! The check results about all links and disks of a cluster. What no broker has reported counts as sound.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,14 @@ pub struct HealthView {
 }
 
 impl HealthView {
-    /// Adds the verdict of a broker about its disk.
+    /// Adds the check result of a broker about its disk.
     pub fn set_disk(&mut self, node: NodeId, condition: Condition) {
         if condition != Condition::Sound {
             self.disks.insert(node, condition);
         }
     }
 
-    /// Adds the verdict of the broker `from` about its calls to another one.
+    /// Adds the check result of the broker `from` about its calls to another one.
     pub fn set_calls(&mut self, from: NodeId, to: NodeId, condition: Condition) {
         if condition != Condition::Sound {
             self.calls.insert((from, to), condition);

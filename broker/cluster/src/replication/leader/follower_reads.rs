@@ -58,7 +58,7 @@ impl PartitionLeader {
         followers.any(|follower| self.now < follower.readers_until)
     }
 
-    /// An answer to a follower with consumers has this high watermark. Returns whether that is new, and ends the wait.
+    /// A response to a follower with consumers has this high watermark. Returns whether that is new, and ends the wait.
     pub fn announce(&mut self, node: NodeId, high_watermark: Offset) -> bool {
         let follower = self.followers.get_mut(&node);
         follower.is_some_and(|one| one.announced.replace(high_watermark) != Some(high_watermark))

@@ -1,17 +1,17 @@
 //! The handover from a former leader that is still running.
 //!
-//! Until such a broker has applied the election, it answers clients from its own log. These answers are right as long as its
+//! Until such a broker has applied the election, it answers clients from its own log. These responses are right as long as its
 //! successor commits nothing, and the successor commits nothing while the ISR has a replica that has not fetched in the new
 //! epoch. So no such replica may leave the ISR before its lease is over.
 //!
 //! A leader does not know who led before it: its broker may have skipped images. It suspects every in-sync replica.
 //!
-//! # Answers without a write
+//! # Responses without a write
 //!
-//! An answer that waits for the commit of its own write needs neither a lease nor this rule, because a former leader commits
-//! nothing. Every other answer must be right for one of two reasons, except that `acks=1` promises nothing.
+//! A response that waits for the commit of its own write needs neither a lease nor this rule, because a former leader commits
+//! nothing. Every other response must be right for one of two reasons, except that `acks=1` promises nothing.
 //!
-//! Some answers state a fact about committed records that no later leader can undo:
+//! Some responses state a fact about committed records that no later leader can undo:
 //!
 //! - fetched records and aborted transactions, and the end of an earlier epoch;
 //! - a duplicate, which waits until its first attempt is committed;
@@ -21,10 +21,10 @@
 //! The others are given under a lease, and so at a time when no later leader has committed anything:
 //!
 //! - the end of the partition or of the present epoch, the last stable offset, "out of range", and the offset for a time;
-//! - the refusal of a batch for its sequence number or epoch. A batch that was appended never gets an error that means "not
+//! - the error that refuses a batch for its sequence number or epoch. A batch that was appended never gets an error that means "not
 //!   stored";
 //! - the open transactions, and a restore's duplicate or log end, which waits until the whole log is committed;
-//! - a coordinator's reads, refusals, heartbeats and repeated decisions, which wait until all that it has decided is committed.
+//! - a coordinator's reads, errors, heartbeats and repeated decisions, which wait until all that it has decided is committed.
 //!
 //! That holds for `ListGroups` and `ListTransactions` only in what they list. So a broker reports the coordinators that it has not
 //! loaded yet as missing, and the active broker with the lowest id adds those without a leader.

@@ -5,7 +5,7 @@
 //! maximal ISR, KIP-497). So whatever the controller decides, it never believes a replica in sync that the
 //! high watermark did not wait for.
 //!
-//! If the answer is lost, the outcome is unknown and the leader sends the same proposal again. It gives a
+//! If the response is lost, the outcome is unknown and the leader sends the same proposal again. It gives a
 //! proposal up only on a definite "not applied", or when the metadata shows a later state of the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub(super) struct Pending {
     isr: BTreeMap<NodeId, BrokerEpoch>,
     recovered: bool,
     step: Step,
-    /// An answer was lost: the controller may have applied the proposal, or may still do so.
+    /// A response was lost: the controller may have applied the proposal, or may still do so.
     is_in_doubt: bool,
     /// Members of earlier proposals whose outcome is still unknown.
     doubted: BTreeSet<NodeId>,
@@ -34,7 +34,7 @@ pub(super) struct Pending {
 enum Step {
     /// To be sent, for the first time or again.
     ToSend,
-    /// Sent; the answer is outstanding.
+    /// Sent; the response is outstanding.
     Sent,
     /// Refused because this leader is behind the controller: newer metadata will bring the current state. The
     /// proposal is sent again at the next tick in case no newer metadata comes.
@@ -207,7 +207,7 @@ impl PartitionLeader {
     }
 
     /// Applies newer metadata of the same leader epoch: the state of the partition, the settings of its topic, the
-    /// brokers of its replicas. A partition state that is older than the controller's last answer is ignored.
+    /// brokers of its replicas. A partition state that is older than the controller's last response is ignored.
     ///
     /// Nothing is committed before the whole image is applied. For example, a lower `min.insync.replicas` comes with
     /// the in-sync replicas that were decided under it, and must not commit anything with the earlier ones.

@@ -1,5 +1,5 @@
 //! A leader at rest needs neither ticks nor fetches that repeat a position, because they would only tell it the time. The
-//! caller may leave them out, and makes up for the last of each before the leader next judges a follower.
+//! caller may leave them out, and makes up for the last of each before the leader next evaluates a follower.
 
 use highwater_protocol::ids::NodeId;
 

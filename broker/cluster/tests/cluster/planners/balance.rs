@@ -132,7 +132,7 @@ fn balancing_overfills_no_disk_and_skips_leaderless_or_moving_partitions() {
     cluster.load(1).log_bytes = 600;
     cluster.load(2).log_bytes = 600;
     cluster.join(3, None);
-    // Each replica has 100 bytes, and the disk has room for 250.
+    // Each replica has 100 bytes, and the disk has space for 250.
     cluster.load(3).disk_total_bytes = 1000;
     cluster.load(3).disk_free_bytes = 400;
     assert_eq!(plan(&cluster).moves.len(), 2);

@@ -233,7 +233,7 @@ fn metadata_and_the_alter_partition_response_may_arrive_in_either_order() {
     let (mut leader, proposal) = proposing();
     leader.on_image(&view(6, &[1, 2], 2), at(2));
     assert_eq!(leader.isr().len(), 2);
-    // The metadata is at partition epoch 7 already when the answer about epoch 6 arrives.
+    // The metadata is at partition epoch 7 already when the response about epoch 6 arrives.
     leader.on_image(&view(7, &[1], 2), at(3));
     leader.on_alter_outcome(&proposal, changed(6, &[1, 2]), at(4));
     assert_eq!((leader.partition_epoch(), leader.isr().len()), (7, 1));

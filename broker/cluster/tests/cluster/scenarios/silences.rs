@@ -203,7 +203,7 @@ impl Scene {
         }
     }
 
-    /// Cuts a broker off from all but the `spared` ones, until its witnesses would give it up.
+    /// Cuts a broker off from all but the `spared` ones, until its grantors would give it up.
     fn isolate(&mut self, number: u8, spared: &[u8]) {
         for other in self.numbers().into_iter().filter(|other| *other != number) {
             for link in [(number, other), (other, number)] {
@@ -217,7 +217,7 @@ impl Scene {
         self.pass(TIMEOUT_MS + 2 * ROUND_MS);
     }
 
-    /// Asks the witnesses about a broker, if the controller suspects it.
+    /// Asks the grantors about a broker, if the controller suspects it.
     fn inquire(&mut self, number: u8) -> Option<Inquired> {
         let suspects = self.ask(|policy, now| policy.suspects(now, TIMEOUT_MS));
         let mut suspects = suspects.into_iter();
@@ -307,7 +307,7 @@ fn no_fenced_broker_has_a_lease_if_a_witness_restarts_after_the_fencing() {
     assert!(scene.is_safe());
 }
 
-/// Broker 3 is fenced by the report of its death, and its last vouch has not run out.
+/// Broker 3 is fenced by the report of its death, and its last grant has not run out.
 #[test]
 fn no_fenced_broker_has_a_lease_if_the_last_witness_that_vouches_is_killed() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
@@ -343,7 +343,7 @@ fn no_fenced_broker_has_a_lease_if_two_of_five_brokers_vouch_for_each_other() {
     assert!(scene.is_safe());
 }
 
-/// Broker 2 knows of four brokers, so the vouch of broker 3 holds its lease. It would not if broker 5 had only restarted.
+/// Broker 2 knows of four brokers, so the grant of broker 3 holds its lease. It would not if broker 5 had only restarted.
 #[test]
 fn no_fenced_broker_has_a_lease_if_a_fifth_broker_joins_while_two_are_cut_off() {
     let mut restarted = Scene::of(5, Some(TIMEOUT_MS));
@@ -354,7 +354,7 @@ fn no_fenced_broker_has_a_lease_if_a_fifth_broker_joins_while_two_are_cut_off() 
     assert!(scene.is_safe());
 }
 
-/// It sends no pings, and its lease needs no vouch.
+/// It sends no pings, and its lease needs no grant.
 #[test]
 fn no_fenced_broker_has_a_lease_if_a_broker_without_a_failover_timeout_is_cut_off() {
     let mut scene = Scene::new(None);

@@ -68,7 +68,7 @@ impl Classic<'_, '_> {
                 &request.protocol_type,
             );
         }
-        // A static member takes the room of its predecessor.
+        // A static member takes over the capacity of its predecessor.
         self.check_capacity(replaced.as_ref().unwrap_or(&id), &member)?;
 
         if let Some(replaced) = &replaced {

@@ -78,7 +78,7 @@ pub(super) fn check_partitions(
 /// Drafts a classic group as a consumer group whose epoch is the generation, and in which a new assignment is due.
 ///
 /// # Errors
-/// `InconsistentGroupProtocol` if the coordinator cannot do the work of the group's leader; `Busy` if it has no room;
+/// `InconsistentGroupProtocol` if the coordinator cannot do the work of the group's leader; `Busy` if it has no capacity;
 /// `CoordinatorLoading` if it does not know a partition of a member.
 pub(in crate::groups) fn upgrade(
     draft: &mut Draft<'_>,

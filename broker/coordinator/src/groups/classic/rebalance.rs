@@ -202,7 +202,7 @@ impl<'a> Classic<'a, '_> {
         for id in removed {
             draft.put_member(id, None);
         }
-        // The tickets go with the answers. If those are not written, the members join again.
+        // The tickets go with the responses. If those are not written, the members join again.
         let joined = rebalance.joined.iter_mut().filter_map(|(id, joining)| {
             let ticket = joining.ticket.take()?;
             Some((joining.order, Arc::clone(id), ticket, &joining.member))

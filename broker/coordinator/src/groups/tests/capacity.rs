@@ -30,7 +30,7 @@ fn large(group_id: String, partition: u32) -> OffsetCommitRequest {
     large
 }
 
-/// Strangers commit until there is no room. Returns the number of their groups.
+/// Strangers commit until there is no capacity. Returns the number of their groups.
 fn fill(host: &mut Host) -> usize {
     let mut groups = 0;
     while host.code(GroupRequest::Commit(large(format!("g-{groups}"), 0))) == ErrorCode::None {
@@ -80,7 +80,7 @@ fn a_coordinator_at_its_memory_limit_refuses_growth_but_serves_existing_groups()
     let groups = fill(&mut host);
     let expected = CAPACITY / 2 / (limits::METADATA_BYTES_MAX + 100);
     assert!((expected - 2..=expected).contains(&groups), "{groups}");
-    // Another offset needs room, and the next one of the same partition does not.
+    // Another offset needs capacity, and the next one of the same partition does not.
     let another = large("g-0".to_owned(), 1);
     assert_eq!(ask(&mut host, another.clone()), ErrorCode::Busy);
     assert_eq!(ask(&mut host, large("g-0".to_owned(), 0)), ErrorCode::None);

@@ -234,7 +234,7 @@ fn members_that_leave_or_time_out_leak_no_coordinator_state() {
 #[test]
 fn a_new_generation_begins_when_all_members_have_rejoined() {
     let mut host = two_members();
-    // Lost answers: the same again, without a rebalance.
+    // Lost responses: the same again, without a rebalance.
     let y = host.join(again("y"));
     assert_eq!(host.generation(y), 1);
     let y = host.ask(sync("y", 1, &[]));

@@ -80,7 +80,7 @@ impl Host {
         told(Some(self.ask_now(request(heartbeat))))
     }
 
-    /// The partitions in the answer, which comes at once and has an assignment.
+    /// The partitions in the response, which comes at once and has an assignment.
     fn assigned(&mut self, heartbeat: GroupHeartbeatRequest) -> Vec<TopicPartition> {
         let response = response(Some(self.ask_now(request(heartbeat))));
         flat(&response.assignment.unwrap())
@@ -263,7 +263,7 @@ fn a_group_member_is_not_fenced_when_heartbeat_responses_with_its_new_assignment
         host.pass(200);
     }
     assert_eq!(host.beat_now(stay("x", 2)), (2, Some(vec![0])));
-    // The answer is lost.
+    // The response is lost.
     assert_eq!(host.beat_now(owns("x", 2, &[0, 1])), (2, Some(vec![0])));
     let (epoch, _) = host.beat_now(owns("x", 2, &[0]));
     assert_eq!(epoch, 5);

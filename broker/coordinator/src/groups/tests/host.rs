@@ -137,7 +137,7 @@ impl Host {
         run(&mut self.groups, &at)
     }
 
-    /// Sends a request. Its answer may come later.
+    /// Sends a request. Its response may come later.
     pub(super) fn ask(&mut self, request: GroupRequest) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
@@ -157,12 +157,12 @@ impl Host {
         self.responses.remove(&ticket)
     }
 
-    /// The code of the answer to a request that is answered at once.
+    /// The code of the response to a request that is answered at once.
     pub(super) fn code(&mut self, request: GroupRequest) -> ErrorCode {
         code(&self.ask_now(request))
     }
 
-    /// The code of an answer that has come.
+    /// The code of a response that has come.
     pub(super) fn code_of(&mut self, ticket: Ticket) -> ErrorCode {
         code(&self.respond(ticket).unwrap())
     }
@@ -337,7 +337,7 @@ impl Host {
     }
 }
 
-/// The code of a refusal.
+/// The code of an error.
 pub(super) fn code(reply: &GroupReply) -> ErrorCode {
     match reply {
         GroupReply::Refused(error) => error.code,

@@ -681,7 +681,7 @@ fn large_groups_are_deleted_in_steps() {
             .collect();
         host.commit_offsets(many);
     }
-    // A node of the map is half full at worst, and has room for eleven offsets.
+    // A node of the map is half full at worst, and has capacity for eleven offsets.
     let entry =
         size_of::<TopicPartition>() + size_of::<highwater_protocol::group_record::OffsetValue>();
     assert!(2 * entry + 16 <= 200, "{entry} bytes");
@@ -694,7 +694,7 @@ fn large_groups_are_deleted_in_steps() {
     assert!(host.groups.groups.is_empty());
 }
 
-/// A coordinator that was replaced lacks the offsets of the transaction. It can commit nothing, so its answer never leaves.
+/// A coordinator that was replaced lacks the offsets of the transaction. It can commit nothing, so its response never leaves.
 #[test]
 fn the_group_coordinator_logs_the_end_of_a_transaction_even_if_it_has_no_pending_offsets() {
     let mut host = Host::new(&[("a", 1)]);

@@ -1,4 +1,4 @@
-//! Patterns of members with different rights.
+//! Patterns of members with different permissions.
 
 use highwater_protocol::messages::{
     Acl, AclOperation, GroupIntent, GroupSubscription, ResourceKind,

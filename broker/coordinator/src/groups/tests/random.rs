@@ -22,7 +22,7 @@ struct World {
     source: Random,
     /// Requests that are still on their way, although their senders have given them up.
     late: Vec<GroupRequest>,
-    /// Commits without an answer: ticket, partition, offset.
+    /// Commits without a response: ticket, partition, offset.
     committing: Vec<(Ticket, TopicPartition, u64)>,
     /// The highest offset of each partition whose commit was acknowledged.
     acknowledged: BTreeMap<TopicPartition, u64>,

@@ -133,15 +133,15 @@ pub(super) struct Reader {
     /// Partitions that it has to give up until this time.
     revoked: BTreeSet<TopicPartition>,
     revoked_until: u64,
-    /// What the coordinator knows of `owned`; `None` after a heartbeat without an answer.
+    /// What the coordinator knows of `owned`; `None` after a heartbeat without a response.
     reported: Option<BTreeSet<TopicPartition>>,
     sends_subscription: bool,
     number: u32,
     /// The last heartbeat, and when it was sent.
     waiting: Option<(Ticket, u64)>,
-    /// When the first heartbeat was sent that has no answer.
+    /// When the first heartbeat was sent that has no response.
     unanswered_since: Option<u64>,
-    /// When the last heartbeat with an answer was sent.
+    /// When the last heartbeat with a response was sent.
     heard_at: u64,
 }
 
@@ -185,7 +185,7 @@ impl Reader {
         }
     }
 
-    /// Whether the next heartbeat has something to say, so that it does not wait for the answer to the last one.
+    /// Whether the next heartbeat has something to say, so that it does not wait for the response to the last one.
     fn has_news(&self) -> bool {
         self.reported
             .as_ref()
@@ -218,7 +218,7 @@ impl Reader {
         self.reported = None;
     }
 
-    /// Takes the answer, if there is one.
+    /// Takes the response, if there is one.
     pub(super) fn listen(&mut self, host: &mut Host) {
         let Some((ticket, sent)) = self.waiting else {
             return;
@@ -231,7 +231,7 @@ impl Reader {
             GroupReply::Heartbeat(response) => {
                 self.epoch = response.member_epoch.get();
                 self.sends_subscription = false;
-                // The coordinator may have revoked partitions in response to any heartbeat without an answer.
+                // The coordinator may have revoked partitions in response to any heartbeat without a response.
                 let since = self.unanswered_since.take().unwrap_or(sent);
                 self.heard_at = sent;
                 self.reported = Some(self.owned.clone());

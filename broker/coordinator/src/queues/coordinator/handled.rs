@@ -20,7 +20,7 @@ use super::{Effects, PAGE_BYTES, Queue, not_found};
 use crate::queues::rejection;
 use crate::shard::ShardError;
 
-/// Most pages of a queue. They take about 4 MiB, so one response or decision has room for all of them.
+/// Most pages of a queue. They take about 4 MiB, so one response or decision can hold all of them.
 pub(super) const PAGES_MAX: usize = 4096;
 
 const BITS_BYTES_MAX: usize = (HandledLetters::OFFSETS / 8) as usize;

@@ -1,8 +1,8 @@
 //! The loads and writes of partition leaders.
 //!
 //! Only the leader of the last load can write, and its writes apply in their order. With each response, the coordinator grants the
-//! leader a share of its free memory, as room for unfinished records. The leader advances `next` only within that room, so a write
-//! never has to be refused for its size.
+//! leader a share of its free memory, as `room`: the capacity for unfinished records. The leader advances `next` only within that capacity,
+//! so a write never has to be refused for its size.
 
 use bytes::Bytes;
 use highwater_cluster::metadata::image::ClusterImage;

@@ -34,7 +34,7 @@ pub(super) enum Allowance {
     Nothing,
 }
 
-/// The allowance of a share consumer that fetches from the partitions `asked`.
+/// The allowance of a share consumer that fetches from the requested partitions.
 pub(super) fn allowance(
     queue: &LedQueue,
     member_id: &str,

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// Most stored bytes of a page. They are written again with every verdict in the page.
 const PAGE_BYTES_MAX: usize = 32 << 10;
 
-/// Stored bytes of a partition for each record that it has room for. So the failures shrink with the coordinator's free memory.
+/// Stored bytes of a partition for each record that it has capacity for. So the failures shrink with the coordinator's free memory.
 const BYTES_PER_CAPACITY: usize = 5;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

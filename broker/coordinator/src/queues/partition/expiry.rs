@@ -113,8 +113,8 @@ impl QueuePartition {
             self.next = log_start;
             return;
         }
-        // Half of the room is left to the jobs that still exist, and the last letter stands for all remaining offsets. Without
-        // any room, `next` stays until a later call.
+        // Half of the capacity is left to the jobs that still exist, and the last letter stands for all remaining offsets. Without
+        // any capacity, `next` stays until a later call.
         let letters = unread.min(self.capacity_left().div_ceil(2) as u64);
         for letter in 1..=letters {
             let offsets = if letter == letters {

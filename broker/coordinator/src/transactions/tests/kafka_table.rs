@@ -1,5 +1,5 @@
-//! Every state against every request of Kafka's clients. The expected answers are the table of the reference, which also has
-//! Kafka's answers and the reasons for the differences.
+//! Every state against every request of Kafka's clients. The expected responses are the table of the reference, which also has
+//! Kafka's responses and the reasons for the differences.
 
 use std::collections::BTreeSet;
 
@@ -114,7 +114,7 @@ fn identity_named(name: &str, own: Identity, epoch_max: ProducerEpoch) -> Identi
     }
 }
 
-/// The refusal of a request, which must have changed nothing. A request that is held counts as one to be repeated.
+/// The error of a request, which must have changed nothing. A request that is held counts as one to be repeated.
 fn api_error_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option<ErrorCode> {
     let before = coordinator.machine.state("t").cloned();
     match coordinator.request(request) {

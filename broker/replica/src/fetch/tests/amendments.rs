@@ -26,7 +26,7 @@ struct Fetched {
     wait_ms: u32,
 }
 
-/// Fetches once at this time, and applies the answer.
+/// Fetches once at this time, and applies the response.
 fn fetch_at(pair: &mut Pair, millis: u64) -> Fetched {
     pair.rounds += 1;
     let now = Moment::from_millis(millis);

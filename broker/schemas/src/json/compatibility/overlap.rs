@@ -28,7 +28,7 @@ impl<'a> Prover<'a> {
 
     /// Whether types, bounds, listed values or required properties show it.
     pub(super) fn contradicts(&mut self, schema: Subschema<'a>, writer: &Facts<'a>) -> Proof<bool> {
-        // If the proof fails, the judge splits the writer by its choices, and comes back with each case.
+        // If the proof fails, the prover splits the writer by its choices, and comes back with each case.
         let both = self.narrow(writer.without_choices(), &[schema])?;
         self.is_impossible(&both, SEARCH_LEVELS)
     }

@@ -1,6 +1,6 @@
 //! Whether a regular expression matches a property's name or a listed string. Two expressions are never compared.
 //!
-//! Clients use the engines of Python, Java and JavaScript, so there is an answer only where these agree.
+//! Clients use the engines of Python, Java and JavaScript, so there is a result only where these agree.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use super::prover::Prover;
 
 const PATTERN_BYTES_MAX: usize = 1000;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
-/// Compiling recurses, on top of the judge's own recursion.
+/// Compiling recurses, on top of the prover's own recursion.
 const NESTING_MAX: u32 = 16;
 /// With this price, the programs of one comparison take at most 32 MiB.
 const STEPS_PER_COMPILATION: usize = 2000;

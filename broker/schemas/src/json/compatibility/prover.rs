@@ -16,7 +16,7 @@ use crate::Findings;
 const NESTING_MAX: usize = 100;
 /// Going through so much text counts as a step.
 const BYTES_PER_STEP: usize = 64;
-/// The price of remembering a verdict, by which the budget also bounds memory.
+/// The price of remembering a result, by which the budget also bounds memory.
 const STEPS_PER_CLAIM: usize = 4;
 /// More steps than the budget has, and few enough to add to without an overflow.
 const STEPS_EXHAUSTED: usize = 1 << 30;

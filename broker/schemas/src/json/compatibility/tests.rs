@@ -1,4 +1,4 @@
-//! Changes of schemas and their verdicts. `tests/schemas/compare_json_changes.py` checks random ones against Python.
+//! Changes of schemas and the results of their checks. `tests/schemas/compare_json_changes.py` checks random ones against Python.
 
 mod random;
 

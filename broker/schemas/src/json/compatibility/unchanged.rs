@@ -92,7 +92,7 @@ impl<'a> Prover<'a> {
                 continue;
             }
             if known == Some(false) || !self.have_alike_rules(left, right)? {
-                // The judge descends along this path next, and would find the difference again at each level.
+                // The prover descends along this path next, and would find the difference again at each level.
                 let path = std::iter::successors(Some(pair), |pair| parents[pair]);
                 self.sameness.extend(path.map(|pair| (pair, false)));
                 return Ok(false);

@@ -38,7 +38,7 @@ async fn http_producers_need_a_login_and_the_right_to_write_at_every_leader() {
         assert_eq!(response.status, 401, "{response:?}");
         assert!(response.head.contains("www-authenticate: basic"));
     }
-    // The answer does not tell which topics exist.
+    // The response does not tell which topics exist.
     for path in ["/topics/logs", "/topics/absent"] {
         let response = send(path, &right).await;
         response.assert_refused(40301, "User:shop may not Write");

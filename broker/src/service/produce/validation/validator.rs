@@ -148,7 +148,7 @@ pub(super) fn has_known_ids(record: &RecordRef<'_>, demand: Demand, subjects: &S
             || unframe(record, Part::Value, subjects).is_ok())
 }
 
-/// What the records are judged by.
+/// What the records are validated against.
 pub(super) struct Rules<'a> {
     pub(super) topic: &'a str,
     pub(super) demand: Demand,
@@ -175,13 +175,13 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Whether every record could be judged.
+    /// Whether every record could be validated.
     pub(super) fn is_complete(&self) -> bool {
         !self.has_unknown_id && self.unparsed.is_empty()
     }
 }
 
-/// Judges the records of one partition, in their order.
+/// Validates the records of one partition, in their order.
 pub(super) struct Validator<'a> {
     rules: Rules<'a>,
     schemas: BTreeMap<u32, Option<Arc<Schema>>>,

@@ -60,7 +60,7 @@ pub(crate) struct ControllerScrape {
     pub(crate) moves_waiting: u64,
     /// Brokers whose disks stay above `balance.disk.percent` after the moves under way.
     pub(crate) disks_filling: u64,
-    /// Every broker, and whether it is one of them for whose replicas no other disk has room.
+    /// Every broker, and whether it is one of them for whose replicas no other disk has space.
     pub(crate) disks_stuck: Vec<(NodeId, bool)>,
     /// Registered brokers that are fenced.
     pub(crate) brokers_fenced: u64,

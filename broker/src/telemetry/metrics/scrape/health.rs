@@ -1,4 +1,4 @@
-//! The verdicts about links and disks that have reached this broker.
+//! The results of probes of links and disks that have reached this broker.
 //!
 //! A broker reports those of the others too, because the one that is ill may be unable to. Its own have series at all times,
 //! and those of the others only while they are not sound, so that a healthy cluster has no series for each triple of brokers.
@@ -21,7 +21,7 @@ pub(crate) struct PeerScrape {
     pub(crate) node: NodeId,
     /// Whether it is fenced or shutting down.
     pub(crate) is_out: bool,
-    /// Whether this broker has lately had a probe or an answer of it.
+    /// Whether this broker has lately had a probe or a response from it.
     pub(crate) is_heard: bool,
 }
 
@@ -92,7 +92,7 @@ impl HealthScrape {
 mod tests {
     use super::*;
 
-    /// The links that broker 1 reports as down. It hears broker 2, and the brokers `callers` get no answer from broker 3.
+    /// The links that broker 1 reports as down. It hears broker 2, and the brokers `callers` get no response from broker 3.
     fn reported(callers: &[u32], is_out: bool, is_heard: bool) -> Vec<(u32, u32)> {
         let mut view = HealthView::default();
         for caller in callers {

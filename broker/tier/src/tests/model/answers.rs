@@ -44,7 +44,7 @@ impl TierReads for Served<'_> {
 }
 
 impl Served<'_> {
-    /// Runs loads until there is an answer.
+    /// Runs loads until there is a result.
     fn loaded<T>(&self, ask: impl Fn() -> Option<T>) -> T {
         let it = self.fixture;
         for _ in 0..ROUND_TRIPS_MAX {
@@ -55,7 +55,7 @@ impl Served<'_> {
                 run(self.cache.load(&*it.host, &it.manifests, load)).unwrap();
             }
         }
-        panic!("the cache never has the answer");
+        panic!("the cache never has the result");
     }
 
     fn fetch(&self, offset: Offset, isolation: Isolation, bytes_max: u32) -> FetchPartitionResult {

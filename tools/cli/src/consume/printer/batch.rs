@@ -64,7 +64,7 @@ impl<W: Write> Printer<W> {
             decoding.load_schemas(&first).await;
         }
 
-        // Its output has no room, so a full buffer is an error.
+        // Its output has no capacity, so a full buffer is an error.
         let mut printer = Printer {
             decoding: self.decoding.clone(),
             buffer: self.spare.pop().unwrap_or_default(),

@@ -53,7 +53,7 @@ pub(super) async fn decoded<T: Send + 'static>(
     Ok(decoding.await)
 }
 
-/// The command `queue VERB NAME` with these options.
+/// The command `queue SUBCOMMAND NAME` with these options.
 pub(super) fn command(visit: &Visit, verb: &str, options: &[String]) -> String {
     let mut words = vec!["queue", verb, visit.part("queue")];
     words.extend(options.iter().map(String::as_str));

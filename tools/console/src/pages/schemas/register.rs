@@ -234,7 +234,7 @@ async fn pin_references(registry: &Registry, references: &mut [Reference]) -> Re
     Ok(())
 }
 
-/// Why the schema is incompatible, if it is. The dry run also checks the schema, the viewer's rights and the subject's mode.
+/// Why the schema is incompatible, if it is. The dry run also checks the schema, the viewer's permissions and the subject's mode.
 async fn objection_to(
     registry: &Registry,
     subject: &str,

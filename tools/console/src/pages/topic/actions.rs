@@ -85,7 +85,7 @@ fn protection(visit: &Visit, name: &str) -> Html {
 
 pub(crate) async fn delete(visit: Visit) -> PageResult {
     let name = visit.part("topic");
-    // A form that was sent goes to the controller, so that its refusal is audited.
+    // A form that was sent goes to the controller, so that its denial is audited.
     if !visit.is_post {
         let checked = visit.admin().validate_deletion(name).await;
         if checked.is_err_and(|error| error.broker_code() == Some(ErrorCode::TopicProtected)) {

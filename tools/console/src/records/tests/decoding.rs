@@ -27,7 +27,7 @@ async fn a_search_stops_when_schema_decoding_exceeds_its_time_budget() {
     }
     let query = Query::parse(TOPIC, &Fields::new(&[])).unwrap();
     *query.decoding.lock() = decoding(&client, TIME_MAX - Duration::from_nanos(1));
-    // Without room for its line, the hit is read and decoded again.
+    // Without capacity for its line, the hit is read and decoded again.
     let budget = Budget {
         line_bytes: 0,
         ..Budget::default()

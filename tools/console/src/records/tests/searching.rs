@@ -209,7 +209,7 @@ async fn a_search_of_a_compacted_topic_returns_the_same_records_as_a_consumer() 
 async fn a_search_reports_how_many_records_were_deleted_before_it_could_read_them() {
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     write(&client, 0, (0..1000).map(|n| n.to_string())).await;
-    // Without a turn, each search stops after its first round.
+    // Without a permit, each search stops after its first round.
     let turns = Arc::new(Semaphore::new(0));
     let budget = Budget {
         turns: Arc::clone(&turns),

@@ -20,7 +20,7 @@ use crate::pattern::Pattern;
 use crate::source::connection::Connection;
 use crate::source::{DESCRIBE_CONFIGS_VERSION, Problem, settings_of};
 
-/// The bit of Read in the rights that Kafka reports.
+/// The bit of Read in the permissions that Kafka reports.
 const MAY_READ: i32 = 1 << 3;
 
 pub(super) async fn compare(with: &Comparison<'_>) -> Result<(), Problem> {

@@ -87,7 +87,7 @@ fn without_producer(entry: &[u8]) -> Option<Batch> {
     })
 }
 
-/// The records of an old message from `position` on, until they have used up the bytes of `room`.
+/// The records of an old message from `position` on, until they have used up the bytes of `capacity`.
 fn of_old_format(entry: &[u8], position: u64, capacity: &mut usize) -> Option<Vec<Batch>> {
     let outer = Message::parse(entry).filter(|_| entry.len() <= DECOMPRESSED_BYTES_MAX_DEFAULT)?;
     let unpacked;

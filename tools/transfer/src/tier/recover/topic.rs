@@ -142,7 +142,7 @@ async fn open_store(
     let own = remote.admin.ask_any_broker(&request).await?.store;
     let mut can_upload = false;
     if own.is_some() || args.url.is_none() {
-        // Directly, so that a refusal keeps its exit status.
+        // Directly, so that an error from the broker keeps its exit status.
         remote.ask(RecoveryStep::List, "owners/", 0..0).await?;
         let claims = owner::newest(&*remote).await.map_err(of_store)?;
         can_upload = claims.iter().all(|claim| claim.cluster == cluster);

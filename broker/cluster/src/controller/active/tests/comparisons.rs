@@ -88,7 +88,7 @@ impl Bed {
         assert!(self.cluster.apply(decision).is_registered);
     }
 
-    /// The answers of those brokers that are asked and have one of these logs.
+    /// The responses of those brokers that are asked and have one of these logs.
     fn responses(&self, logs: &[(u32, &LogOutline)]) -> Responses {
         let reply = |question: LogQuestion| {
             let (id, log) = logs.iter().find(|(id, _)| node(*id) == question.node)?;

@@ -7,7 +7,7 @@ use super::*;
 use crate::controller::Registered;
 
 impl Bed {
-    /// The answer to a registration, which is not carried out.
+    /// The response to a registration, which is not carried out.
     fn response_to(&mut self, request: &RegisterBrokerRequest) -> Result<Registered, ErrorCode> {
         let decision = self.ask(|policy, now| policy.decide_registration(now, request, &is_synced));
         if matches!(decision, Err(ControllerError::DuplicateBroker { .. })) {

@@ -5,11 +5,11 @@ use crate::liveness::health::{Condition, Outlook};
 use crate::metadata::image::PartitionImage;
 use crate::replication::log_comparison::tests::outline;
 
-/// Long enough for a verdict to settle, and for a step after it.
+/// Long enough for a check result to settle, and for a step after it.
 const A_WHILE: u64 = 10 * TICK;
 
 impl Bed {
-    /// Sets the verdicts. A pair of equal brokers stands for the disk of that broker.
+    /// Sets the check results. A pair of equal brokers stands for the disk of that broker.
     fn sees(&mut self, troubles: &[(u32, u32, Condition)]) {
         let mut outlook = Outlook::default();
         for (from, to, condition) in troubles {
@@ -21,7 +21,7 @@ impl Bed {
         self.policy.on_health(&outlook);
     }
 
-    /// A broker is fenced and comes back, while the verdicts still say that nobody can call it.
+    /// A broker is fenced and comes back, while the check results still say that nobody can call it.
     fn leaves_and_returns(&mut self, id: u32, restarts: bool) {
         self.alive.remove(&id);
         self.pass(SESSION + TICK);
@@ -338,7 +338,7 @@ fn a_leader_that_has_just_returned_is_not_replaced_for_its_absence() {
         bed.cluster.alter("synced-orders", &[2, 3]);
         bed.pass(A_WHILE);
         assert_eq!(bed.leader(), Some(2));
-        // Verdicts that outlast the time limit are about the present.
+        // Check results that outlast the time limit are about the present.
         bed.pass(A_WHILE);
         assert_eq!(bed.leader(), Some(3));
     }

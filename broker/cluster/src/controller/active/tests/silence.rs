@@ -37,7 +37,7 @@ impl Bed {
         ids.iter().map(incarnation).collect()
     }
 
-    /// Whether the suspect is fenced with these answers.
+    /// Whether the suspect is fenced with these responses.
     fn fences_with(&mut self, suspicion: &Suspicion, agreed: &[Incarnation]) -> bool {
         let responses = [(suspicion.clone(), agreed.to_vec())];
         let decision = self.ask(|policy, now| policy.decide_silence(now, &responses));
