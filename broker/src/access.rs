@@ -354,7 +354,7 @@ impl<'a> Permissions<'a> {
         checked.map_err(|error| match error.code {
             ErrorCode::NotAuthorized if !self.may_see(id) => {
                 let ground = self.ground(operation, (ResourceKind::Topic, name));
-                self.rejection(&format!("{operation:?} the topic with the id {id}"), ground)
+                self.denial(&format!("{operation:?} the topic with the id {id}"), ground)
             }
             _ => error,
         })
@@ -443,7 +443,7 @@ impl<'a> Permissions<'a> {
                     || format!("use {}", self.api),
                     |(operation, resource)| format!("{operation:?} {}", named(resource)),
                 );
-                return Err(self.rejection(&what, ground));
+                return Err(self.denial(&what, ground));
             }
             Outcome::WouldRefuse => metrics.would_refuse(&caller.principal, self.api),
             Outcome::Allowed => {}
@@ -461,7 +461,7 @@ impl<'a> Permissions<'a> {
         Ok(())
     }
 
-    fn rejection(&self, what: &str, ground: Ground<'_>) -> ApiError {
+    fn denial(&self, what: &str, ground: Ground<'_>) -> ApiError {
         let principal = match ground {
             Ground::NotLoggedIn => &Principal::Anonymous,
             _ => &self.origin.caller.principal,

@@ -338,12 +338,12 @@ impl KafkaCall<'_> {
         ClientListener::of(self.peer, self.connection)
     }
 
-    fn reader(&self) -> crate::service::fetch::FetchCaller {
+    fn fetch_caller(&self) -> crate::service::fetch::FetchCaller {
         crate::service::fetch::FetchCaller {
             needs: ConsumerNeeds::ALL,
             // The client would ask the leader again about a broker without its listener.
             listener: Some(Arc::clone(&self.connection.listener)),
-            ..self.peer.reader()
+            ..self.peer.fetch_caller()
         }
     }
 

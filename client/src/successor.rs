@@ -29,9 +29,9 @@ pub(crate) fn search(core: Weak<ClientCore>) -> OnSilence {
 }
 
 async fn leave(core: Weak<ClientCore>, silent: NodeId) {
-    let mut requested = vec![silent];
+    let mut tried = vec![silent];
     while let Some(core) = core.upgrade() {
-        if !core.has_to_wait(silent, &mut requested).await {
+        if !core.has_to_wait(silent, &mut tried).await {
             return;
         }
         drop(core);
@@ -42,7 +42,7 @@ async fn leave(core: Weak<ClientCore>, silent: NodeId) {
 impl ClientCore {
     /// Asks one more broker; returns `false` when the search is over. Brokers in `requested` are the
     /// last choice.
-    async fn has_to_wait(&self, silent: NodeId, requested: &mut Vec<NodeId>) -> bool {
+    async fn has_to_wait(&self, silent: NodeId, tried: &mut Vec<NodeId>) -> bool {
         let connection = self.brokers.live(silent);
         let since = connection.as_ref().and_then(|c| c.silent_since());
         let (Some(connection), Some(since)) = (connection, since) else {
@@ -60,7 +60,7 @@ impl ClientCore {
                 // them.
                 return false;
             }
-            self.ask_others(topics, coordinated, requested).await;
+            self.ask_others(topics, coordinated, tried).await;
         }
         let is_over = was_succeeded();
         if is_over {
@@ -73,20 +73,20 @@ impl ClientCore {
         &self,
         topics: Vec<String>,
         coordinated: Option<Coordinated>,
-        requested: &mut Vec<NodeId>,
+        tried: &mut Vec<NodeId>,
     ) {
-        let Ok(other) = self.brokers.any(requested).await else {
+        let Ok(other) = self.brokers.any(tried).await else {
             return;
         };
         let node = other.node_id();
-        if requested.contains(&node) {
+        if tried.contains(&node) {
             // All brokers were asked. The first entry is the silent broker.
-            requested.truncate(1);
-            if requested.contains(&node) {
+            tried.truncate(1);
+            if tried.contains(&node) {
                 return;
             }
         }
-        requested.push(node);
+        tried.push(node);
         if let Some(subject) = coordinated {
             self.ask_for_successor(&subject, &other, RESPONSE_WITHIN)
                 .await;

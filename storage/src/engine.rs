@@ -395,7 +395,7 @@ impl Engine {
             let path = dir.to_owned();
             return (Some(meta), Err(OpenError::Unknown { path }));
         };
-        if let Some(why) = self.shared.journal.rejection(&key(&meta)) {
+        if let Some(why) = self.shared.journal.why_refused(&key(&meta)) {
             let error = IoError::other("replay the journal into", dir, &why);
             return (Some(meta), Err(error.into()));
         }

@@ -174,7 +174,7 @@ impl Journal {
     }
 
     /// Why a log must not be opened: its entries could not be replayed.
-    pub(crate) fn rejection(&self, log: &LogKey) -> Option<String> {
+    pub(crate) fn why_refused(&self, log: &LogKey) -> Option<String> {
         self.ring.lock().as_ref()?.refused.get(log).cloned()
     }
 
@@ -411,10 +411,9 @@ impl Log {
             active.undurable(),
             JournalSkipsGap => wrong::last_append(writer, &active.undurable())
         );
-        let has_capacity =
-            mutate!(space > 0 && range.end <= space, JournalBeyondSyncedSpace => true);
+        let has_space = mutate!(space > 0 && range.end <= space, JournalBeyondSyncedSpace => true);
         let is_online = self.health.is_online();
-        (is_online && has_capacity && self.shared.journal.fits_entry(&range)).then_some(range)
+        (is_online && has_space && self.shared.journal.fits_entry(&range)).then_some(range)
     }
 }
 

@@ -458,19 +458,19 @@ impl Harness {
     }
 
     fn flush(&mut self) -> Result<(), StorageError> {
-        let response = self.log().flush();
-        self.on_synced(response)
+        let outcome = self.log().flush();
+        self.on_synced(outcome)
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        let response = self.log().sync();
-        self.on_synced(response)
+        let outcome = self.log().sync();
+        self.on_synced(outcome)
     }
 
-    fn on_synced(&mut self, response: Result<Offset, StorageError>) -> Result<(), StorageError> {
+    fn on_synced(&mut self, outcome: Result<Offset, StorageError>) -> Result<(), StorageError> {
         // Holds after a failure too: the durable end is true.
         self.note_durable();
-        let end = response?;
+        let end = outcome?;
         assert_eq!(end.get(), self.model.end());
         Ok(())
     }

@@ -46,7 +46,7 @@ fn check(server: &Server) -> Scene {
     // First, because it has the long time limit: SeaweedFS holds writes back for about 15 s after its start.
     scene.round_trip();
     scene.mistakes();
-    scene.gateway_responses();
+    scene.check_gateway_responses();
     scene.passing_faults();
     scene.failures_leave_nothing();
     tier::check(&scene.proxy);
@@ -114,7 +114,7 @@ impl Scene {
         assert!(!denied.fails(4).contains(KEY_ID));
     }
 
-    fn gateway_responses(&self) {
+    fn check_gateway_responses(&self) {
         for (request, line) in [
             ("PUT /backups/", "create s3://backups/gateway --topic small"),
             ("GET /backups?", "create s3://backups/listed --topic small"),

@@ -152,9 +152,9 @@ async fn a_full_disk_on_one_broker_does_not_block_partitions_led_by_other_broker
             scene.load.progress_in(&others, 30, DEADLINE).await;
             scene.lifted("full disk", full);
             make_space(&scene.cluster, full, &disks);
-            let capacity = Instant::now();
+            let freed_at = Instant::now();
             scene.health.whole(TOPIC).await;
-            println!("in sync {:?} after there was space", capacity.elapsed());
+            println!("in sync {:?} after there was space", freed_at.elapsed());
             scene.progress(30).await;
         }
     }

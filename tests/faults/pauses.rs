@@ -92,20 +92,20 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
         let list_offsets = d.send(&list(topic_id, at));
         cluster.resume(paused);
 
-        let fetched = a.respond::<FetchRequest>(fetch).unwrap().unwrap();
+        let fetched = a.read_response::<FetchRequest>(fetch).unwrap().unwrap();
         let fetched = &fetched.topics[0].partitions[0];
         assert!(is_declined(fetched.error), "{fetched:?}");
         assert!(fetched.records.is_empty(), "{fetched:?}");
         for (mut client, requested) in [(b, all), (c, leader)] {
             let produced = client
-                .respond::<ProduceRequest>(requested)
+                .read_response::<ProduceRequest>(requested)
                 .unwrap()
                 .unwrap();
             let produced = &produced.topics[0].partitions[0];
             assert!(is_declined(produced.error), "{produced:?}");
             assert_eq!(produced.base_offset, None);
         }
-        let listed = d.respond::<ListOffsetsRequest>(list_offsets).unwrap();
+        let listed = d.read_response::<ListOffsetsRequest>(list_offsets).unwrap();
         for listed in &listed.unwrap().topics[0].partitions {
             assert!(is_declined(listed.error), "{listed:?}");
             assert_eq!(listed.offset, None);

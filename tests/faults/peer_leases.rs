@@ -152,7 +152,10 @@ async fn outlasts_a_stall(
     for broker in followers.into_iter().chain([leader]) {
         cluster.resume(broker);
     }
-    let produced = raw.respond::<ProduceRequest>(requested).unwrap().unwrap();
+    let produced = raw
+        .read_response::<ProduceRequest>(requested)
+        .unwrap()
+        .unwrap();
     produced.topics[0].partitions[0].error == ErrorCode::None
 }
 

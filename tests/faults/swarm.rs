@@ -120,29 +120,31 @@ impl Swarm {
             }
             Act::Create(name) => {
                 let topic = NewTopic::new(name).partitions(4).replicas(3);
-                requested(admin.create_topic(topic)).await;
+                try_request(admin.create_topic(topic)).await;
             }
-            Act::Delete(name) => requested(admin.delete_topic(name)).await,
+            Act::Delete(name) => try_request(admin.delete_topic(name)).await,
             Act::Move(topic, partition, to) => {
                 let wanted = ReplicaMove {
                     topic: (*topic).to_owned(),
                     partition: PartitionId::new(*partition),
                     replicas: Some(to.iter().copied().map(node).collect()),
                 };
-                requested(admin.move_replicas(vec![wanted])).await;
+                try_request(admin.move_replicas(vec![wanted])).await;
             }
             Act::Elect(topic, partition, to) => {
                 let name = PartitionName::new(*topic, PartitionId::new(*partition));
-                requested(admin.elect_leaders(Election::Node(node(*to)), Some(&[name]))).await;
+                try_request(admin.elect_leaders(Election::Node(node(*to)), Some(&[name]))).await;
             }
-            Act::ElectPreferred => requested(admin.elect_leaders(Election::Preferred, None)).await,
+            Act::ElectPreferred => {
+                try_request(admin.elect_leaders(Election::Preferred, None)).await;
+            }
             Act::SetMinIsr(topic, count) => {
                 let value = count.to_string();
                 let change = [("min.insync.replicas", Some(value.as_str()))];
-                requested(admin.alter_configs(topic, change)).await;
+                try_request(admin.alter_configs(topic, change)).await;
             }
             Act::SetDurability(topic, durability) => {
-                requested(admin.alter_configs(topic, [("durability", Some(*durability))])).await;
+                try_request(admin.alter_configs(topic, [("durability", Some(*durability))])).await;
             }
             Act::Wait => {}
         }
@@ -150,7 +152,7 @@ impl Swarm {
 }
 
 /// Ignores the failure or timeout of an admin request, because both are possible during faults.
-async fn requested<T: fmt::Debug, E: fmt::Display>(request: impl Future<Output = Result<T, E>>) {
+async fn try_request<T: fmt::Debug, E: fmt::Display>(request: impl Future<Output = Result<T, E>>) {
     match tokio::time::timeout(WAIT_TIMEOUT, request).await {
         Ok(Ok(done)) => println!("      {done:?}"),
         Ok(Err(error)) => println!("      {error}"),

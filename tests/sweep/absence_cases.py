@@ -1,4 +1,4 @@
-"""What the sweep of absences runs: all cases of the sweep of verbs, further ones in which replicas are placed, and Kafka's requests."""
+"""What the sweep of absences runs: all cases of the sweep of subcommands, further ones in which replicas are placed, and Kafka's requests."""
 
 import json
 import time
@@ -39,7 +39,7 @@ FILES = verb_cases.FILES | {
 ERRORS = json.loads((Path(__file__).parents[2] / "protocol/schema.json").read_text())["errors"]
 RETRIED = [one["name"] for one in ERRORS if one["remedy"] in ("BackOff", "RefreshMetadata")]
 TIMED_OUT = 3
-# These cases of the sweep of verbs end only when the absent broker has built or reported its replicas, or when the cluster is healthy.
+# These cases of the sweep of subcommands end only when the absent broker has built or reported its replicas, or when the cluster is healthy.
 WAITING = ("partition move goes/0=3 --wait", "tier drop warm -y", "balance run -w", "cluster grow", "node replace 4 --with 5 -y")
 MILLISECONDS = 15_000
 THREE = "-p 3 -r 3"
@@ -55,7 +55,7 @@ class Act:
     needs: tuple[Preparation, ...] = ()
     # Whether it cannot finish without the absent broker.
     waits: bool = False
-    # The case of the sweep of verbs, which says what must stand afterwards.
+    # The case of the sweep of subcommands, which says what must stand afterwards.
     case: Case | None = None
 
 
@@ -206,7 +206,7 @@ PLACEMENTS = [
     command("apply thicker.toml", *placed("declared-thicker", 1, 2), waits=True),
     command("kafka-script kafka-topics.sh --bootstrap-server $OWNKAFKA --create --topic scripted"),
 ]
-# The source of the sweep of verbs has one broker. These copy topics that have three replicas.
+# The source of the sweep of subcommands has one broker. These copy topics that have three replicas.
 COPIES = [
     command("backup restore own --as restored --no-groups", *filled("original"), "backup create own --topic original"),
     command("tier recover --topic stored --as recovered", *tiered("stored"), "tier flush stored", "topic delete stored -y"),

@@ -330,7 +330,7 @@ impl Connection {
         let (inner, api, after) = (&*self.inner, encoded.api, timeout);
         let holds = &inner.pending.holds;
         let mark = holds.mark();
-        let capacity = pin!(inner.capacity(encoded.bytes));
+        let capacity = pin!(inner.acquire_permits(encoded.bytes));
         let capacity = holds.timeout_at(deadline, mark, capacity).await;
         let (place, memory) =
             capacity.map_err(|_| inner.failed(api, CallFault::NotSent(after)))??;
@@ -424,7 +424,7 @@ impl Inner {
 
     /// Waits until one more request of this size may be sent. The first permit is held until the
     /// response, the second one until the request is written.
-    async fn capacity(
+    async fn acquire_permits(
         &self,
         bytes: usize,
     ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), RequestError> {

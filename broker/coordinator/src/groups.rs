@@ -645,7 +645,7 @@ impl Machine for Groups {
             self.set_alarm(&group_id, at.now);
         }
         let size = (self.weight, self.stored_bytes);
-        self.rounds.make_space(&self.groups, size, &mut effects);
+        self.rounds.free_capacity(&self.groups, size, &mut effects);
         self.producers.forget_old(at.now);
         for ticket in std::mem::take(&mut self.failed) {
             effects.respond(ticket, GroupReply::Refused(not_written()));

@@ -45,7 +45,7 @@ impl Quorum {
     /// `None` if this node does not lead, or no longer.
     pub(super) async fn confirm_by_next_round(&self) -> Option<()> {
         // Before the voters are read: a leader that was elected by now was elected by voters that are known here.
-        let requested = mutate!(
+        let requested_at = mutate!(
             Instant::now(),
             EarlierRoundConfirms => Instant::now() - self.election_timeout * 4
         );
@@ -65,7 +65,7 @@ impl Quorum {
             **voter == me
                 || self
                     .followers
-                    .has_followed(node_id(**voter), term, requested)
+                    .has_followed(node_id(**voter), term, requested_at)
         };
         let is_confirmed = || {
             let mut sets = voter_sets.iter();

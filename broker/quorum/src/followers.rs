@@ -167,12 +167,15 @@ mod tests {
         let followers = Followers::new(SILENCE);
         let sent = Instant::now();
         tokio::time::advance(SILENCE).await;
-        let requested = Instant::now();
+        let requested_at = Instant::now();
         tokio::time::advance(SILENCE).await;
         followers.note(NODE, 1, sent, 10);
-        assert!(!followers.has_followed(NODE, 1, requested));
+        assert!(!followers.has_followed(NODE, 1, requested_at));
         followers.note(NODE, 1, Instant::now(), 10);
-        assert!(followers.has_followed(NODE, 1, requested));
-        assert!(!followers.has_followed(NODE, 2, requested), "another term");
+        assert!(followers.has_followed(NODE, 1, requested_at));
+        assert!(
+            !followers.has_followed(NODE, 2, requested_at),
+            "another term"
+        );
     }
 }

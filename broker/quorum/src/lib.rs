@@ -489,7 +489,7 @@ impl Quorum {
                 }
                 Ok::<_, RaftError<TypeConfig>>(response)
             });
-            append.await.map_err(rejection)?.map_err(rejection)
+            append.await.map_err(api_error)?.map_err(api_error)
         })
     }
 
@@ -529,7 +529,7 @@ impl Quorum {
                 candidacy.leadership_transfer_from = own;
             }
             let response = self.raft.vote(candidacy).await;
-            Ok(wire::vote_response_out(&response.map_err(rejection)?))
+            Ok(wire::vote_response_out(&response.map_err(api_error)?))
         })
     }
 
@@ -572,7 +572,7 @@ impl Quorum {
                 Ok(Some(snapshot)) => {
                     let vote = wire::ballot_in(&leader);
                     let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-                    installed.map_err(rejection)?.vote
+                    installed.map_err(api_error)?.vote
                 }
                 Err(error @ PartError::Store(_)) => {
                     return Err(ApiError {
@@ -743,7 +743,7 @@ fn precondition(error: &impl fmt::Display) -> ApiError {
 }
 
 /// openraft has stopped on this node.
-fn rejection(error: impl fmt::Display) -> ApiError {
+fn api_error(error: impl fmt::Display) -> ApiError {
     ApiError {
         code: ErrorCode::ShuttingDown,
         message: format!("the metadata quorum is not running on this node: {error}"),

@@ -116,15 +116,15 @@ impl Silencer {
     }
 
     async fn attend(&self) {
-        let mut results = self.step_down.fitness.subscribe();
+        let mut fitness_updates = self.step_down.fitness.subscribe();
         loop {
             if let Some(metrics) = self.leading() {
-                self.accompany(metrics.vote, &mut results).await;
+                self.accompany(metrics.vote, &mut fitness_updates).await;
                 publish(&self.step_down.kept, None);
             }
             let pause = timers::role_pause(self.timeout);
             // Either outcome is a reason to look again.
-            let _ = tokio::time::timeout(pause, results.changed()).await;
+            let _ = tokio::time::timeout(pause, fitness_updates.changed()).await;
         }
     }
 
@@ -136,7 +136,7 @@ impl Silencer {
     }
 
     /// Returns when this node no longer leads by `vote`.
-    async fn accompany(&self, vote: Vote, results: &mut watch::Receiver<Fitness>) {
+    async fn accompany(&self, vote: Vote, fitness_updates: &mut watch::Receiver<Fitness>) {
         let (me, term) = (raft_id(self.me), vote.leader_id.term);
         let last_resort = self.step_down.last_resort.load(Ordering::Acquire) == term;
         let mut check_quorum = CheckQuorum::new(me, self.timeout, last_resort, Instant::now());
@@ -173,7 +173,7 @@ impl Silencer {
                 biased;
                 () = tokio::time::sleep_until(next_round) => {}
                 // The sender exists as long as this task.
-                _ = results.changed() => {}
+                _ = fitness_updates.changed() => {}
                 Some((voter, response)) = probes.next() => {
                     requested.remove(&voter);
                     moved_on.remove(&voter);

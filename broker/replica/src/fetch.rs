@@ -1,7 +1,7 @@
 //! A broker's responses to fetches, of consumers and of followers.
 //!
 //! ```text
-//! Fetches::respond ─▶ Fetch ─ is_enough ─▶ bring_in, if records are not in memory ─▶ finish
+//! Fetches::begin ─▶ Fetch ─ is_enough ─▶ bring_in, if records are not in memory ─▶ finish
 //!                      │ ▲
 //!                      ▼ │ look_again, when a partition has progressed and when the time is over
 //!                   long poll
@@ -148,14 +148,14 @@ impl Fetches<'_> {
     ///
     /// # Errors
     /// The request does not continue the follower's session, which is over.
-    pub fn respond(&self, request: FetchRequest, now: Moment) -> Result<Fetch, ApiError> {
+    pub fn begin(&self, request: FetchRequest, now: Moment) -> Result<Fetch, ApiError> {
         self.begin_from(request, Locality::Unknown, now)
     }
 
-    /// Like [`Self::respond`], with reads from followers. `locality` stands for the rack in the request.
+    /// Like [`Self::begin`], with reads from followers. `locality` stands for the rack in the request.
     ///
     /// # Errors
-    /// Those of [`Self::respond`].
+    /// Those of [`Self::begin`].
     pub fn begin_from(
         &self,
         mut request: FetchRequest,
@@ -179,7 +179,7 @@ impl Fetches<'_> {
         {
             let mut session = self.sessions.take(replica, requested, now)?;
             session.forget(&forgotten);
-            return session.respond(self, request, now);
+            return session.begin(self, request, now);
         }
         let found = self.look(&request, &locality, Some(now), Vec::new());
         if request.replica.is_some() {

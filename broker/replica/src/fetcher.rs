@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_cluster::moment::Moment;
-use highwater_cluster::replication::backlog::Responded;
+use highwater_cluster::replication::backlog::AppliedResponse;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::{FetchPartitionResult, FetchRequest, FetchResponse};
@@ -136,7 +136,7 @@ pub struct Applied {
     pub key: Key,
     /// The standing of the replica at the time of the request.
     standing: Standing,
-    response: Responded,
+    response: AppliedResponse,
     /// The replica is not in sync, and has reached the high watermark of the response.
     pub is_caught_up: bool,
     /// The response has moved the high watermark of the replica.
@@ -478,7 +478,7 @@ impl Received {
         Applied {
             key: partition.key(),
             standing: self.standing(),
-            response: Responded {
+            response: AppliedResponse {
                 epoch: ask.epoch,
                 high_watermark: self.result.high_watermark,
                 from: ask.position.log_end,

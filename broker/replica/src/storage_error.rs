@@ -58,7 +58,7 @@ pub fn read_error(partition: &Partition, error: &ReadError) -> ApiError {
             ErrorCode::PartitionOffline
         }
     };
-    rejection(partition, code, error)
+    api_error(partition, code, error)
 }
 
 /// Why this partition's log cannot be changed.
@@ -72,10 +72,10 @@ pub fn storage_error(partition: &Partition, error: &StorageError) -> ApiError {
         | StorageError::AlreadyExists { .. } => ErrorCode::PartitionOffline,
         StorageError::EpochWentBack { .. } => ErrorCode::FencedLeaderEpoch,
     };
-    rejection(partition, code, error)
+    api_error(partition, code, error)
 }
 
-fn rejection(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> ApiError {
+fn api_error(partition: &Partition, code: ErrorCode, error: &dyn std::fmt::Display) -> ApiError {
     let message = format!(
         "topic {} partition {}: {error}",
         partition.topic(),

@@ -486,7 +486,7 @@ impl Replica {
             ..FetchRequest::default()
         };
         let fetches = self.fetches();
-        let mut fetch = fetches.respond(request, (self.now)()).unwrap();
+        let mut fetch = fetches.begin(request, (self.now)()).unwrap();
         fetch.bring_in();
         let mut response = fetch.finish(fetches.sessions);
         response.topics.remove(0).partitions.remove(0)

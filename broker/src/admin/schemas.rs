@@ -33,7 +33,7 @@ pub(crate) struct Registry {
 }
 
 /// What a request is answered with.
-struct Outcome {
+struct RegistryResponse {
     status: u16,
     text: Bytes,
     /// Names the parts of the request that had no effect.
@@ -69,14 +69,14 @@ impl Registry {
         let response = response.unwrap_or_else(|_| Err(Failure::new(50002, late)));
         // Strangers keep no slot.
         let close = response.is_err().then_some([(header::CONNECTION, "close")]);
-        let Outcome {
+        let RegistryResponse {
             status,
             text,
             warning,
         } = response.unwrap_or_else(|failure| {
             listener_guard::discard(body);
             let text = serde_json::to_vec(&failure).unwrap_or_default();
-            Outcome {
+            RegistryResponse {
                 status: failure.status(),
                 text: text.into(),
                 warning: None,
@@ -99,7 +99,7 @@ impl Registry {
         head: &Parts,
         body: &mut BodyDataStream,
         visitor: &Visitor,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<RegistryResponse, Failure> {
         let (shared, origin) =
             listener_guard::admit(&self.backend, &self.hosts, head, visitor, "CallRegistry")
                 .await?;
@@ -132,7 +132,7 @@ impl Registry {
         drop((request, reserved));
         let reserved = self.reserve(response.body.len(), 0)?;
         let text = Bytes::from_owner(Counted(response.body, reserved));
-        Ok(Outcome {
+        Ok(RegistryResponse {
             status: response.status,
             text,
             warning,

@@ -100,13 +100,13 @@ impl Opened {
                 TowerToHyperService::new(router).call(request).await
             }
             Self::Schemas(registry) => {
-                let admitted = outcome(visitor, admitted, has_slot).await;
+                let admitted = admit(visitor, admitted, has_slot).await;
                 let request = request.map(Body::new);
                 Ok(registry.serve(request, admitted, timeout).await)
             }
             Self::Produce(session) => {
                 let has_slot = async { session.take_turn(timeout).await && has_slot.await };
-                let admitted = outcome(visitor, admitted, has_slot).await;
+                let admitted = admit(visitor, admitted, has_slot).await;
                 let request = request.map(Body::new);
                 Ok(Box::pin(produce::serve(&session, request, admitted, timeout)).await)
             }
@@ -115,7 +115,7 @@ impl Opened {
 }
 
 /// Whether the connection of an application may make a request.
-async fn outcome(
+async fn admit(
     visitor: Visitor,
     admitted: Result<(), AdminError>,
     has_slot: impl Future<Output = bool>,

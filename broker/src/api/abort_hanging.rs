@@ -30,7 +30,7 @@ use crate::service::transactions::api_error_of;
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.
-const RESPONSE_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Handle for m::AbortHangingTransactionRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
@@ -78,7 +78,7 @@ async fn abort(
         when: appended.ack,
         place: (),
     };
-    let deadline = Instant::now() + shared.cluster.peers.stretched(RESPONSE_MAX);
+    let deadline = Instant::now() + shared.cluster.peers.stretched(RESPONSE_TIMEOUT);
     let failed = acknowledged(&shared.cluster, vec![wait], deadline).await;
     if let Some(((), error)) = failed.into_iter().next() {
         return Err(error.into());
@@ -128,7 +128,7 @@ async fn known_as(
         .membership
         .heartbeats
         .catch_up(&shared.cluster.metadata);
-    let within = shared.cluster.peers.stretched(RESPONSE_MAX);
+    let within = shared.cluster.peers.stretched(RESPONSE_TIMEOUT);
     if timeout(within, caught_up).await.is_err() {
         return Err(unavailable());
     }

@@ -13,13 +13,13 @@ use crate::service::eventual::Eventual;
 
 impl Handle for DescribeAclsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        let (image, turn) = (
+        let (image, lock) = (
             call.shared.cluster.metadata.image(),
             Arc::clone(&call.peer.disk_lock),
         );
         call.later(async move {
             // 100,000 rules would hold up a network thread. One list at a time for each connection.
-            let _turn = turn.lock().await;
+            let _guard = lock.lock().await;
             let listed = spawn::blocking(move || {
                 let acls = image.security().acls().iter();
                 acls.filter(|acl| self.filter.selects(acl)).collect()

@@ -21,7 +21,7 @@ const ABORTED_FROM: ApiVersion = ApiVersion(2);
 impl Handle for FetchRequest {
     fn handle(mut self, call: Call<'_, Self>) -> Eventual<Response> {
         self.bytes_max = self.bytes_max.min(call.peer.fetch_bytes_max());
-        let (mut reader, reply) = (call.peer.reader(), call.reply);
+        let (mut reader, reply) = (call.peer.fetch_caller(), call.reply);
         reader.skips_aborted = reply.has_version(ABORTED_FROM);
         let fetched = match self.replica {
             Some(_) => replicate(call.shared, reader, self),

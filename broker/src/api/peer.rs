@@ -82,7 +82,7 @@ impl Peer {
     }
 
     /// The same end, for a call of the service.
-    pub(crate) fn reader(&self) -> FetchCaller {
+    pub(crate) fn fetch_caller(&self) -> FetchCaller {
         FetchCaller {
             origin: self.origin(),
             quota_accounts: self.quota_accounts.clone(),

@@ -14,10 +14,10 @@ use crate::service::eventual::Eventual;
 impl Handle for ReloadCertificatesRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let certificates = call.shared.security.certificates.clone();
-        let turn = std::sync::Arc::clone(&call.peer.disk_lock);
+        let lock = std::sync::Arc::clone(&call.peer.disk_lock);
         call.later(async move {
             // One connection occupies one thread at most.
-            let _turn = turn.lock().await;
+            let _guard = lock.lock().await;
             let reloaded = spawn::blocking(move || reload(certificates.as_deref()));
             let api_error = |code, error: &dyn std::error::Error| ApiError {
                 code,

@@ -25,9 +25,9 @@ use crate::telemetry::metrics::TierScrape;
 
 impl Handle for DescribeTierRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
-        let (shared, turn) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_lock));
+        let (shared, lock) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_lock));
         call.later(async move {
-            let _turn = turn.lock().await;
+            let _guard = lock.lock().await;
             let described = spawn::blocking(move || describe(&shared, self.topic_id));
             described
                 .await
@@ -133,7 +133,7 @@ async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierChe
         .ok_or_else(|| unfit("the topic is not tiered"))?;
     let host = tier.host().ok_or_else(|| unfit(NO_STORE))?;
     // A check outlives its connection, so none may queue up.
-    let _turn = tier
+    let _guard = tier
         .checks
         .try_acquire()
         .map_err(|_| api_error(ErrorCode::Busy, "too many checks are running"))?;

@@ -30,7 +30,7 @@ impl Handle for WitnessRequest {
         let shared = call.shared;
         if shared.membership.heartbeats.has_ended() || !shared.cluster.stance().sends_pings {
             // With its epoch, the response would be a sign of life of a broker that serves nothing.
-            return call.now(respond(BrokerEpoch::ZERO, false));
+            return call.now(witness_response(BrokerEpoch::ZERO, false));
         }
         let broker_epoch = shared.membership.broker_epoch();
         let subject = (self.subject, self.subject_epoch);
@@ -41,19 +41,19 @@ impl Handle for WitnessRequest {
             let is_stopping = shared.membership.heartbeats.wished() == Wish::Stop;
             let may_grant = shared.cluster.lease.may_grant(is_stopping);
             let agrees = peer_leases.on_ping(subject, timeout_ms, session_ms, index, may_grant);
-            return call.now(respond(broker_epoch, agrees));
+            return call.now(witness_response(broker_epoch, agrees));
         }
         if session_ms > 0 {
             peer_leases.on_introduction(subject, timeout_ms, session_ms);
         }
         call.later(async move {
             let agrees = peer_leases.give_up(subject, timeout_ms, index).await;
-            Ok(respond(broker_epoch, agrees))
+            Ok(witness_response(broker_epoch, agrees))
         })
     }
 }
 
-fn respond(broker_epoch: BrokerEpoch, agrees: bool) -> WitnessResponse {
+fn witness_response(broker_epoch: BrokerEpoch, agrees: bool) -> WitnessResponse {
     WitnessResponse {
         broker_epoch,
         agrees,

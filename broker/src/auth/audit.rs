@@ -358,7 +358,7 @@ mod tests {
 
     use super::*;
 
-    fn rejection(topic: usize) -> Event {
+    fn denial(topic: usize) -> Event {
         Event {
             resource: Some(format!("Topic:{topic}")),
             ..Event::new(&Caller::default(), None, "Produce", Outcome::Refused)
@@ -377,9 +377,9 @@ mod tests {
     #[test]
     fn identical_denials_are_aggregated_into_one_audit_entry_per_minute() {
         let (mut backlog, start) = (Backlog::default(), Instant::now());
-        backlog.count(rejection(0), 0);
+        backlog.count(denial(0), 0);
         assert_eq!(counts(&mut backlog, start), [1]);
-        (0..500).for_each(|_| assert!(backlog.count(rejection(0), 0)));
+        (0..500).for_each(|_| assert!(backlog.count(denial(0), 0)));
         assert!(counts(&mut backlog, start + WINDOW / 2).is_empty());
         assert_eq!(counts(&mut backlog, start + WINDOW), [500]);
         assert!(counts(&mut backlog, start + WINDOW * 2).is_empty());
@@ -389,13 +389,13 @@ mod tests {
     #[test]
     fn the_audit_backlog_stays_bounded_under_a_flood_of_distinct_denials() {
         let mut backlog = Backlog::default();
-        (0..3 * COUNTED_MAX).for_each(|topic| assert!(backlog.count(rejection(topic), 0)));
+        (0..3 * COUNTED_MAX).for_each(|topic| assert!(backlog.count(denial(topic), 0)));
         let written = counts(&mut backlog, Instant::now());
         assert_eq!(written.len(), COUNTED_MAX / 2 + 1);
         assert_eq!(written.iter().sum::<u64>(), 3 * COUNTED_MAX as u64);
         let stranger = |number: usize| Event {
             principal: number.to_string(),
-            ..rejection(0)
+            ..denial(0)
         };
         assert!(!(0..COUNTED_MAX).all(|number| backlog.count(stranger(number), 0)));
         assert_eq!(backlog.counted.len(), COUNTED_MAX);

@@ -23,7 +23,7 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(5 * 60);
 /// Checks passwords.
 #[derive(Debug)]
 pub(crate) struct PlainPasswords {
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// The key of the fingerprints.
     secret: Masked,
     /// Only users of the cluster get an entry.
@@ -46,7 +46,7 @@ pub(crate) struct DerivationPermit(
 impl PlainPasswords {
     pub(crate) fn new() -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
+            permits: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
             secret: Masked::new(random::bytes::<32>()),
             right: Mutex::default(),
         }
@@ -70,7 +70,7 @@ impl PlainPasswords {
     /// Waits until keys may be derived.
     pub(crate) async fn turn(&self) -> DerivationPermit {
         // The semaphore is never closed.
-        DerivationPermit(Arc::clone(&self.turns).acquire_owned().await.ok())
+        DerivationPermit(Arc::clone(&self.permits).acquire_owned().await.ok())
     }
 
     /// Whether the password fits the keys.

@@ -71,7 +71,7 @@ async fn replace_directory(
 }
 
 /// Removes a node that joined and never registered if there is no capacity for another one.
-async fn make_space_for(
+async fn free_capacity_for(
     controller: &Arc<Controller>,
     directory: DirectoryId,
 ) -> Result<(), ChangeError> {
@@ -95,7 +95,7 @@ impl ControllerRequest for JoinClusterRequest {
                 ..former
             });
         }
-        make_space_for(controller, self.directory).await?;
+        free_capacity_for(controller, self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
         let has_private_store = controller.topic_settings().has_private_store();
@@ -259,18 +259,18 @@ pub(super) async fn respond_to_heartbeat(
         return Ok(response);
     }
     let heard = request.clone();
-    let (evaluated, index) = controller
+    let (decided, index) = controller
         .change_by_policy("brokers", move |policy, now| {
             policy.decide_heartbeat(now, &heard)
         })
         .await?;
     info!(
-        node = %request.node_id, fenced = evaluated.fenced(), stops = request.wants_shutdown,
+        node = %request.node_id, fenced = decided.fenced(), stops = request.wants_shutdown,
         offline = request.offline.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
         "a heartbeat changed what the broker may do"
     );
     let response = controller
-        .ask_policy(|policy, now| policy.respond_to_heartbeat(now, &request, evaluated, index));
+        .ask_policy(|policy, now| policy.respond_to_heartbeat(now, &request, decided, index));
     Ok(response.await)
 }
 

@@ -50,7 +50,7 @@ impl HandleKafka for FetchRequest {
     fn handle(self, call: KafkaCall<'_>) -> Eventual<Response> {
         let (shared, to, client_listener) = (call.shared, call.to, call.client_listener());
         if self.session_epoch == NO_SESSION {
-            return without_session(shared, call.reader(), to, client_listener, self);
+            return without_session(shared, call.fetch_caller(), to, client_listener, self);
         }
         let last_session = Arc::clone(&call.connection.fetch_session);
         let params = FetchParams {
@@ -60,7 +60,7 @@ impl HandleKafka for FetchRequest {
             ..params(self, to.version)
         };
         let isolation = params.limits.isolation;
-        let fetched = fetch(shared, call.reader(), params);
+        let fetched = fetch(shared, call.fetch_caller(), params);
         let respond = move |shared: &Shared, fetched: FetchResult| {
             if let Ok(fetched) = &fetched {
                 last_session.store(fetched.session_id.unwrap_or(0), Ordering::Relaxed);

@@ -117,7 +117,7 @@ fn respond_as_host(hash: u64, body: &Bytes, call: KafkaCall<'_>) -> Eventual<Res
     };
     let fetched = without_session(
         shared,
-        call.reader(),
+        call.fetch_caller(),
         call.to,
         call.client_listener(),
         request.clone(),
@@ -242,7 +242,7 @@ impl Guest {
         Self {
             poll,
             to: call.to,
-            reader: call.reader(),
+            reader: call.fetch_caller(),
             client_listener: call.client_listener(),
         }
     }

@@ -181,26 +181,26 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn settle(
         &self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         if self.seeds.is_empty() {
             return Ok((self.form(), 1));
         }
-        self.settle_with(requested, &resolve_by_system, readiness)
+        self.settle_with(listeners, &resolve_by_system, readiness)
             .await
     }
 
     async fn settle_with(
         &self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         resolver: &Resolver,
         readiness: &Readiness,
     ) -> Result<(Identity, usize), FormationError> {
         let me = Arc::new(DiscoveryResponder::new(self.introduction()));
         tokio::select! {
             settled = self.find_cluster(resolver, &me.promise, readiness) => settled,
-            never = respond_to_peers(requested, &me) => never,
+            never = respond_to_peers(listeners, &me) => never,
         }
     }
 
@@ -211,7 +211,7 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn rejoin(
         &self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
         let me = DiscoverResponse {
@@ -234,7 +234,7 @@ impl Newcomer {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         };
-        responding(requested, me, NOT_A_MEMBER, joining).await
+        responding(listeners, me, NOT_A_MEMBER, joining).await
     }
 
     /// Asks the other seeds once whether the quorum of a member was replaced. This node does not answer yet, so asking
@@ -646,7 +646,7 @@ impl DiscoveryResponder {
 
 /// Answers Discover with `me`, and other requests with `error`, until `work` ends.
 pub(super) async fn responding<T>(
-    requested: NewcomerListeners<'_>,
+    listeners: NewcomerListeners<'_>,
     me: DiscoverResponse,
     error: &'static str,
     work: impl Future<Output = T>,
@@ -657,14 +657,14 @@ pub(super) async fn responding<T>(
     });
     tokio::select! {
         done = work => done,
-        never = respond_to_peers(requested, &me) => never,
+        never = respond_to_peers(listeners, &me) => never,
     }
 }
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
-async fn respond_to_peers(requested: NewcomerListeners<'_>, me: &Arc<DiscoveryResponder>) -> ! {
-    let (secured, certificates) = requested.secured.unzip();
-    let plain = respond_at(requested.plain, None, me);
+async fn respond_to_peers(listeners: NewcomerListeners<'_>, me: &Arc<DiscoveryResponder>) -> ! {
+    let (secured, certificates) = listeners.secured.unzip();
+    let plain = respond_at(listeners.plain, None, me);
     join(plain, respond_at(secured, certificates, me)).await.0
 }
 

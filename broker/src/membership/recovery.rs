@@ -49,7 +49,7 @@ use crate::membership::{relocation, stale_copy};
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The codes of the errors of a node that runs, but does not accept this one or is not accepted by it.
-const ERRORS: [&str; 3] = ["TlsFailed", "AuthenticationRequired", "NotAuthorized"];
+const ACCESS_ERROR_CODES: [&str; 3] = ["TlsFailed", "AuthenticationRequired", "NotAuthorized"];
 
 /// The previous identity of a node that was recovered.
 const IDENTITY_BEFORE: &str = "identity.before-recovery";
@@ -253,7 +253,7 @@ impl LostQuorum {
                 let _ = highwater_transport::names::look_up(&address).await;
                 let timeout = dialing.stretch.of(ASK_TIMEOUT);
                 match dialing.call_at(&address, request, timeout).await {
-                    Err(error) if ERRORS.contains(&error.code()) => {
+                    Err(error) if ACCESS_ERROR_CODES.contains(&error.code()) => {
                         let reason = error.to_string();
                         Err(QuorumRecoveryError::Refused { node, reason })
                     }

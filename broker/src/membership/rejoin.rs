@@ -223,7 +223,7 @@ async fn discover(
     for (at, response) in addresses.iter().zip(join_all(requested).await) {
         match response {
             Ok(response) if response.cluster_id == Some(own.cluster_id) => {
-                members.push((at, response))
+                members.push((at, response));
             }
             Ok(_) => failures.push(format!("{at} does not belong to its cluster")),
             Err(error) => failures.push(error.to_string()),

@@ -75,13 +75,13 @@ impl Requester<'_> {
         responses
     }
 
-    fn places(&self, image: &ClusterImage) -> Addresses {
+    fn addresses(&self, image: &ClusterImage) -> Addresses {
         let is_secured = self.dialing.certificates.is_some();
-        let places = image.brokers().map(|(node, broker)| {
+        let addresses = image.brokers().map(|(node, broker)| {
             let at = broker.for_brokers().filter(|_| is_secured);
             (node, place(at.unwrap_or_else(|| broker.for_clients())))
         });
-        places.collect()
+        addresses.collect()
     }
 }
 
@@ -114,10 +114,10 @@ pub(crate) async fn check(
         dialing: &newcomer.dialing,
         config,
     };
-    let places = requester.places(&stored.image);
+    let addresses = requester.addresses(&stored.image);
     // This process does not answer yet.
     let here: BTreeSet<String> = listeners.iter().map(place).collect();
-    let mut former: BTreeSet<String> = places.values().cloned().collect();
+    let mut former: BTreeSet<String> = addresses.values().cloned().collect();
     former.retain(|at| !here.contains(at));
     let mut reported = None;
     loop {
@@ -126,7 +126,7 @@ pub(crate) async fn check(
             return Err(copy_of(me, at));
         }
         responses.retain(|at, response| {
-            response.quorum == own.quorum && has_stayed(at, response, &places, &stored.voters)
+            response.quorum == own.quorum && has_stayed(at, response, &addresses, &stored.voters)
         });
         if responses.is_empty() || config.seeds.iter().any(|seed| responses.contains_key(seed)) {
             break;
@@ -150,7 +150,7 @@ pub(crate) async fn check(
         tokio::time::sleep(PAUSE).await;
     }
     // A single broker dials nobody.
-    if places.len() > 1
+    if addresses.len() > 1
         && let Err(error) = remember(&config.data_dir, &former)
     {
         // A full disk must not stop a start.
@@ -201,7 +201,7 @@ async fn watch_own_address(
     let (me, mut pause) = (cluster.node_id, PAUSE);
     loop {
         let advertised = requester
-            .places(&cluster.quorum.applied().image)
+            .addresses(&cluster.quorum.applied().image)
             .remove(&me)?;
         let responses = requester.ask(&BTreeSet::from([advertised])).await;
         match twin(&responses, me, membership.incarnation) {
@@ -223,13 +223,13 @@ async fn watch(
 ) -> Option<String> {
     let me = cluster.node_id;
     loop {
-        let places = requester.places(&cluster.quorum.applied().image);
-        let all: BTreeSet<String> = former.iter().chain(places.values()).cloned().collect();
+        let addresses = requester.addresses(&cluster.quorum.applied().image);
+        let all: BTreeSet<String> = former.iter().chain(addresses.values()).cloned().collect();
         let responses = requester.ask(&all).await;
-        if let Some((node, at)) = original(&responses, &places, me, membership.incarnation) {
+        if let Some((node, at)) = original(&responses, &addresses, me, membership.incarnation) {
             return Some(copy_of(node, at));
         }
-        if is_complete(&responses, &places, me) {
+        if is_complete(&responses, &addresses, me) {
             let path = config.data_dir.join(FILE);
             // If this fails, the next start asks again.
             let _ = spawn::blocking(move || fs::remove_file(reach(path))).await;
@@ -264,11 +264,13 @@ fn twin(responses: &Responses, node: NodeId, incarnation: IncarnationId) -> Opti
 fn has_stayed(
     at: &str,
     response: &DiscoverResponse,
-    places: &Addresses,
+    addresses: &Addresses,
     voters: &[NodeId],
 ) -> bool {
     response.node_id.is_some_and(|node| {
-        places.get(&node).is_some_and(|registered| registered == at)
+        addresses
+            .get(&node)
+            .is_some_and(|registered| registered == at)
             && (response.controller.is_some() || voters.contains(&node))
     })
 }
@@ -290,7 +292,7 @@ fn share_controller(one: &DiscoverResponse, other: &DiscoverResponse) -> bool {
 /// that was started again, and must not stop the brokers that have moved.
 fn original<'a>(
     responses: &'a Responses,
-    places: &Addresses,
+    addresses: &Addresses,
     me: NodeId,
     incarnation: IncarnationId,
 ) -> Option<(NodeId, &'a String)> {
@@ -302,7 +304,7 @@ fn original<'a>(
         let ours = if node == me {
             incarnation
         } else {
-            at_place(responses, places, node)?.incarnation
+            at_place(responses, addresses, node)?.incarnation
         };
         let is_apart = response.controller.is_some()
             && !own.is_some_and(|own| share_controller(own, response));
@@ -311,9 +313,11 @@ fn original<'a>(
 }
 
 /// Whether every node follows this one's controller. Then no registered address leads to another cluster.
-fn is_complete(responses: &Responses, places: &Addresses, me: NodeId) -> bool {
-    at_place(responses, places, me).is_some_and(|own| {
-        let mut all = places.keys().map(|node| at_place(responses, places, *node));
+fn is_complete(responses: &Responses, addresses: &Addresses, me: NodeId) -> bool {
+    at_place(responses, addresses, me).is_some_and(|own| {
+        let mut all = addresses
+            .keys()
+            .map(|node| at_place(responses, addresses, *node));
         all.all(|one| one.is_some_and(|one| share_controller(own, one)))
     })
 }
@@ -321,10 +325,10 @@ fn is_complete(responses: &Responses, places: &Addresses, me: NodeId) -> bool {
 /// The response of a node at its registered address.
 fn at_place<'a>(
     responses: &'a Responses,
-    places: &Addresses,
+    addresses: &Addresses,
     node: NodeId,
 ) -> Option<&'a DiscoverResponse> {
-    let response = responses.get(places.get(&node)?)?;
+    let response = responses.get(addresses.get(&node)?)?;
     (response.node_id == Some(node)).then_some(response)
 }
 
@@ -383,7 +387,7 @@ mod tests {
         responses.collect()
     }
 
-    fn places(addresses: [&str; 3]) -> Addresses {
+    fn registered(addresses: [&str; 3]) -> Addresses {
         (1..)
             .map(NodeId::new)
             .zip(addresses.map(str::to_owned))
@@ -409,10 +413,10 @@ mod tests {
 
     #[test]
     fn a_moved_broker_waits_while_no_seed_leads_to_the_brokers_that_have_stayed() {
-        let (places, voters) = (places(["a", "b", "c"]), [ME, NodeId::new(2)]);
+        let (addresses, voters) = (registered(["a", "b", "c"]), [ME, NodeId::new(2)]);
         let waits = |former: Row, seeds: &[Row]| {
             let mut stayed = responses(&[former]);
-            stayed.retain(|at, response| has_stayed(at, response, &places, &voters));
+            stayed.retain(|at, response| has_stayed(at, response, &addresses, &voters));
             apart_from_seeds(&stayed, &responses(seeds)).is_some()
         };
         assert!(waits(("b", 2, None), &[("z", 3, None)]));
@@ -425,11 +429,11 @@ mod tests {
 
     #[test]
     fn a_running_broker_is_a_copy_if_a_node_also_runs_under_another_controller() {
-        let places = places(["x", "y", "c"]);
+        let addresses = registered(["x", "y", "c"]);
         let evaluate = |row: Row| {
             let all = responses(&[("x", 1, Some("y")), ("y", 2, Some("y")), row]);
-            let is_copy = original(&all, &places, ME, process_at("x")).is_some();
-            (is_copy, is_complete(&all, &places, ME))
+            let is_copy = original(&all, &addresses, ME, process_at("x")).is_some();
+            (is_copy, is_complete(&all, &addresses, ME))
         };
         assert_eq!(evaluate(("a", 1, Some("b"))), (true, false));
         assert_eq!(evaluate(("b", 2, Some("b"))), (true, false));

@@ -106,7 +106,7 @@ impl Repair<'_> {
     pub(crate) async fn run(
         self,
         flaw: Flaw,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
     ) -> Result<Rejoined, Unrepairable> {
         let (newcomer, data_dir) = (self.newcomer, &self.config.data_dir);
         let lock = DirectoryLock::take(data_dir).map_err(RejoinError::from)?;
@@ -150,7 +150,7 @@ impl Repair<'_> {
             Flaw::Metadata => NOT_A_MEMBER,
             Flaw::Replaced => WAS_REPLACED,
         };
-        let consent = responding(requested, me, error, waiting).await?;
+        let consent = responding(listeners, me, error, waiting).await?;
         Ok(rejoin::replace_files(data_dir, &consent, replicas, &lock)?)
     }
 

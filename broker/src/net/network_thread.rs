@@ -126,7 +126,7 @@ async fn serve_all(
     stop: &CancellationToken,
 ) {
     let (wake_queue, activity) = (WakeQueue::new(), Arc::<Activity>::default());
-    tokio::spawn(Arc::clone(&wake_queue).respond());
+    tokio::spawn(Arc::clone(&wake_queue).run());
     let turns = Arc::new(Notify::new());
     spawn::here(keep_near_timer(Arc::clone(&turns)));
     if shared.config.network.spin == Switch::On && own_cores(&shared.config, cores()) > 1 {

@@ -29,7 +29,7 @@ use crate::telemetry::metrics::ReplicationCounters;
 /// Maximum number of proposals in one request.
 const PROPOSALS_MAX: usize = 10_000;
 /// Time limit for the controller's response.
-const RESPONSE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a request without a response.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Bounds of the time between two checks for lagging followers.
@@ -151,7 +151,7 @@ impl IsrProposer {
         // If this future is dropped before the response arrives, the outcome of the proposals is
         // unknown.
         let mut undecided = Undecided { sent };
-        let reply = (self.call)(request, RESPONSE_MAX).await;
+        let reply = (self.call)(request, RESPONSE_TIMEOUT).await;
         let sent = std::mem::take(&mut undecided.sent);
         match reply {
             Ok(response) => self.apply(sent, &response, lines),

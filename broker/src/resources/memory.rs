@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_container_has_room_for_the_largest_batch_and_a_thousand_replicas() {
+    fn the_smallest_container_has_capacity_for_the_largest_batch_and_a_thousand_replicas() {
         let memory = by_default(SMALLEST);
         // One address gets half.
         assert!(memory.in_flight_bytes / 2 > 2 * MIB, "{memory:?}");
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_container_leaves_each_of_many_coordinators_its_usual_room() {
+    fn a_small_container_leaves_each_of_many_coordinators_its_usual_capacity() {
         let mut config = BrokerConfig::default();
         config.coordinators.transaction_partitions = 1000;
         let memory = Memory::of(512 * MIB, &config);
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_set_are_kept_and_the_other_budgets_make_room() {
+    fn values_that_are_set_are_kept_and_the_other_budgets_free_capacity() {
         let mut config = BrokerConfig::default();
         config.network.in_flight_bytes_max = Some(100 * MIB + 1);
         config.network.connections_max = 2000;

@@ -94,7 +94,7 @@ impl Joining {
     /// `damage` is the error with which the last attempt to start has ended.
     pub(crate) async fn join(
         self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         damage: Option<StartError>,
     ) -> Result<Joined, StartError> {
         if let Some(rejection) = floor::find_older_broker(&self.newcomer(), &self.config).await {
@@ -103,7 +103,7 @@ impl Joining {
         let (config, pinned) = (self.config.clone(), Arc::clone(&self.pinned));
         blocking_step(move || pin(&config, &pinned)).await??;
         if let Some(damage) = damage {
-            self.repair(requested, damage).await?;
+            self.repair(listeners, damage).await?;
         }
         let opening = self.config.clone();
         let directory = blocking_step(move || Directory::open(&opening)).await??;
@@ -130,7 +130,7 @@ impl Joining {
                         );
                         self.readiness
                             .waits_for("joining the new quorum of its cluster");
-                        let identity = newcomer.rejoin(requested, &own).await?;
+                        let identity = newcomer.rejoin(listeners, &own).await?;
                         identity.write(&self.config.data_dir)?;
                         identity
                     }
@@ -138,14 +138,14 @@ impl Joining {
             }
             None => {
                 self.readiness.waits_for("looking for its cluster");
-                let (identity, brokers) = newcomer.settle(requested, &self.readiness).await?;
+                let (identity, brokers) = newcomer.settle(listeners, &self.readiness).await?;
                 founders = brokers;
                 identity.write(&self.config.data_dir)?;
                 if identity.stage == Stage::Member {
                     // From here on the directory is one whose metadata log is missing, also after a crash.
                     blocking_step(move || drop(directory)).await?;
-                    self.replace(requested, identity.node_id).await?;
-                    return Box::pin(self.join(requested, None)).await;
+                    self.replace(listeners, identity.node_id).await?;
+                    return Box::pin(self.join(listeners, None)).await;
                 }
                 info!(node = %identity.node_id, cluster = %identity.cluster_id, stage = ?identity.stage, "this broker belongs to a cluster");
                 identity
@@ -180,20 +180,20 @@ impl Joining {
     async fn rejoin(
         &self,
         flaw: Flaw,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
     ) -> Result<Rejoined, Unrepairable> {
         let repair = Repair {
             newcomer: &self.newcomer(),
             config: &self.config,
             readiness: &self.readiness,
         };
-        repair.run(flaw, requested).await
+        repair.run(flaw, listeners).await
     }
 
     /// Lets the other nodes make up for `damage`, or returns it as the error.
     async fn repair(
         &self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         damage: StartError,
     ) -> Result<(), StartError> {
         let Some(flaw) = flaw_of(&damage, &self.config) else {
@@ -209,7 +209,7 @@ impl Joining {
             cause,
             "this broker cannot use its metadata, and tries to rejoin its cluster"
         );
-        match self.rejoin(flaw, requested).await {
+        match self.rejoin(flaw, listeners).await {
             Ok(Rejoined { kept_in, .. }) => {
                 warn!(kept_in = %kept_in.display(), "this broker rejoins its cluster; it removes the old files after a day");
                 Ok(())
@@ -224,7 +224,7 @@ impl Joining {
     /// Gives a floor to an empty directory that has taken the place of the one that `node` had.
     async fn replace(
         &self,
-        requested: NewcomerListeners<'_>,
+        listeners: NewcomerListeners<'_>,
         node: NodeId,
     ) -> Result<(), StartError> {
         warn!(%node, "the data directory is empty, and replaces the one that this node had; the other brokers have all its records");
@@ -234,7 +234,7 @@ impl Joining {
             tokio::time::sleep(REPLACEMENT_REPORTED).await;
             metrics.resources().set_directory_replaced(false);
         });
-        let rejoined = self.rejoin(Flaw::Metadata, requested).await;
+        let rejoined = self.rejoin(Flaw::Metadata, listeners).await;
         let rejoined = rejoined.map_err(|error| StartError::Register(error.to_string()))?;
         // It has only copies of files that are still in place, and does no harm if it stays.
         let _ = std::fs::remove_dir_all(reach(rejoined.kept_in));

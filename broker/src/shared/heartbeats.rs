@@ -40,7 +40,7 @@ pub(crate) struct Standing {
 
 /// The last heartbeat that was answered.
 #[derive(Debug, Clone, Copy)]
-struct Responded {
+struct LastResponse {
     sent: BootTime,
     /// How far the controller had applied the metadata log.
     metadata_index: u64,
@@ -51,7 +51,7 @@ struct Responded {
 pub(crate) struct Heartbeats {
     wish: watch::Sender<Wish>,
     standing: watch::Sender<Standing>,
-    answered: watch::Sender<Option<Responded>>,
+    answered: watch::Sender<Option<LastResponse>>,
     nudge: Notify,
     /// The offline replicas when [`Self::nudge_about`] last triggered a heartbeat.
     offline: Mutex<Vec<PartitionsOfTopic>>,
@@ -112,10 +112,10 @@ impl Heartbeats {
         tokio::time::sleep(Duration::from_millis(1)).await;
         self.nudge();
         let mut answered = self.answered.subscribe();
-        let is_later = |last: &Option<Responded>| last.is_some_and(|last| last.sent > began);
+        let is_later = |last: &Option<LastResponse>| last.is_some_and(|last| last.sent > began);
         // The senders of both channels live as long as the broker.
         let last = answered.wait_for(is_later).await.map(|last| *last);
-        if let Ok(Some(Responded { metadata_index, .. })) = last {
+        if let Ok(Some(LastResponse { metadata_index, .. })) = last {
             let mut applied = metadata.watch();
             let _ = applied.wait_for(|index| *index >= metadata_index).await;
         }
@@ -133,7 +133,7 @@ impl Heartbeats {
 
     /// Records that the heartbeat that was sent at this time has been answered.
     pub(crate) fn note_response(&self, sent: BootTime, metadata_index: u64) {
-        self.answered.send_replace(Some(Responded {
+        self.answered.send_replace(Some(LastResponse {
             sent,
             metadata_index,
         }));

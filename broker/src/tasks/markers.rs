@@ -23,7 +23,7 @@ use crate::shared::cluster::Cluster;
 use crate::shared::coordinators::Coordinators;
 
 /// Time limit for a response, above the time for which a leader waits until markers are committed.
-const RESPONSE_MAX: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Writes the markers of a coordinator until its leader epoch is over.
 pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions>>) {
@@ -84,7 +84,7 @@ async fn send(cluster: &Cluster, coordinators: &Coordinators, delivery: &Deliver
     let Ok(peers) = coordinators.peers() else {
         return Delivered::Refused;
     };
-    let timeout = peers.stretched(RESPONSE_MAX);
+    let timeout = peers.stretched(RESPONSE_TIMEOUT);
     let leads_none = |image: &ClusterImage| !delivery.is_for_a_leader(image);
     let connection = tokio::select! {
         biased;

@@ -31,7 +31,7 @@ use crate::shared::replicas::Replicas;
 use crate::shared::tier::store::NO_STORE;
 
 /// Time limit for the controller's response.
-const RESPONSE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a slow store may delay an orderly stop.
 const LAST_SAVE_MAX: Duration = Duration::from_secs(3);
@@ -99,7 +99,7 @@ async fn start_when_needed(shared: &Arc<Shared>) {
                 "cannot start tiered storage; trying again"
             ),
         }
-        tokio::time::sleep(RESPONSE_MAX).await;
+        tokio::time::sleep(RESPONSE_TIMEOUT).await;
     };
     spawn::on(&runtime, tier_tasks::visit(Arc::clone(shared)));
     spawn::on(&runtime, tier_tasks::tidy(Arc::clone(shared)));
@@ -154,7 +154,10 @@ async fn tell_controller(
         commits,
         purged,
     };
-    cluster.controller_client.call(request, RESPONSE_MAX).await
+    cluster
+        .controller_client
+        .call(request, RESPONSE_TIMEOUT)
+        .await
 }
 
 #[cfg(test)]

@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slow_record_pauses_its_partition_and_leaves_room_for_the_others() {
+    fn one_slow_record_pauses_its_partition_and_leaves_capacity_for_the_others() {
         let mut schedule = with_key_queues(&[0]);
         let slow = start_all(&mut schedule, Starting::Everything).0[0];
         for number in 1..=50 {

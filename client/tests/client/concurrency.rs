@@ -170,16 +170,16 @@ async fn fill_with_keys(client: &Client, partition: u32, count: u64) {
 }
 
 /// Checks that in each key queue of a partition, a record starts after the one before has finished.
-fn assert_in_order(service: &Service, connections: u64) {
-    let mut by_connection = BTreeMap::<Place, Vec<(Event, u64)>>::new();
+fn assert_in_order(service: &Service, key_queues: u64) {
+    let mut by_key_queue = BTreeMap::<Place, Vec<(Event, u64)>>::new();
     for (event, (partition, offset)) in service.events() {
-        let connection = by_connection
-            .entry((partition, offset % connections))
+        let key_queue = by_key_queue
+            .entry((partition, offset % key_queues))
             .or_default();
-        connection.push((event, offset));
+        key_queue.push((event, offset));
     }
-    for ((_, first), events) in by_connection {
-        let offsets = (0_u64..).map(|number| first + number * connections);
+    for ((_, first), events) in by_key_queue {
+        let offsets = (0_u64..).map(|number| first + number * key_queues);
         let expected = offsets.flat_map(|at| [(Event::Started, at), (Event::Finished, at)]);
         assert_eq!(events, Vec::from_iter(expected.take(events.len())));
     }

@@ -180,7 +180,7 @@ impl Stored {
         let stored = small_file::read_all(disk, &path)?.map(|bytes| {
             Self::decode(&bytes).map_err(|error| OpenError::Identity {
                 path,
-                reason: rejection(&bytes, &error),
+                reason: why_refused(&bytes, &error),
             })
         });
         stored.transpose()
@@ -354,7 +354,7 @@ pub(crate) fn begin_session(
 }
 
 /// Why `data-dir` with these bytes cannot be used, and the remedy.
-fn rejection(bytes: &[u8], error: &SmallFileError) -> String {
+fn why_refused(bytes: &[u8], error: &SmallFileError) -> String {
     let reason = match small_file::unwrap_versioned(IDENTITY_KIND, u16::MAX, bytes) {
         Ok((version, _)) if version > OVERLAP_FORMAT => format!(
             "the directory has version {version} of the formats, and this build reads {FIRST_FORMAT} to \

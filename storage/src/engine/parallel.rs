@@ -20,13 +20,13 @@ pub fn for_each<T: Sync, A: Send>(
         return items.iter().map(work).collect();
     }
     let next = AtomicUsize::new(0);
-    let responses = Mutex::new(Vec::with_capacity(items.len()));
+    let results = Mutex::new(Vec::with_capacity(items.len()));
     let run = || {
         loop {
             let n = next.fetch_add(1, Ordering::Relaxed);
             let Some(item) = items.get(n) else { return };
-            let response = work(item);
-            responses.lock().push((n, response));
+            let result = work(item);
+            results.lock().push((n, result));
         }
     };
     std::thread::scope(|scope| {
@@ -41,12 +41,9 @@ pub fn for_each<T: Sync, A: Send>(
             }
         }
     });
-    let mut responses = responses.into_inner();
-    responses.sort_by_key(|(n, _)| *n);
-    responses
-        .into_iter()
-        .map(|(_, response)| response)
-        .collect()
+    let mut results = results.into_inner();
+    results.sort_by_key(|(n, _)| *n);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 #[cfg(test)]

@@ -165,10 +165,10 @@ mod tests {
                 replace(&disk, path(), KIND, 1, &[1; 9000]).unwrap();
                 disk.sync_dir(Path::new("/data")).unwrap();
                 disk.lose_power_after(step);
-                let response = replace(&disk, path(), KIND, 1, &[2; 5000]);
+                let outcome = replace(&disk, path(), KIND, 1, &[2; 5000]);
                 disk.crash(&mut Dice::new(seed * 1000 + step));
                 let found = read(&disk, path(), KIND, 1).unwrap().unwrap();
-                if response.is_ok() || found[0] == 2 {
+                if outcome.is_ok() || found[0] == 2 {
                     assert_eq!(found, [2; 5000], "step {step}, seed {seed}");
                     new += 1;
                 } else {

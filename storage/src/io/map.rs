@@ -252,7 +252,7 @@ impl Map {
         match self.raw.advise_range(advice, range.start, length) {
             // Kernels before 5.14 do not support the populate calls: pages are loaded on first access.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
-            response => response,
+            outcome => outcome,
         }
     }
 
@@ -264,7 +264,7 @@ impl Map {
         pages::pieces(range, states.len(), page_bytes()).all(|(piece, count)| {
             // SAFETY: the piece is page aligned, like the mapping, and lies in it. `states` has a byte for each page of
             // the piece. The call only writes to `states`.
-            let response = unsafe {
+            let outcome = unsafe {
                 libc::mincore(
                     self.raw
                         .as_mut_ptr()
@@ -274,7 +274,7 @@ impl Map {
                     states.as_mut_ptr(),
                 )
             };
-            response == 0 && states[..count].iter().all(|state| state & 1 == 1)
+            outcome == 0 && states[..count].iter().all(|state| state & 1 == 1)
         })
     }
 

@@ -35,7 +35,7 @@ fn repeat<T, E>(
             Err(error) if is_shortage(&error) && began.elapsed() < WAIT_TIMEOUT => {
                 std::thread::sleep(PAUSE);
             }
-            response => return response,
+            outcome => return outcome,
         }
     }
 }
@@ -102,8 +102,8 @@ mod tests {
         for (action, is_repeated) in [("open", true), ("sync", false)] {
             let source = io::Error::from_raw_os_error(libc::ENOMEM);
             let mut failure = Some(IoError::on(action, Path::new("file"))(source));
-            let response = outlast(|| failure.take().map_or(Ok(()), Err));
-            assert_eq!(response.is_ok(), is_repeated, "{action}");
+            let outcome = outlast(|| failure.take().map_or(Ok(()), Err));
+            assert_eq!(outcome.is_ok(), is_repeated, "{action}");
         }
     }
 }

@@ -101,8 +101,8 @@ impl Deleted {
 
     /// Background task: frees the space.
     pub(crate) fn free(self, shared: &Shared) {
-        let has_capacity = || self.has_capacity() && shared.allowance.limit() >= STEP_BYTES;
-        while self.since.elapsed() < KEPT_MAX && has_capacity() && !shared.shrink.is_stopped() {
+        let has_space = || self.has_space() && shared.allowance.limit() >= STEP_BYTES;
+        while self.since.elapsed() < KEPT_MAX && has_space() && !shared.shrink.is_stopped() {
             let permit = shared.scheduler.sync(Work::Deletion, 0);
             let began = Instant::now();
             if self.step() {
@@ -121,7 +121,7 @@ impl Deleted {
         }
     }
 
-    fn has_capacity(&self) -> bool {
+    fn has_space(&self) -> bool {
         let disk = rustix::fs::fstatvfs(&self.file);
         disk.is_ok_and(|disk| disk.f_bavail >= disk.f_blocks / FREE_PART_MIN)
     }
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_deleted_segment_is_unlinked_at_once_and_its_space_is_freed_in_the_background() {
-        if !large_file().is_some_and(|(_, deleted)| deleted.has_capacity()) {
+        if !large_file().is_some_and(|(_, deleted)| deleted.has_space()) {
             return;
         }
         let dir = tempfile::tempdir().unwrap();

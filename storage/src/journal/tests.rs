@@ -378,7 +378,7 @@ fn the_journal_wraps_around_and_replays_on_a_supported_real_file_system() {
     assert!(!dir.path().join(layout::JOURNAL).exists());
 }
 
-fn request_patiently(engine: &Engine, log: &Log) {
+fn request_deferrably(engine: &Engine, log: &Log) {
     let gathering = engine.gather();
     append(log, 10);
     log.request_durable();
@@ -406,12 +406,12 @@ fn assert_ends_linger(event: impl FnOnce(&Engine, &Log)) {
     let engine = Engine::open(Path::new("/data"), options).unwrap();
     let log = begin(&engine);
     for _ in 0..20 {
-        request_patiently(&engine, &log);
+        request_deferrably(&engine, &log);
     }
     let shared = Arc::clone(&engine.shared);
     let thread = std::thread::spawn(move || shared.journal.requests.wait() && commit(&shared));
     assert!(comes_true(|| engine.shared.journal.requests.is_lingering()));
-    request_patiently(&engine, &log);
+    request_deferrably(&engine, &log);
     assert_eq!(log.durable_end(), Offset::new(1));
     event(&engine, &log);
     assert!(comes_true(|| thread.is_finished()));
@@ -426,7 +426,7 @@ fn an_urgent_request_ends_a_linger_even_if_its_log_is_queued_already() {
     assert_ends_linger(|engine, log| {
         let gathering = engine.gather();
         // Only the outermost gathering can allow a linger.
-        request_patiently(engine, log);
+        request_deferrably(engine, log);
         assert!(!gathering.has_requests());
     });
 }
@@ -441,7 +441,7 @@ fn the_last_requests_of_a_crowd_are_committed_without_a_further_request() {
     let engine = testing::start(&SimDisk::new());
     let log = begin(&engine);
     for _ in 0..20 {
-        request_patiently(&engine, &log);
+        request_deferrably(&engine, &log);
     }
     assert!(engine.shared.journal.requests.wait());
     assert!(commit(&engine.shared));
@@ -449,11 +449,11 @@ fn the_last_requests_of_a_crowd_are_committed_without_a_further_request() {
 }
 
 #[test]
-fn every_append_of_a_leader_releases_followers_unless_it_waits_patiently_for_a_commit() {
+fn every_append_of_a_leader_releases_followers_unless_it_may_wait_for_a_commit() {
     let engine = testing::start(&SimDisk::new());
     let log = begin(&engine);
     let releases = |event: &dyn Fn()| {
-        request_patiently(&engine, &log);
+        request_deferrably(&engine, &log);
         event();
         !engine.shared.journal.followers.has_streak()
     };

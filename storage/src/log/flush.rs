@@ -392,11 +392,11 @@ impl Log {
             self.epochs.read().clone()
         };
         let path = self.dir.join(layout::LEADER_EPOCHS);
-        let response = epochs.write(self.shared.disk(), &path);
-        if response.is_err() {
+        let outcome = epochs.write(self.shared.disk(), &path);
+        if outcome.is_err() {
             self.writer.lock().epochs_dirty = true;
         }
-        response.map_err(|error| self.failed(error))
+        outcome.map_err(|error| self.failed(error))
     }
 
     /// After a full disk, the operation may be retried. After any other failure the state on disk is unknown, and the

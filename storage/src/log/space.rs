@@ -60,9 +60,9 @@ impl Log {
                 .segment
                 .is_too_old_for(&writer.places, origin, &writer.options);
             // A marker takes about as much space as what must be remembered of it.
-            let has_capacity = writer.markers.is_empty()
+            let has_space = writer.markers.is_empty()
                 || self.transactions.aborted_since(active.segment.base) < ABORTED_MAX;
-            has_capacity
+            has_space
                 && active.position + bytes <= limit
                 && end_offset.records_since(active.segment.base) <= u64::from(u32::MAX)
                 && (!aged || self.must_seal_first())
@@ -82,7 +82,7 @@ impl Log {
         }
         let active = writer.active.as_ref().expect("just made");
         let end = active.position + bytes;
-        if !active.tail.has_capacity(end) {
+        if !active.tail.has_space(end) {
             count(&self.shared.counters.inline_growths);
             let path = active.segment.path(SegmentFileKind::Log);
             let made = active.tail.make_space(&path, end);

@@ -81,7 +81,7 @@ impl Log {
             match self.sync_locked(sync, FlushReason::Checkpoint) {
                 // The records are synced; the rest is written when there is space.
                 Err(error) if error.is_transient() && to <= self.trimmable_end() => {}
-                response => drop(response?),
+                outcome => drop(outcome?),
             }
         }
         self.save_epochs_before_trim(sync)?;
@@ -131,7 +131,7 @@ impl Log {
             match self.move_recovery_point(sync) {
                 // The next sync writes the checkpoint.
                 Err(error) if error.is_transient() => sync.checkpoint_dirty = true,
-                response => response?,
+                outcome => outcome?,
             }
         }
         self.check_between_appends();
@@ -295,7 +295,7 @@ impl Log {
         drop(writer);
         match self.truncate_files(&mut sync, &cut, &removed) {
             Err(StorageError::Io(error)) => return Err(self.failed_half_way(error)),
-            response => response?,
+            outcome => outcome?,
         }
         self.check_between_appends();
         Ok(new_end)

@@ -56,8 +56,8 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 /// The log must be online unless a sync failed.
-fn or_offline<E: std::fmt::Debug>(response: Result<(), E>, log: &Log) -> bool {
-    match response {
+fn or_offline<E: std::fmt::Debug>(outcome: Result<(), E>, log: &Log) -> bool {
+    match outcome {
         Ok(()) => true,
         Err(error) => {
             assert!(!log.health.is_online(), "{error:?}");

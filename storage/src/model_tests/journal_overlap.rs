@@ -101,7 +101,7 @@ fn a_journal_commit_makes_nothing_durable_before_the_earlier_ones_have_landed() 
 }
 
 #[test]
-fn a_journal_commit_does_not_wait_for_a_later_one_or_vouch_for_its_records() {
+fn a_journal_commit_does_not_wait_for_a_later_one_or_cover_its_records() {
     let mut machine = overlapping(1);
     let earlier = Held::new(&mut machine, &[0], 200);
     let later = Held::new(&mut machine, &[0], 200);

@@ -160,8 +160,8 @@ fn producer_state_is_kept_after_all_batches_of_the_producer_are_deleted() {
         harness.crash_and_recover(7, "after the crash");
         assert_eq!(harness.state(), state);
         let last = last_of_a_producer(&harness);
-        let response = harness.send(&last).unwrap();
-        assert!(response.is_duplicate(), "{response:?}");
+        let outcome = harness.send(&last).unwrap();
+        assert!(outcome.is_duplicate(), "{outcome:?}");
         harness.append(3, 2, 500).unwrap();
         harness.check("goes on");
     }

@@ -40,7 +40,7 @@ fn ahead(engine: &Engine) -> u64 {
 }
 
 #[test]
-fn all_logs_together_allocate_at_most_a_sixteenth_of_the_room_ahead() {
+fn all_logs_together_allocate_at_most_a_sixteenth_of_the_space_ahead() {
     for (logs, bytes) in [(3, 1_000_000), (200, 100)] {
         let engine = testing::start(&SimDisk::new());
         preallocation::fit_to_space(&engine, 16 * MIB);
@@ -138,7 +138,7 @@ fn the_metadata_log_keeps_its_space_when_all_others_give_theirs_back() {
 }
 
 #[test]
-fn a_journal_that_has_become_too_large_for_the_room_ends_without_a_loss() {
+fn a_journal_that_has_become_too_large_for_the_space_ends_without_a_loss() {
     let mut machine = Machine::new(2);
     preallocation::fit_to_space(machine.engine(), 8 * RING_BYTES);
     assert!(machine.has_journal());

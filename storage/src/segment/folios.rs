@@ -45,10 +45,10 @@ pub(crate) fn padding(append: &Range<usize>, sync_start: usize, allocated: usize
     let folio = folio_for_pace(append.start, sync_start);
     let end = append.end.next_multiple_of(folio);
     let is_first = append.start.next_multiple_of(folio) < end;
-    let has_capacity = end <= allocated;
+    let has_space = end <= allocated;
     // Larger appends create large folios anyway, and the sync of each would write its zeros to the disk.
     let is_small = append.len() <= folio / 2;
-    if is_first && is_small && has_capacity && append.start >= BUSY_BYTES_MIN {
+    if is_first && is_small && has_space && append.start >= BUSY_BYTES_MIN {
         end - append.end
     } else {
         0

@@ -209,7 +209,7 @@ impl Tail {
     }
 
     /// Whether space is allocated up to `end`.
-    pub(crate) fn has_capacity(&self, end: u64) -> bool {
+    pub(crate) fn has_space(&self, end: u64) -> bool {
         // The load must acquire: another thread may have grown the file, and the caller relies on the map being writable that far.
         end <= self.allocated()
     }
@@ -279,7 +279,7 @@ impl Tail {
         };
         let end = match allocate(wanted) {
             Err(error) if is_disk_full(&error) && least < wanted => allocate(least),
-            response => response,
+            outcome => outcome,
         };
         let end = end.map_err(IoError::on("allocate", path))?;
         self.map.set_writable(to_usize(end));
@@ -340,7 +340,7 @@ impl Tail {
         {
             // A file that was closed or cut may end before the range.
             let is_closed = self.is_closed.lock();
-            if *is_closed || !self.has_capacity(to) {
+            if *is_closed || !self.has_space(to) {
                 return Ok(false);
             }
             match self.map.populate_write(to_usize(from)..to_usize(to)) {

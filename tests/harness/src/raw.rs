@@ -253,7 +253,7 @@ impl RawClient {
         request: &R,
     ) -> io::Result<Result<R::Response, Refused>> {
         let correlation = self.try_send(request)?;
-        self.respond::<R>(correlation)
+        self.read_response::<R>(correlation)
     }
 
     /// Waits for the response to a request that was sent earlier.
@@ -263,7 +263,7 @@ impl RawClient {
     ///
     /// # Panics
     /// When the response is invalid or belongs to another request.
-    pub fn respond<R: Request>(
+    pub fn read_response<R: Request>(
         &mut self,
         correlation: CorrelationId,
     ) -> io::Result<Result<R::Response, Refused>> {

@@ -9,7 +9,7 @@ use crate::message::{Message, Sender};
 use crate::node::{ControllerCall, number_of};
 
 /// A question about logs, with its response.
-pub(crate) type Responded = (LogQuestion, ReplicaLogsResponse);
+pub(crate) type QuestionAndResponse = (LogQuestion, ReplicaLogsResponse);
 
 impl Cluster {
     /// Has the controller decide on the responses so far, and ask again.
@@ -59,7 +59,7 @@ impl Cluster {
         self.respond(node, from, Message::Logs(Box::new((question, logs))));
     }
 
-    pub(crate) fn on_logs(&mut self, node: usize, response: Responded) {
+    pub(crate) fn on_logs(&mut self, node: usize, response: QuestionAndResponse) {
         if let Some(term) = &mut self.nodes[node].running_mut().controller {
             term.responses.insert(response.0.node, response);
         }

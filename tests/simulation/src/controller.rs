@@ -317,9 +317,9 @@ impl Cluster {
                 split(decision, Reply::DeathNoted)
             }
             ControllerCall::Heartbeat(_, request, _) => {
-                let evaluated =
+                let decided =
                     self.ask_policy(node, |policy, now| policy.decide_heartbeat(now, request));
-                split(evaluated?, Reply::Heard)
+                split(decided?, Reply::Heard)
             }
             ControllerCall::Settings(_, request) => {
                 let settings = request.settings.as_deref().unwrap_or_default();
@@ -546,9 +546,9 @@ impl Cluster {
             (deferred @ ControllerCall::Register(..), _) => {
                 self.refuse(node, &deferred, ErrorCode::Busy);
             }
-            (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(evaluated)) => {
+            (ControllerCall::Heartbeat(from, request, arrived), Reply::Heard(decided)) => {
                 let received = self.ask_policy(node, |policy, now| {
-                    Ok(policy.respond_to_heartbeat(now, &request, evaluated, index as u64))
+                    Ok(policy.respond_to_heartbeat(now, &request, decided, index as u64))
                 });
                 let received =
                     received.map(|received| self.tell_time(node, (&request, arrived), received));

@@ -18,7 +18,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 
-use crate::comparisons::Responded;
+use crate::comparisons::QuestionAndResponse;
 use crate::peer_leases::{Ping, Question, Testimony};
 use crate::probes::ProbeCall;
 use crate::queues::Work;
@@ -76,7 +76,7 @@ pub(crate) enum Message {
     Question(Question),
     GivenUp(Testimony),
     AskForLogs(LogQuestion),
-    Logs(Box<Responded>),
+    Logs(Box<QuestionAndResponse>),
     Alter(AlterPartitionRequest),
     Altered(Result<AlterPartitionResponse, ErrorCode>),
     Produce(Key, Acks, Bytes),

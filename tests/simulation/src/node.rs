@@ -35,7 +35,7 @@ use highwater_storage::{Background, Engine, EngineOptions, EngineStats};
 
 use crate::cleaner::Cleaner;
 use crate::clock::Clock;
-use crate::comparisons::Responded;
+use crate::comparisons::QuestionAndResponse;
 use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
 use crate::markers::{Marking, PendingMarkers};
@@ -136,7 +136,7 @@ pub(crate) enum ControllerCall {
     /// A suspect, and the grantors that have given it up.
     Silence(Vec<Inquired>),
     /// The responses to questions about logs, and the questions that are still open.
-    Compare(Vec<Responded>, Vec<LogQuestion>),
+    Compare(Vec<QuestionAndResponse>, Vec<LogQuestion>),
     PeriodicWork(Tick),
     Operator(Operation),
 }
@@ -179,7 +179,7 @@ pub(crate) struct ControllerTerm {
     /// This controller was replaced without knowing it: the index of the image from which it still answers.
     pub(crate) ended_at: Option<usize>,
     /// The last response of each broker about its logs.
-    pub(crate) responses: BTreeMap<NodeId, Responded>,
+    pub(crate) responses: BTreeMap<NodeId, QuestionAndResponse>,
     /// A round of periodic work is running.
     pub(crate) is_ticking: bool,
     /// When the last round ended.

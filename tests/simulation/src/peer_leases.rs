@@ -251,7 +251,7 @@ impl Cluster {
             inquiry.silent.push(testimony.by);
         }
         let responses = || inquiry.agreed.iter().chain(&inquiry.silent);
-        let has_answered = |requested: &Incarnation| responses().any(|by| by.0 == requested.0);
+        let has_answered = |grantor: &Incarnation| responses().any(|by| by.0 == grantor.0);
         if inquiry.has_objection || inquiry.suspicion.grantors.iter().all(has_answered) {
             self.end_inquiry(node, call);
         }

@@ -147,7 +147,7 @@ impl Cluster {
         let process = self.nodes[node].running();
         let mut fetches = process.replicas.fetches(&self.plan, node);
         fetches.reader = reader as u64;
-        let response = fetches.respond(request, now).map(|mut fetch| {
+        let response = fetches.begin(request, now).map(|mut fetch| {
             fetch.bring_in();
             fetch.finish(fetches.sessions).topics
         });

@@ -20,7 +20,7 @@ use crate::output::{self, Column, Rows, count, printable, short_duration};
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time limit of the client that asks why no broker has answered.
-const ERROR_TIMEOUT: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Width of wrapped lines.
 const WIDTH: usize = 100;
@@ -105,7 +105,7 @@ pub(crate) async fn hidden_topics(session: &Session, timeout: Duration) -> Optio
 /// client repeats its request, and reports the error only at its own time limit. That is usually later than [`DEADLINE`].
 async fn refused_snapshot(args: &DoctorArgs) -> Option<ClusterSnapshot> {
     let mut connect = args.connect.clone();
-    connect.timeout = part_of(connect.timeout, ERROR_TIMEOUT);
+    connect.timeout = part_of(connect.timeout, REASON_TIMEOUT);
     let session = Session::open(&connect, &args.output).await.ok()?;
     let snapshot = snapshot(&session, Scope::EVERYTHING, args.connect.timeout).await;
     matches!(snapshot.topics, Err(Gap::Failed(_))).then_some(snapshot)

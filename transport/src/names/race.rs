@@ -171,7 +171,9 @@ impl<E> Race<E> {
         });
         let worst = tried.into_iter().max_by_key(|(_, miss)| miss.rank());
         match (worst, failure) {
-            (Some((at, Miss::Io(error))), _) => Miss::Io(with_response(error, &query.host, at)),
+            (Some((at, Miss::Io(error))), _) => {
+                Miss::Io(with_resolved_address(error, &query.host, at))
+            }
             (Some((_, miss)), _) => miss,
             (None, Some(error)) if has_tried => {
                 let text = format!("{error}, and its last known addresses do not work");
@@ -184,7 +186,7 @@ impl<E> Race<E> {
 }
 
 /// Adds the address that was tried, from which the reader can tell a stale record.
-fn with_response(error: io::Error, host: &str, at: SocketAddr) -> io::Error {
+fn with_resolved_address(error: io::Error, host: &str, at: SocketAddr) -> io::Error {
     if host == "localhost" || host.parse::<IpAddr>().is_ok() {
         return error;
     }

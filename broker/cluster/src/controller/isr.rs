@@ -56,11 +56,11 @@ pub fn alter_partition(
             };
             match decide(image, topic, now, request.node_id, proposal, &standings) {
                 Ok(Some(after)) => {
-                    decisions.push(respond(proposal, ErrorCode::None, &after));
+                    decisions.push(isr_decision(proposal, ErrorCode::None, &after));
                     changed.insert(key, after);
                 }
-                Ok(None) => decisions.push(respond(proposal, ErrorCode::None, now)),
-                Err(error) => decisions.push(respond(proposal, error, now)),
+                Ok(None) => decisions.push(isr_decision(proposal, ErrorCode::None, now)),
+                Err(error) => decisions.push(isr_decision(proposal, error, now)),
             }
         }
         topics.push(AlterPartitionTopicResult {
@@ -138,10 +138,10 @@ fn decide(
 }
 
 fn unknown(proposal: &IsrProposal, error: ErrorCode) -> IsrDecision {
-    respond(proposal, error, &PartitionImage::default())
+    isr_decision(proposal, error, &PartitionImage::default())
 }
 
-fn respond(proposal: &IsrProposal, error: ErrorCode, state: &PartitionImage) -> IsrDecision {
+fn isr_decision(proposal: &IsrProposal, error: ErrorCode, state: &PartitionImage) -> IsrDecision {
     IsrDecision {
         partition: proposal.partition,
         error,

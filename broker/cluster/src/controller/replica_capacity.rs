@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_beyond_the_memory_are_refused_and_leave_room_for_later_ones() {
+    fn partitions_beyond_the_memory_are_refused_and_leave_capacity_for_later_ones() {
         let mut cluster = TestCluster::of(1);
         report(&mut cluster, 1, "10");
         let refused = create_topic(&cluster.image, &plain_topic(1, "large", 11, 1));
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_broker_does_not_stop_topics_for_which_the_others_have_room() {
+    fn a_small_broker_does_not_stop_topics_for_which_the_others_have_capacity() {
         let mut cluster = TestCluster::of(3);
         report(&mut cluster, 3, "2");
         create(&mut cluster, 1, 30);

@@ -174,7 +174,10 @@ fn a_broker_waits_a_full_timeout_before_confirming_the_failure_of_a_peer_it_neve
     bed.pass(SESSION);
     for _ in 0..ROUNDS_PER_TIMEOUT {
         bed.introduce();
-        assert!(!bed.give_up(), "the last process may have granted it a lease");
+        assert!(
+            !bed.give_up(),
+            "the last process may have granted it a lease"
+        );
         bed.pass(ROUND);
     }
     assert_eq!(bed.introduction_to(3), None, "only pings allow one");

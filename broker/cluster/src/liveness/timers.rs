@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vouch_outlasts_a_lost_ping_and_witnesses_are_ready_within_the_failover_timeout() {
+    fn a_grant_outlasts_a_lost_ping_and_grantors_are_ready_within_the_failover_timeout() {
         for timeout_ms in [1200, 1201, 720_000] {
             let round_ms = timeout_ms / ROUNDS_PER_TIMEOUT;
             assert!(2 * round_ms < lease_ms(timeout_ms));

@@ -28,7 +28,7 @@ const PERIOD_MS: u64 = 5000;
 
 /// A leader's response that a replica has applied.
 #[derive(Debug, Clone, Copy)]
-pub struct Responded {
+pub struct AppliedResponse {
     /// The leader epoch of the request.
     pub epoch: LeaderEpoch,
     /// The leader's high watermark.
@@ -45,7 +45,7 @@ pub struct Responded {
 #[derive(Debug, Clone, Default)]
 pub struct Backlog {
     /// The last response, and its time.
-    last: Option<(Responded, Moment)>,
+    last: Option<(AppliedResponse, Moment)>,
     credit: Credit,
     /// Of the last response with records.
     bytes_per_offset: u64,
@@ -60,7 +60,12 @@ impl Backlog {
     ///
     /// `is_on_credit` says that the rate was used up at the time of the request. A batch comes whole and may exceed the credit.
     /// Later growth then pays for the excess, or else the smallest credit would buy batch after batch.
-    pub fn on_response(&mut self, response: Responded, is_on_credit: bool, now: Moment) -> u64 {
+    pub fn on_response(
+        &mut self,
+        response: AppliedResponse,
+        is_on_credit: bool,
+        now: Moment,
+    ) -> u64 {
         match self.last.replace((response, now)) {
             Some((last, at))
                 if last.epoch == response.epoch && now.millis_since(at) <= CREDIT_LAPSE_MS =>
@@ -115,7 +120,7 @@ impl Backlog {
     /// Whether the gap to the leader's high watermark has grown over the last 15 seconds or so.
     #[must_use]
     pub fn is_growing(&self) -> bool {
-        let has_gap = |(last, _): (Responded, Moment)| last.to < last.high_watermark;
+        let has_gap = |(last, _): (AppliedResponse, Moment)| last.to < last.high_watermark;
         self.trend.is_growing && self.last.is_some_and(has_gap)
     }
 
@@ -255,7 +260,7 @@ mod tests {
     impl Follower {
         /// Returns the bytes that count against the rate.
         fn gets(&mut self, millis: u64, high_watermark: u64, records: u64) -> u64 {
-            let response = Responded {
+            let response = AppliedResponse {
                 epoch: LeaderEpoch::new(self.epoch),
                 high_watermark: Offset::new(high_watermark),
                 from: Offset::new(self.end),
@@ -279,7 +284,7 @@ mod tests {
             let mut backlog = Backlog::default();
             let mut response = |millis: u64, high_watermark: u64, fetched: u64| {
                 let end = high_watermark - 100 * seconds_behind;
-                let response = Responded {
+                let response = AppliedResponse {
                     epoch: LeaderEpoch::new(1),
                     high_watermark: Offset::new(high_watermark),
                     from: Offset::new(end - fetched),

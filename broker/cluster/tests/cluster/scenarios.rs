@@ -145,7 +145,7 @@ fn applied(mut image: ClusterImage, records: &[MetadataRecord]) -> ClusterImage 
 
 /// Broker 1 has both partitions of a topic, and broker 2 has not reported any space on its disk.
 #[test]
-fn moves_wait_for_a_disk_with_room() {
+fn moves_wait_for_a_disk_with_space() {
     let with_broker = |image, number: u8| {
         let (node_id, broker_epoch) = (NodeId::new(number.into()), BrokerEpoch::new(1));
         let image = applied(image, &[registered(number, broker_epoch)]);
@@ -278,8 +278,8 @@ fn a_late_heartbeat_does_not_unfence_the_dead() {
         disk: None,
         settings: None,
     };
-    let evaluated = policy.decide_heartbeat(&now, &heartbeat).unwrap();
-    assert!(evaluated.reply.fenced());
+    let decided = policy.decide_heartbeat(&now, &heartbeat).unwrap();
+    assert!(decided.reply.fenced());
 }
 
 /// A follower has offsets 2 and 3 of an earlier epoch. Its leader's log diverges at offset 3, and has a high watermark

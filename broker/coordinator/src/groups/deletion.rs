@@ -209,7 +209,7 @@ impl Rounds {
 
     /// Deletes unused groups, the oldest first, while the groups take more than three quarters of what commits without a
     /// member may fill. `weight` and `bytes` are those of all groups.
-    pub(super) fn make_space(
+    pub(super) fn free_capacity(
         &mut self,
         groups: &BTreeMap<GroupId, Group>,
         (mut weight, mut bytes): (usize, usize),

@@ -330,7 +330,7 @@ fn the_schema_registry_keeps_its_invariants_under_random_operations() {
 }
 
 #[test]
-fn a_full_registry_has_room_again_after_a_permanent_deletion() {
+fn a_full_registry_has_capacity_again_after_a_permanent_deletion() {
     fn apply(schemas: &mut Schemas, change: Change) -> Result<(), Refused> {
         for record in schemas.change(change)?.1 {
             schemas.apply(record);

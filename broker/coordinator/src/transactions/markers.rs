@@ -401,7 +401,7 @@ mod tests {
     }
 
     /// A response in which these partitions have an error.
-    fn respond(delivery: &Delivery, failed: &[TopicPartition]) -> Delivered {
+    fn response_to(delivery: &Delivery, failed: &[TopicPartition]) -> Delivered {
         let markers = delivery.request.markers.iter().map(|marker| {
             let topics = marker.topics.iter().map(|topic| GroupTopicResult {
                 topic_id: topic.topic_id,
@@ -450,7 +450,7 @@ mod tests {
         sender.take_in(vec![first], moment(0));
         assert!(sender.due(&cluster, moment(0)).is_empty());
 
-        sender.on_response(&sent[0], &respond(&sent[0], &[at(1, 1)]), moment(5));
+        sender.on_response(&sent[0], &response_to(&sent[0], &[at(1, 1)]), moment(5));
         sender.on_response(&sent[1], &Delivered::Unknown, moment(5));
         let told = vec![written(1, &[at(2, 1)]), written(2, &[at(2, 1)])];
         let told = Request::MarkersWritten(told);
@@ -462,7 +462,7 @@ mod tests {
         let again = sender.due(&cluster, moment(5 + RETRY_MS));
         assert_eq!(again.len(), 2);
         for delivery in &again {
-            sender.on_response(delivery, &respond(delivery, &[]), moment(200));
+            sender.on_response(delivery, &response_to(delivery, &[]), moment(200));
         }
         let left: Vec<_> = sender.transactions.keys().copied().collect();
         assert_eq!(left, [2], "only the partition without a leader is left");
@@ -477,7 +477,7 @@ mod tests {
         cluster.apply(&deleted).unwrap();
         let sent = sender.due(&cluster, moment(0));
         assert_eq!(sent[0].request.markers[0].topics.len(), 1);
-        sender.on_response(&sent[0], &respond(&sent[0], &[]), moment(0));
+        sender.on_response(&sent[0], &response_to(&sent[0], &[]), moment(0));
         assert_eq!((sender.due.len(), sender.transactions.len()), (0, 0));
     }
 
@@ -489,7 +489,7 @@ mod tests {
         assert_eq!(sender.next_request(moment(0)), None, "one at a time");
         sender.on_markers(Some(vec![markers(1, TWO, &[at(1, 1)])]), moment(0));
         let sent = sender.due(&cluster(), moment(0)).remove(0);
-        sender.on_response(&sent, &respond(&sent, &[]), moment(0));
+        sender.on_response(&sent, &response_to(&sent, &[]), moment(0));
         let told = sender.next_request(moment(0)).unwrap();
         assert_eq!(sender.next_request(moment(0)), ask(false));
         sender.on_refused(told.clone(), moment(0));
@@ -515,7 +515,7 @@ mod tests {
         let now = moment(REFUSED_MS);
         let again = Some(Request::Markers { again: true });
         assert_eq!(sender.next_request(now), again);
-        sender.on_response(&sent, &respond(&sent, &[]), now);
+        sender.on_response(&sent, &response_to(&sent, &[]), now);
         let told = sender.next_request(now).unwrap();
         assert_eq!(told, Request::MarkersWritten(vec![written(1, &[at(1, 1)])]));
         sender.on_refused(told.clone(), now);

@@ -39,7 +39,7 @@ fn with_changed_page(position: usize) -> Replica {
 
 fn fetch(fetches: &Fetches<'_>, from: u64) -> FetchPartitionResult {
     let request = request(None, Offset::new(from));
-    let mut fetch = fetches.respond(request, Moment::from_millis(1)).unwrap();
+    let mut fetch = fetches.begin(request, Moment::from_millis(1)).unwrap();
     fetch.bring_in();
     let mut topics = fetch.finish(fetches.sessions).topics;
     topics.remove(0).partitions.remove(0)

@@ -33,7 +33,7 @@ fn a_fetch_that_never_waits_leaves_a_closed_segment_to_a_second_look() {
         reader: NEVER_WAITS,
         ..leader.fetches()
     };
-    let mut fetch = fetches.respond(request, Moment::from_millis(1)).unwrap();
+    let mut fetch = fetches.begin(request, Moment::from_millis(1)).unwrap();
     assert!(fetch.is_unlocated() && fetch.is_enough() && !fetch.is_resident());
 
     fetch.locate(&fetches);

@@ -555,7 +555,7 @@ impl Found {
                 return Ok(self.tell_to_resume(partition, fetch.left.map(|_| place)));
             }
             Err(FollowerReadError::NotLeader) => return Err(not_leader(&partition)),
-            Err(FollowerReadError::Fetch(refused)) => return Err(rejection(refused)),
+            Err(FollowerReadError::Fetch(refused)) => return Err(follower_fetch_error(refused)),
         };
         self.is_awaited |= found.is_awaited && found.log_end > requested.offset;
         let log_start = partition.log_start();
@@ -619,7 +619,7 @@ impl Found {
     }
 }
 
-fn rejection(refused: FollowerFetchError) -> ApiError {
+fn follower_fetch_error(refused: FollowerFetchError) -> ApiError {
     let (code, message) = match refused {
         FollowerFetchError::FencedLeaderEpoch => (
             ErrorCode::FencedLeaderEpoch,

@@ -220,7 +220,7 @@ impl Session {
     }
 
     /// Answers the next fetch of the session.
-    pub(super) fn respond(
+    pub(super) fn begin(
         mut self: Box<Self>,
         fetches: &Fetches<'_>,
         mut request: FetchRequest,

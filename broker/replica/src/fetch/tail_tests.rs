@@ -46,7 +46,7 @@ fn long_poll(leader: &Replica) -> Fetch {
     let request = request(partition.leads_in(), partition.high_watermark());
     leader
         .fetches()
-        .respond(request, Moment::from_millis(1))
+        .begin(request, Moment::from_millis(1))
         .unwrap()
 }
 

@@ -324,7 +324,7 @@ fn a_follower_stays_in_the_isr_while_its_fetches_find_no_new_records() {
         let (request, sent) = pair.plan();
         let fetches = pair.leader.fetches();
         let now = Moment::from_millis(millis);
-        let fetch = fetches.respond(request, now).unwrap();
+        let fetch = fetches.begin(request, now).unwrap();
         assert!(fetch.found.topics.is_empty(), "nothing is read");
         let response = FetchResponse {
             throttle_ms: 0,

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_keep_their_full_limit_with_one_thread_or_while_responses_have_room() {
+    fn partitions_keep_their_full_limit_with_one_thread_or_while_responses_have_capacity() {
         for (partitions, threads) in [(8, 1), (7, 8)] {
             let spread = Spread::of(std::iter::repeat_n(MIB, partitions));
             let limit = spread.partition_bytes_max(8 << 20, threads);

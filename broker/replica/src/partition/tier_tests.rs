@@ -154,7 +154,7 @@ fn look(leader: &Replica, tier: &TierRead, request: FetchRequest) -> Fetch {
         tier: Some(tier),
         ..leader.fetches()
     };
-    fetches.respond(request, Moment::default()).unwrap()
+    fetches.begin(request, Moment::default()).unwrap()
 }
 
 fn results(leader: &Replica, mut fetch: Fetch) -> Vec<FetchPartitionResult> {
@@ -523,7 +523,7 @@ fn only_the_first_batch_of_a_response_to_a_consumer_exceeds_its_limit() {
                     },
                     ..a.fetches()
                 };
-                let results = results(&a, fetches.respond(request, Moment::default()).unwrap());
+                let results = results(&a, fetches.begin(request, Moment::default()).unwrap());
                 results.iter().filter(|one| !one.records.is_empty()).count()
             });
             assert_eq!(served, expected, "{is_evicted} {of_all} {of_each}");

@@ -255,7 +255,7 @@ fn the_results_that_are_remembered_for_shared_subschemas_are_limited() {
 }
 
 #[test]
-fn a_pattern_that_backtracks_judges_strings_and_names() {
+fn a_pattern_that_backtracks_checks_strings_and_names() {
     let matching = format!("a{}c", "b".repeat(20));
     let of_strings = stored(&format!("{{'pattern':'{RESCANNING}'}}"));
     assert_eq!(encode(&of_strings, &format!("'{matching}'")), Ok(()));

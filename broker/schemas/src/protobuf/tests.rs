@@ -371,7 +371,7 @@ fn a_scalar_type_reads_only_those_whose_values_it_holds() {
 }
 
 #[test]
-fn compatibility_is_judged_by_the_wire_format() {
+fn compatibility_is_decided_by_the_wire_format() {
     // Writer | reader | what the error says.
     let cases = "int32 a = 1; bool gone = 2; | int64 renamed = 1; bool new = 3; |
         bytes a = 1; | string a = 1; |A.a: the reader's string

@@ -25,14 +25,14 @@ struct Open {
 
 struct OfAddress {
     connections: usize,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Counts one connection until it is dropped.
 pub(super) struct Member {
     crowd: Arc<Crowd>,
     address: IpAddr,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     turn: OnceCell<OwnedSemaphorePermit>,
 }
 
@@ -52,13 +52,13 @@ impl Crowd {
         open.connections += 1;
         let own = open.by_address.entry(address).or_insert_with(|| OfAddress {
             connections: 0,
-            turns: Arc::new(Semaphore::new(self.slots_per_address)),
+            permits: Arc::new(Semaphore::new(self.slots_per_address)),
         });
         own.connections += 1;
         Member {
             crowd: Arc::clone(self),
             address,
-            turns: Arc::clone(&own.turns),
+            permits: Arc::clone(&own.permits),
             turn: OnceCell::new(),
         }
     }
@@ -70,7 +70,7 @@ impl Member {
         if self.turn.initialized() {
             return true;
         }
-        match timeout(within, Arc::clone(&self.turns).acquire_owned()).await {
+        match timeout(within, Arc::clone(&self.permits).acquire_owned()).await {
             Ok(Ok(turn)) => self.turn.set(turn).is_ok(),
             _ => false,
         }

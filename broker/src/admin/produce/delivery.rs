@@ -229,14 +229,14 @@ impl Delivery<'_> {
             .into_iter()
             .flat_map(|topic| topic.partitions);
         Ok(results
-            .map(|result| (result.partition, response_of(result)))
+            .map(|result| (result.partition, outcome_of(result)))
             .collect())
     }
 }
 
 /// Notes what an outcome means for the records of a partition. Returns whether those that are left are sent again.
-fn settle(load: &mut Load, response: PartitionOutcome, places: &mut [RecordSlot]) -> bool {
-    let error = match response {
+fn settle(load: &mut Load, outcome: PartitionOutcome, places: &mut [RecordSlot]) -> bool {
+    let error = match outcome {
         Ok(base) => {
             for (position, offset) in load.positions.iter().zip(base.get()..) {
                 places[*position].outcome = Ok(Offset::new(offset));
@@ -277,7 +277,7 @@ fn is_repeated(error: &ProduceError) -> bool {
         && !error.may_have_appended()
 }
 
-fn response_of(result: ProducePartitionResult) -> PartitionOutcome {
+fn outcome_of(result: ProducePartitionResult) -> PartitionOutcome {
     match (result.error, result.base_offset) {
         (ErrorCode::None, Some(offset)) => Ok(offset),
         _ => Err(decode_error(result)),

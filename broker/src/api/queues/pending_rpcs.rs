@@ -54,10 +54,10 @@ pub(super) fn time(clock: &Clock) -> Time {
 pub(super) async fn read<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    static TURNS: Semaphore = Semaphore::const_new(4);
-    let turn = TURNS.acquire().await;
+    static PERMITS: Semaphore = Semaphore::const_new(4);
+    let permit = PERMITS.acquire().await;
     let done = spawn::blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         work()
     });
     done.await

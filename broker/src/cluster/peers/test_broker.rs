@@ -100,7 +100,7 @@ impl TestBroker {
 }
 
 /// Encodes the response of a handler.
-pub(crate) fn respond<B: Wire>(header: RequestHeader, body: &B) -> Option<Vec<Bytes>> {
+pub(crate) fn response_frame<B: Wire>(header: RequestHeader, body: &B) -> Option<Vec<Bytes>> {
     Some(encode_response(body, header.version, header.correlation))
 }
 
@@ -125,7 +125,7 @@ async fn serve(
                 if header.api == Api::Hello.code() {
                     let _: HelloRequest = decode_body(input, header.version).expect("a Hello");
                     hellos.fetch_add(1, Ordering::SeqCst);
-                    let hello = respond(header, &hello(node, cluster)).expect("a response");
+                    let hello = response_frame(header, &hello(node, cluster)).expect("a response");
                     let _ = responses.send(hello).await;
                     continue;
                 }

@@ -21,7 +21,7 @@ use highwater_quorum::{Applied, Connections as _};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
-use super::test_broker::{Handling, TestBroker, respond};
+use super::test_broker::{Handling, TestBroker, response_frame};
 use super::*;
 use crate::access::tests::eventually;
 use crate::cluster::addresses::Addresses;
@@ -53,7 +53,7 @@ fn echo(request: &RaftProbeRequest) -> RaftProbeResponse {
 fn echo_probes(header: RequestHeader, input: Decoder) -> Handling {
     Box::pin(async move {
         let request = decode_body(input, header.version).expect("a probe");
-        respond(header, &echo(&request))
+        response_frame(header, &echo(&request))
     })
 }
 
@@ -120,7 +120,7 @@ async fn raft_messages_go_only_to_the_data_directory_that_the_metadata_has_for_a
             controller: None,
             quorum: QuorumGeneration::ZERO,
         };
-        Box::pin(ready(respond(header, &found)))
+        Box::pin(ready(response_frame(header, &found)))
     })
     .await;
     let applied_with = |directory| {
@@ -170,7 +170,7 @@ async fn out_of_order_responses_on_one_connection_are_matched_to_their_requests(
             gate.acquire().await.expect("open").forget();
             let micros = u64::from(100 - request.from.get()) * 100;
             tokio::time::sleep(Duration::from_micros(micros)).await;
-            respond(header, &echo(&request))
+            response_frame(header, &echo(&request))
         })
     })
     .await;
@@ -195,7 +195,7 @@ async fn write_markers_is_not_blocked_by_pending_transaction_verifications() {
                 std::future::pending::<()>().await;
             }
             let markers = Vec::new();
-            respond(header, &WriteMarkersResponse { markers })
+            response_frame(header, &WriteMarkersResponse { markers })
         })
     })
     .await;
@@ -264,7 +264,7 @@ async fn a_late_response_is_not_matched_to_another_request() {
                 gate.notified().await;
                 sent.notify_one();
             }
-            respond(header, &echo(&request))
+            response_frame(header, &echo(&request))
         })
     })
     .await;
@@ -340,9 +340,9 @@ async fn a_malformed_response_body_fails_only_its_own_call() {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
             let refuse = |code, message| encode_error_response(code, message, header.correlation);
             match request.from.get() {
-                0 => respond(header, &77u8),
+                0 => response_frame(header, &77u8),
                 1 => Some(refuse(ErrorCode::NodeRefused, "not this one")),
-                _ => respond(header, &echo(&request)),
+                _ => response_frame(header, &echo(&request)),
             }
         })
     })

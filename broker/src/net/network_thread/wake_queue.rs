@@ -54,7 +54,7 @@ struct Relay {
 }
 
 impl WakeQueue {
-    /// The wake queue of the calling thread, which must run [`Self::respond`].
+    /// The wake queue of the calling thread, which must run [`Self::run`].
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             thread: std::thread::current().id(),
@@ -65,7 +65,7 @@ impl WakeQueue {
     }
 
     /// Passes wake-ups on to their tasks, until cancelled.
-    pub(super) async fn respond(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>) {
         let mut next = Vec::new();
         loop {
             self.notify.notified().await;
@@ -196,7 +196,7 @@ mod tests {
     fn many_wake_ups_from_another_thread_wake_the_network_thread_only_once() {
         let wake_queue = WakeQueue::new();
         let (notified, tasks) = (Arc::<Count>::default(), Arc::<Count>::default());
-        let mut response = pin!(Arc::clone(&wake_queue).respond());
+        let mut response = pin!(Arc::clone(&wake_queue).run());
         assert!(notified.poll(response.as_mut()).is_pending());
         let wakers: Vec<_> = (0..50).map(|_| tasks.waker(&wake_queue, false)).collect();
         for _ in 0..2 {
@@ -215,7 +215,7 @@ mod tests {
     fn a_producer_overtakes_woken_consumers_but_they_keep_half_of_the_turns() {
         let wake_queue = WakeQueue::new();
         let [notified, consumers, producers] = [(); 3].map(|()| Arc::<Count>::default());
-        let mut response = pin!(Arc::clone(&wake_queue).respond());
+        let mut response = pin!(Arc::clone(&wake_queue).run());
         let mut next_group = || {
             assert!(notified.poll(response.as_mut()).is_pending());
             (producers.take(), consumers.take())
@@ -238,7 +238,7 @@ mod tests {
     #[tokio::test]
     async fn tasks_on_a_network_thread_miss_no_wakeup_from_other_threads() {
         let wake_queue = WakeQueue::new();
-        tokio::spawn(Arc::clone(&wake_queue).respond());
+        tokio::spawn(Arc::clone(&wake_queue).run());
         let talk = |number| {
             let wake_queue = Arc::clone(&wake_queue);
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);

@@ -74,7 +74,7 @@ impl Network {
             return std::future::pending().await;
         }
         let began = Instant::now();
-        let fetch = leader.fetches().respond(request, lease::now());
+        let fetch = leader.fetches().begin(request, lease::now());
         let refused = |ApiError { code, message }| RequestError::Refused { code, message };
         let mut fetch = fetch.map_err(refused)?;
         while !fetch.is_enough() && began.elapsed() < long_poll {
@@ -354,7 +354,7 @@ fn shutdown_cancels_the_waiting_fetch_and_ends_all_fetching() {
 
 /// A disk that followers fill to its last byte has no space for the files that the next start writes.
 #[test]
-fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_room() {
+fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_space() {
     let (network, [a, b, _c]) = replicas(Durability::Replicated);
     a.lead(1, &[1, 2], 1);
     let follower = Follower::start(&b, &network);

@@ -64,24 +64,20 @@ impl Completion {
 
     /// `had_lease` says whether the lease was valid right after the last read.
     pub(super) fn complete(self, shared: &Shared, fetch: Fetch, had_lease: bool) -> FetchResult {
-        let response = fetch.finish(&shared.replicas.fetch_sessions);
+        let output = fetch.finish(&shared.replicas.fetch_sessions);
         match self {
             Self::Follower(quota_accounts) => {
-                Ok(for_follower(&shared.metrics, response, &quota_accounts))
+                Ok(for_follower(&shared.metrics, output, &quota_accounts))
             }
-            Self::Consumer(consumer) => consumer.complete(shared, response, had_lease),
+            Self::Consumer(consumer) => consumer.complete(shared, output, had_lease),
         }
     }
 }
 
-fn for_follower(
-    metrics: &Metrics,
-    response: FetchOutput,
-    quota_accounts: &QuotaAccounts,
-) -> Fetched {
-    metrics.replication().sent(response.bytes);
-    quota_accounts.charge(QuotaLimit::FetchBytes, response.bytes);
-    let topics = response.topics.into_iter().map(|topic| FetchedTopic {
+fn for_follower(metrics: &Metrics, output: FetchOutput, quota_accounts: &QuotaAccounts) -> Fetched {
+    metrics.replication().sent(output.bytes);
+    quota_accounts.charge(QuotaLimit::FetchBytes, output.bytes);
+    let topics = output.topics.into_iter().map(|topic| FetchedTopic {
         topic: TopicRef::Id(topic.topic_id),
         id: Some(topic.topic_id),
         partitions: topic.partitions,
@@ -94,7 +90,7 @@ fn for_follower(
             ..Transfer::default()
         },
         topics,
-        redirects: response.redirects,
+        redirects: output.redirects,
         returns_to_leader: Vec::new(),
         throttle_ms: quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
         session_id: None,
@@ -160,30 +156,30 @@ impl Consumer {
     fn complete(
         mut self,
         shared: &Shared,
-        mut response: FetchOutput,
+        mut output: FetchOutput,
         had_lease: bool,
     ) -> FetchResult {
         if !(had_lease && shared.cluster.lease.is_valid()) {
-            fence(&mut response);
+            fence(&mut output);
         }
-        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut results = output.topics.iter().flat_map(|topic| &topic.partitions);
         if !self.skips_aborted && results.any(|result| !result.aborted.is_empty()) {
             return Err(FetchError::HasAborted);
         }
-        let delivery = Delivery::of(&response);
+        let delivery = Delivery::of(&output);
         shared.metrics.delivered(delivery);
         self.quota_accounts
-            .charge(QuotaLimit::FetchBytes, response.bytes);
-        self.authorize_again(shared, &mut response);
+            .charge(QuotaLimit::FetchBytes, output.bytes);
+        self.authorize_again(shared, &mut output);
         let returns_to_leader =
-            returns_to_leader(&shared.cluster, &response.topics, &self.named_epochs);
+            returns_to_leader(&shared.cluster, &output.topics, &self.named_epochs);
         let read = self.topics.iter_mut().filter(|topic| topic.id.is_some());
-        for (topic, found) in read.zip(response.topics) {
+        for (topic, found) in read.zip(output.topics) {
             topic.partitions = found.partitions;
         }
         let session_id = self.session.map(|mut session| {
             let id = session.id();
-            let mut news = session.news(&response.redirects);
+            let mut news = session.news(&output.redirects);
             self.topics.retain_mut(|topic| {
                 topic
                     .partitions
@@ -199,25 +195,25 @@ impl Consumer {
         Ok(Fetched {
             transfer: Transfer {
                 mapped_bytes: mapped_bytes(&self.topics),
-                files: response.files,
+                files: output.files,
                 shareable: Some(delivery),
             },
             topics: self.topics,
-            redirects: response.redirects,
+            redirects: output.redirects,
             returns_to_leader,
             throttle_ms: self.quota_accounts.throttle_ms(QuotaLimit::FetchBytes),
             session_id,
         })
     }
 
-    fn authorize_again(&self, shared: &Shared, response: &mut FetchOutput) {
+    fn authorize_again(&self, shared: &Shared, output: &mut FetchOutput) {
         let permissions = Permissions::of(shared, &self.origin, Api::Fetch.name());
         if permissions.index() == self.rules_index {
             return;
         }
-        for topic in &mut response.topics {
+        for topic in &mut output.topics {
             if let Err(error) = permissions.check_topic(AclOperation::Read, topic.topic_id) {
-                response
+                output
                     .redirects
                     .retain(|redirect| redirect.topic_id != topic.topic_id);
                 for result in &mut topic.partitions {
@@ -229,8 +225,8 @@ impl Consumer {
 }
 
 /// Replaces the results by errors: another broker may lead these partitions by now, and have committed more.
-fn fence(response: &mut FetchOutput) {
-    let results = response
+fn fence(output: &mut FetchOutput) {
+    let results = output
         .topics
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions);
@@ -240,9 +236,9 @@ fn fence(response: &mut FetchOutput) {
         result.records = Bytes::new();
         result.aborted = Vec::new();
     }
-    response.bytes = 0;
-    response.follower_bytes = 0;
-    response.redirects.clear();
+    output.bytes = 0;
+    output.follower_bytes = 0;
+    output.redirects.clear();
 }
 
 /// See [`Fetched::returns_to_leader`]. `named_epochs` has an element for each result, or none.

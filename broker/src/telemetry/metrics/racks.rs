@@ -68,12 +68,12 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn of(response: &FetchOutput) -> Self {
+    pub(crate) fn of(output: &FetchOutput) -> Self {
         Self {
-            bytes: response.bytes,
-            follower_bytes: response.follower_bytes,
-            redirects: response.redirects.len(),
-            is_same_rack: match response.locality {
+            bytes: output.bytes,
+            follower_bytes: output.follower_bytes,
+            redirects: output.redirects.len(),
+            is_same_rack: match output.locality {
                 Locality::Unknown => None,
                 Locality::SameRack => Some(true),
                 Locality::OtherRack(_) => Some(false),

@@ -325,7 +325,7 @@ async fn every_operation_works_with_a_mock_of_azure() {
 }
 
 #[tokio::test]
-async fn a_deletion_on_azure_is_judged_by_the_response_inside_its_batch() {
+async fn a_deletion_on_azure_is_decided_by_the_response_inside_its_batch() {
     for (reply, reason) in [
         (
             batch(0, &error(404, "ContainerNotFound")),

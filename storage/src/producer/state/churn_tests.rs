@@ -197,7 +197,7 @@ fn a_jump_of_the_clock_does_not_make_producers_silent() {
 }
 
 #[test]
-fn crowded_partitions_leave_room_for_the_producers_of_others() {
+fn crowded_partitions_leave_capacity_for_the_producers_of_others() {
     let budget = Arc::new(ProducerBudget::new(1000));
     let new = |_| Producers::default().paid_from(&budget);
     let mut tables: Vec<Producers> = (0..20).map(new).collect();

@@ -148,7 +148,7 @@ pub(crate) fn save_before_trim(
     match log.sync_locked(sync, FlushReason::Checkpoint) {
         // Trimming frees space, so it must not need any.
         Err(StorageError::Io(error)) if error.is_disk_full() => Ok(()),
-        response => response.map(drop),
+        outcome => outcome.map(drop),
     }
 }
 

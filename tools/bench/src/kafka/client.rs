@@ -44,7 +44,7 @@ fn ask<R: Request>(request: &R) -> Vec<Bytes> {
     encode_request(request, R::API.versions().1, CorrelationId::ZERO)
 }
 
-fn respond<R: Request>(response: Bytes) -> Result<R::Response> {
+fn decode_response<R: Request>(response: Bytes) -> Result<R::Response> {
     let mut response = Decoder::new(response);
     let header = decode_response_header(&mut response)?;
     let error = header.error;
@@ -70,7 +70,7 @@ impl Protocol for Own {
     }
 
     fn appended(&self, response: Bytes) -> Result<()> {
-        let response = respond::<m::ProduceRequest>(response)?;
+        let response = decode_response::<m::ProduceRequest>(response)?;
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
         ensure!(
             results.all(|result| result.error == ErrorCode::None),
@@ -104,7 +104,7 @@ impl Protocol for Own {
     }
 
     fn records(&self, response: Bytes) -> Result<Bytes> {
-        let response = respond::<m::FetchRequest>(response)?;
+        let response = decode_response::<m::FetchRequest>(response)?;
         let topics = response.topics.into_iter();
         let mut partitions = topics.flat_map(|topic| topic.partitions);
         let partition = partitions.next().context("the response has no partition")?;
@@ -199,6 +199,6 @@ pub(super) fn open_and_greet(address: SocketAddr) -> Result<Connection> {
         cluster_id: None,
     });
     connection.write(&hello.concat())?;
-    respond::<m::HelloRequest>(connection.frame()?)?;
+    decode_response::<m::HelloRequest>(connection.frame()?)?;
     Ok(connection)
 }

@@ -20,7 +20,7 @@ use crate::{doctor, output, replicas};
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// The pause after a refused login. A broker throttles an address that fails more than once a second.
-const ERROR_PAUSE: Duration = Duration::from_secs(1);
+const LOGIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -128,7 +128,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
             Ok(health) => return report(health, wanted, Exit::Timeout, connect, output),
             Err(failure) if Instant::now() + PERIOD >= deadline => return Err(failure),
             Err(failure) if is_refused_login(&failure) => {
-                if Instant::now() + ERROR_PAUSE >= deadline {
+                if Instant::now() + LOGIN_RETRY_PAUSE >= deadline {
                     return Err(failure);
                 }
                 if !was_refused && !output.json() {
@@ -137,7 +137,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
                     );
                 }
                 was_refused = true;
-                sleep(ERROR_PAUSE).await;
+                sleep(LOGIN_RETRY_PAUSE).await;
             }
             Err(_) => sleep(PERIOD).await,
         }

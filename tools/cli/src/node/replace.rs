@@ -72,7 +72,7 @@ pub(super) async fn run(args: &ReplaceArgs, session: &Session) -> Outcome {
     let stay = brokers
         .iter()
         .filter(|one| one.node_id != old && !one.draining);
-    check_capacity(&admin.list_topics().await?, args, stay.count())?;
+    check_enough_brokers(&admin.list_topics().await?, args, stay.count())?;
     let lost = remove::remove(old, true, session).await?;
     settle::spread(session).await?;
     until_replaced(args, session).await?;
@@ -137,18 +137,18 @@ fn unfinished(
 }
 
 /// A removal cannot be undone, so it is refused if the brokers that stay are too few to rebuild the replicas of the old node.
-fn check_capacity(
+fn check_enough_brokers(
     topics: &[TopicDescription],
     args: &ReplaceArgs,
     brokers: usize,
 ) -> Result<(), Failure> {
     let (old, new) = (args.node, args.with);
-    let lacks_capacity = |topic: &&TopicDescription| {
+    let lacks_brokers = |topic: &&TopicDescription| {
         let mut partitions = topic.partitions.iter();
         usize::from(topic.replication_factor()) > brokers
             && partitions.any(|one| one.replicas.contains(&old))
     };
-    let Some(topic) = topics.iter().find(lacks_capacity) else {
+    let Some(topic) = topics.iter().find(lacks_brokers) else {
         return Ok(());
     };
     let message = format!(
@@ -194,11 +194,13 @@ mod tests {
             yes: true,
         };
         assert_eq!(
-            check_capacity(&topics, &replace(2), 2).unwrap_err().message,
+            check_enough_brokers(&topics, &replace(2), 2)
+                .unwrap_err()
+                .message,
             "node 3 cannot replace node 2: topic t has 3 replicas, and only 2 brokers would be left for them"
         );
-        check_capacity(&topics, &replace(2), 3).unwrap();
-        check_capacity(&topics, &replace(4), 2).unwrap();
+        check_enough_brokers(&topics, &replace(2), 3).unwrap();
+        check_enough_brokers(&topics, &replace(4), 2).unwrap();
     }
 
     #[test]

@@ -37,7 +37,7 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Clone)]
 pub(super) struct Budget {
     /// A search needs a permit to read more than `free_bytes`. So a short list never waits for long searches.
-    pub(super) turns: Arc<Semaphore>,
+    pub(super) permits: Arc<Semaphore>,
     pub(super) free_bytes: u64,
     /// A response ends after this many bytes of batches.
     pub(super) response_bytes: u64,
@@ -50,7 +50,7 @@ pub(super) struct Budget {
 impl Default for Budget {
     fn default() -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(2)),
+            permits: Arc::new(Semaphore::new(2)),
             free_bytes: 16 << 20,
             response_bytes: 1 << 30,
             window_bytes: 32 << 20,
@@ -361,12 +361,12 @@ impl Search {
     async fn spend(&mut self, bytes: u64) {
         self.progress.bytes += bytes;
         if self.turn.is_none() && self.progress.bytes > self.budget.free_bytes {
-            let turns = Arc::clone(&self.budget.turns);
-            if turns.available_permits() == 0 {
+            let permits = Arc::clone(&self.budget.permits);
+            if permits.available_permits() == 0 {
                 self.output.note(&Note::Waiting { waiting: true });
                 self.output.flush().await;
             }
-            self.turn = turns.acquire_owned().await.ok();
+            self.turn = permits.acquire_owned().await.ok();
         }
         self.pace.spend(bytes).await;
     }

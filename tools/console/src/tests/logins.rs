@@ -222,7 +222,7 @@ async fn the_cookie_of_a_session_is_useless_to_other_users_of_the_machine() {
         };
         let request = Request::get("/topics").header("cookie", cookie.as_str());
         let request = request.body(Body::empty()).unwrap();
-        let reply = dispatch::respond(Arc::clone(&console.state), peer, request).await;
+        let reply = dispatch::serve(Arc::clone(&console.state), peer, request).await;
         assert_eq!(reply.status(), status, "{owner:?}");
     }
 }
@@ -241,7 +241,7 @@ async fn remote_login(
     };
     let request = Request::post("/login").header("host", "10.0.0.100:7170");
     let request = request.body(Body::from(form.to_owned())).unwrap();
-    dispatch::respond(Arc::clone(&console.state), peer, request).await
+    dispatch::serve(Arc::clone(&console.state), peer, request).await
 }
 
 #[tokio::test]

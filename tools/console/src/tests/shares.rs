@@ -46,7 +46,7 @@ async fn unread(
         .header("host", "localhost")
         .header("cookie", browser.cookie.lock().clone().unwrap());
     let request = request.body(Body::from(form)).unwrap();
-    dispatch::respond(Arc::clone(&console.state), peer, request).await
+    dispatch::serve(Arc::clone(&console.state), peer, request).await
 }
 
 fn has_capacity(pool: &Pool, user: &str, amount: usize) -> bool {

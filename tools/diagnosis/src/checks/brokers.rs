@@ -170,8 +170,8 @@ fn without_controller(snapshot: &ClusterSnapshot) -> String {
     let errors: BTreeMap<_, _> = errors.collect();
     let errors: String = errors.into_values().take(5).collect();
     let mut readings = snapshot.readings();
-    let witness = readings.find(|(_, one)| one.present("directories_unexpected").is_some());
-    let directories = witness.map_or_else(String::new, |(node, _)| {
+    let reporter = readings.find(|(_, one)| one.present("directories_unexpected").is_some());
+    let directories = reporter.map_or_else(String::new, |(node, _)| {
         format!(
             " Broker {node} finds brokers on other data directories than it knows, which its `/readyz` names. If an empty directory \
              has replaced a volume that is now back, start that broker on the directory under the mount point."

@@ -167,7 +167,10 @@ fn failing(
         .as_deref()
         .filter(|_| older_metadata(broker).is_none());
     let why = of_store.or(of_replica)?;
-    let text = format!("cannot use the store: {why}{}", capacity(snapshot, node));
+    let text = format!(
+        "cannot use the store: {why}{}",
+        remaining_space(snapshot, node)
+    );
     Some(Seen::broker(node, &text))
 }
 
@@ -190,7 +193,7 @@ fn behind(snapshot: &ClusterSnapshot, node: NodeId, broker: &DescribeTierRespons
     let pending = bytes(reading.present("tier_pending_bytes").unwrap_or(0));
     let mut seen = Seen::broker(
         node,
-        &format!("has {pending} to upload{}", capacity(snapshot, node)),
+        &format!("has {pending} to upload{}", remaining_space(snapshot, node)),
     );
     if let Some(held) = led.find(|one| one.problem == TierProblem::OpenTransaction)
         && let Some(topic) = snapshot
@@ -215,7 +218,7 @@ fn behind(snapshot: &ClusterSnapshot, node: NodeId, broker: &DescribeTierRespons
 }
 
 /// A further sentence, without its end, about how long the broker can do without eviction.
-fn capacity(snapshot: &ClusterSnapshot, node: NodeId) -> String {
+fn remaining_space(snapshot: &ClusterSnapshot, node: NodeId) -> String {
     let Some(Ok(reading)) = snapshot.loads.get(&node) else {
         return String::new();
     };

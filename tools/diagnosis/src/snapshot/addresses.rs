@@ -159,7 +159,7 @@ impl Prober {
         let is_loopback = found.iter().flatten().any(|at| at.ip().is_loopback());
         let outcome = match found {
             Ok(found) => {
-                let response = dns_response(target.host, &found);
+                let response = describe_resolution(target.host, &found);
                 let outcome = self.visit(&target, found).await;
                 outcome.map_err(|(step, why)| (step, why + &response))
             }
@@ -295,7 +295,7 @@ async fn look_up(host: String, port: u16, deadline: Duration) -> Result<Vec<Sock
 }
 
 /// An addition to the reason of a failure, from which the operator can tell a stale record.
-fn dns_response(host: &str, found: &[SocketAddr]) -> String {
+fn describe_resolution(host: &str, found: &[SocketAddr]) -> String {
     if host == "localhost" || host.parse::<IpAddr>().is_ok() {
         return String::new();
     }
@@ -372,7 +372,10 @@ mod tests {
     #[test]
     fn a_failed_probe_of_a_name_says_what_dns_has_answered() {
         let found = ["10.0.0.7:1".parse().unwrap()];
-        assert_eq!(dns_response("b1", &found), "; DNS resolves b1 to 10.0.0.7");
-        assert_eq!(dns_response("10.0.0.7", &found), "");
+        assert_eq!(
+            describe_resolution("b1", &found),
+            "; DNS resolves b1 to 10.0.0.7"
+        );
+        assert_eq!(describe_resolution("10.0.0.7", &found), "");
     }
 }

@@ -12,7 +12,7 @@ use highwater_protocol::messages::PartCondition;
 use super::{ClusterSnapshot, Gap};
 
 /// A link takes at least this long to count as down, in ms. So an assessment of a younger process is about its predecessor.
-const EVALUATION_MIN_MS: u64 = 2000;
+const LINK_DOWN_MIN_MS: u64 = 2000;
 
 /// The links and disks that are not sound.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl ClusterSnapshot {
         }
         let is_new = |node: NodeId| {
             let mut all = self.responses();
-            all.any(|load| load.node_id == node && load.uptime_ms < EVALUATION_MIN_MS)
+            all.any(|load| load.node_id == node && load.uptime_ms < LINK_DOWN_MIN_MS)
         };
         let links = &mut faults.links;
         links.retain(|(_, to), _| self.shows_life(*to) && !is_new(*to));

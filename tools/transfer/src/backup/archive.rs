@@ -23,7 +23,7 @@ use crate::output::printable;
 use crate::packing::Packing;
 
 /// The codes of failures that show a fault of the backup itself.
-pub(super) const VERDICTS: [&str; 2] = ["BackupDamaged", "BackupIncomplete"];
+pub(super) const BACKUP_FAULT_CODES: [&str; 2] = ["BackupDamaged", "BackupIncomplete"];
 
 /// A larger manifest on this machine is read into memory only after it has matched its checksum.
 const SMALL_MANIFEST_BYTES: u64 = 16 << 20;
@@ -283,14 +283,14 @@ impl Files {
     fn incomplete(&self, problem: impl Display) -> Failure {
         let path = self.path.display();
         let message = format!("{path} is not a complete backup: {problem}");
-        Failure::new(Exit::Error, VERDICTS[1], message)
+        Failure::new(Exit::Error, BACKUP_FAULT_CODES[1], message)
             .hint("its creation or its transfer was interrupted; use another backup")
     }
 
     fn damaged(&self, problem: impl Display) -> Failure {
         let problem = printable(&problem.to_string());
         let message = format!("the backup {} is damaged: {problem}", self.path.display());
-        Failure::new(Exit::Error, VERDICTS[0], message)
+        Failure::new(Exit::Error, BACKUP_FAULT_CODES[0], message)
     }
 
     fn unreadable(&self, error: &io::Error) -> Failure {

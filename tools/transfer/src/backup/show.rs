@@ -6,7 +6,7 @@ use highwater_client::Timestamp;
 use highwater_objects::Store;
 use serde_json::{Value, json};
 
-use super::archive::{Archive, VERDICTS};
+use super::archive::{Archive, BACKUP_FAULT_CODES};
 use super::bucket::STORE_FAILED;
 use super::manifest::{Manifest, Topic};
 use super::scan::scan;
@@ -27,7 +27,7 @@ pub(super) async fn show(path: &Path, store: Option<Store>, json: bool) -> Outco
 
 /// Reports every damaged partition.
 pub(super) async fn verify(path: &Path, store: Option<Store>, json: bool) -> Outcome {
-    let evaluate = |failure: Failure| match VERDICTS.contains(&&*failure.code) {
+    let evaluate = |failure: Failure| match BACKUP_FAULT_CODES.contains(&&*failure.code) {
         true => Failure {
             exit: Exit::Findings,
             ..failure

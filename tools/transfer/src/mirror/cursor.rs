@@ -109,7 +109,7 @@ impl Cursor {
     }
 
     /// It comes with the first chunk, which must not be appended until the discrepancy is resolved.
-    pub(super) fn take_doubt(&mut self) -> Option<Discrepancy> {
+    pub(super) fn take_discrepancy(&mut self) -> Option<Discrepancy> {
         let has_chunk = self.position >= self.end;
         self.discrepancy.take_if(|_| has_chunk)
     }
@@ -439,9 +439,9 @@ mod tests {
         ] {
             let mut cursor = resumed(true);
             cursor.take(&left, 7).unwrap();
-            assert!(cursor.take_doubt().is_none());
+            assert!(cursor.take_discrepancy().is_none());
             cursor.take(&[batch(6, b"c")], 7).unwrap();
-            let end = cursor.take_doubt().map(|discrepancy| discrepancy.end);
+            let end = cursor.take_discrepancy().map(|discrepancy| discrepancy.end);
             assert_eq!(end, is_in_doubt.then_some(6), "{left:?}");
         }
     }

@@ -157,7 +157,10 @@ impl Worker<'_> {
     /// Withdraws the appends of the partitions whose sources may have lost records.
     async fn resolve_discrepancies(&mut self, appends: &mut Vec<Append>) {
         for (name, partition_copy) in &mut self.partition_copies {
-            let Some(discrepancy) = partition_copy.cursor.as_mut().and_then(Cursor::take_doubt)
+            let Some(discrepancy) = partition_copy
+                .cursor
+                .as_mut()
+                .and_then(Cursor::take_discrepancy)
             else {
                 continue;
             };

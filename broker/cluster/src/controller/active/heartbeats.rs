@@ -143,19 +143,19 @@ impl ActiveController {
         &mut self,
         now: &Situation<'_>,
         request: &BrokerHeartbeatRequest,
-        evaluated: HeartbeatDecision,
+        decided: HeartbeatDecision,
         index: u64,
     ) -> BrokerHeartbeatResponse {
         let registry = &mut self.memory.registry;
         // The other brokers must know the new leaders before this broker stops answering for its partitions.
-        let changed_at = if evaluated.has_changes { index } else { 0 };
-        let may_shut_down = evaluated.outcome.may_shut_down
+        let changed_at = if decided.has_changes { index } else { 0 };
+        let may_shut_down = decided.outcome.may_shut_down
             && registry.have_applied(now.image, request.node_id, changed_at);
         if may_shut_down {
             registry.ended(request.node_id);
         }
         BrokerHeartbeatResponse {
-            fenced: evaluated.outcome.fenced,
+            fenced: decided.outcome.fenced,
             may_shut_down,
             session_timeout_ms: u32::try_from(self.settings.session_ms).unwrap_or(u32::MAX),
             metadata_index: now.index,

@@ -211,9 +211,9 @@ impl ActiveController {
         let nodes = panel.grantors.iter().map(|(node, _)| *node);
         let absent: BTreeSet<NodeId> = nodes.filter(is_absent).collect();
         let asks_all = absent.len() > panel.spare;
-        let mut requested = panel.grantors;
-        requested.retain(|(node, _)| asks_all || !absent.contains(node));
-        requested
+        let mut to_ask = panel.grantors;
+        to_ask.retain(|(node, _)| asks_all || !absent.contains(node));
+        to_ask
     }
 
     /// Whether the same incarnation is unfenced, and has sent no heartbeat since a timeout before the question. Silence up

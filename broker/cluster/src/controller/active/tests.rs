@@ -111,9 +111,9 @@ impl Bed {
             return response;
         }
         let decision = self.ask(|policy, now| policy.decide_heartbeat(now, request));
-        let evaluated = self.cluster.apply(decision);
+        let decided = self.cluster.apply(decision);
         let index = self.index();
-        self.ask(|policy, now| policy.respond_to_heartbeat(now, request, evaluated, index))
+        self.ask(|policy, now| policy.respond_to_heartbeat(now, request, decided, index))
     }
 
     fn begin_tick(&self) -> Tick {

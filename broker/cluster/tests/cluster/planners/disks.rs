@@ -218,7 +218,7 @@ fn drain(cluster: &Cluster, disk_percent_max: u32) -> Vec<ReplicaTarget> {
 }
 
 #[test]
-fn moves_leave_room_for_space_ahead_for_the_reserve_and_for_brokers_on_the_same_disk() {
+fn moves_leave_space_for_space_ahead_for_the_reserve_and_for_brokers_on_the_same_disk() {
     let mut cluster = draining();
     assert_eq!(drain(&cluster, 85).len(), 6);
     assert_eq!(drain(&cluster, 81).len(), 4, "logs allocate ahead");
@@ -229,7 +229,7 @@ fn moves_leave_room_for_space_ahead_for_the_reserve_and_for_brokers_on_the_same_
 }
 
 #[test]
-fn moves_that_have_ended_since_the_last_measurement_still_take_their_room() {
+fn moves_that_have_ended_since_the_last_measurement_still_take_their_space() {
     let mut cluster = draining();
     for target in drain(&cluster, 85) {
         cluster.begin(&target);

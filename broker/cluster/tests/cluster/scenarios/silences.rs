@@ -149,8 +149,8 @@ impl Scene {
         };
         let heard = self.ask(|policy, now| policy.on_heartbeat(now, &request));
         let response = heard.unwrap().unwrap_or_else(|| {
-            let evaluated = self.turn(|policy, now| policy.decide_heartbeat(now, &request));
-            self.ask(|policy, now| policy.respond_to_heartbeat(now, &request, evaluated, now.index))
+            let decided = self.turn(|policy, now| policy.decide_heartbeat(now, &request));
+            self.ask(|policy, now| policy.respond_to_heartbeat(now, &request, decided, now.index))
         });
         self.learn(number);
         let sent = Moment::from_millis(self.now_ms);
@@ -282,7 +282,7 @@ fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
 
 /// The new process of broker 3 knows nothing of the ban.
 #[test]
-fn no_fenced_broker_has_a_lease_if_a_witness_restarts_before_the_turn() {
+fn no_fenced_broker_has_a_lease_if_a_grantor_restarts_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     let requested = scene.inquire(2).unwrap();
@@ -295,7 +295,7 @@ fn no_fenced_broker_has_a_lease_if_a_witness_restarts_before_the_turn() {
 
 /// The new process of broker 3 knows nothing of the ban, and has only the metadata before the fencing.
 #[test]
-fn no_fenced_broker_has_a_lease_if_a_witness_restarts_after_the_fencing() {
+fn no_fenced_broker_has_a_lease_if_a_grantor_restarts_after_the_fencing() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
     let (index, before) = (scene.index, scene.image.clone());
@@ -309,7 +309,7 @@ fn no_fenced_broker_has_a_lease_if_a_witness_restarts_after_the_fencing() {
 
 /// Broker 3 is fenced by the report of its death, and its last grant has not run out.
 #[test]
-fn no_fenced_broker_has_a_lease_if_the_last_witness_that_vouches_is_killed() {
+fn no_fenced_broker_has_a_lease_if_the_last_grantor_is_killed() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[3]);
     let report = ReportDeathRequest {
@@ -324,7 +324,7 @@ fn no_fenced_broker_has_a_lease_if_the_last_witness_that_vouches_is_killed() {
 
 /// Brokers 2 and 3 reach only each other, and neither knows that broker 3 is fenced.
 #[test]
-fn no_fenced_broker_has_a_lease_if_a_broker_that_was_fenced_early_still_vouches() {
+fn no_fenced_broker_has_a_lease_if_a_broker_that_was_fenced_early_still_grants_one() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(3, &[]);
     assert!(scene.try_to_fence(3));
@@ -335,7 +335,7 @@ fn no_fenced_broker_has_a_lease_if_a_broker_that_was_fenced_early_still_vouches(
 
 /// Among five brokers, 2 and 3 reach only each other. The other three suffice to fence broker 2.
 #[test]
-fn no_fenced_broker_has_a_lease_if_two_of_five_brokers_vouch_for_each_other() {
+fn no_fenced_broker_has_a_lease_if_two_of_five_brokers_grant_each_other_leases() {
     let mut scene = Scene::of(5, Some(TIMEOUT_MS));
     scene.isolate(3, &[2]);
     scene.isolate(2, &[3]);

@@ -460,7 +460,7 @@ fn a_regex_subscription_picks_up_newly_created_topics() {
 
 /// The largest group, with the longest ids: joining costs few assignments, and everything fits into batches.
 #[test]
-fn a_group_has_room_for_thousands_of_members() {
+fn a_group_has_capacity_for_thousands_of_members() {
     let mut host = Host::new(&[("a", 20_000)]);
     let id = |number: usize| format!("{number:0>255}");
     for number in 0..limits::MEMBERS_MAX {

@@ -494,7 +494,7 @@ fn an_unused_group_keeps_its_offsets_until_the_logs_have_moved_past_all_of_them(
 }
 
 #[test]
-fn a_coordinator_that_needs_room_deletes_unused_groups_from_the_oldest_on() {
+fn a_coordinator_that_needs_capacity_deletes_unused_groups_from_the_oldest_on() {
     let mut host = Host::new(&[("a", 1)]);
     for (name, days) in [("b", 1), ("c", 1), ("a", 8), ("d", 0)] {
         host.commit_offsets(OffsetCommitRequest {

@@ -528,7 +528,7 @@ pub(super) fn read(
     if !may_block {
         reader |= NEVER_WAITS;
     }
-    let mut fetch = Fetches { reader, ..*fetches }.respond(request, Moment::default())?;
+    let mut fetch = Fetches { reader, ..*fetches }.begin(request, Moment::default())?;
     match (fetch.is_loading(), fetch.is_resident()) {
         (true, _) => return Err(Stop::Loading),
         (_, false) if !may_block => return Err(Stop::Blocks),

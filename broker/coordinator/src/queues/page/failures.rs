@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 1 << 20;
 const PAGE_BYTES_MAX: usize = 32 << 10;
 
 /// Stored bytes of a partition for each record that it has capacity for. So the failures shrink with the coordinator's free memory.
-const BYTES_PER_CAPACITY: usize = 5;
+const BYTES_PER_RECORD: usize = 5;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LastFailure {
@@ -105,7 +105,7 @@ impl Failures {
     /// Appends the failures of a page to its runs. `room` is the most records that the partition may have.
     pub(crate) fn encode(&mut self, number: u64, room: u32, out: &mut Vec<u8>) {
         self.stored_bytes -= self.stored.remove(&number).unwrap_or(0);
-        let free = (room as usize * BYTES_PER_CAPACITY).saturating_sub(self.stored_bytes);
+        let free = (room as usize * BYTES_PER_RECORD).saturating_sub(self.stored_bytes);
         let (base, start) = (number * OFFSETS, out.len());
         let offsets = Offset::new(base)..=Offset::new(base + OFFSETS - 1);
         let mut grouped = Vec::<(&Arc<LastFailure>, Vec<u16>)>::new();

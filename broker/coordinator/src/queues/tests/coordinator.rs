@@ -80,7 +80,7 @@ fn a_queue_at_its_memory_limit_takes_no_new_jobs_until_some_are_acknowledged() {
 }
 
 #[test]
-fn a_coordinator_that_has_loaded_more_than_its_budget_can_make_room_for_another_queue() {
+fn a_coordinator_that_has_loaded_more_than_its_budget_can_free_capacity_for_another_queue() {
     let mut coordinator = Coordinator::new("");
     let mut leader = coordinator.load();
     coordinator.admit(&mut leader, 3000);

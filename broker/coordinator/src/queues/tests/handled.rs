@@ -78,7 +78,7 @@ fn a_position_that_moves_backwards_replaces_the_handled_letters_of_its_partition
 }
 
 #[test]
-fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_room_is_short() {
+fn handled_letters_outlast_their_queue_until_their_topic_is_gone_or_capacity_is_short() {
     for is_capacity_short in [false, true] {
         let mut coordinator = Coordinator::new("");
         send(&mut coordinator, request(&[2], &[3])).unwrap();

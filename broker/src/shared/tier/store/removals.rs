@@ -24,7 +24,7 @@ impl Removals {
     /// Notes the outcome of a request, which `verb` names.
     pub(super) fn note(
         &mut self,
-        verb: &str,
+        operation: &str,
         name: &str,
         error: Option<&StoreError>,
         kept: Duration,
@@ -34,7 +34,7 @@ impl Removals {
             .retain(|other, failure| other != name && now < failure.expires);
         if let Some(error) = error.filter(|_| self.0.len() < FAILURES_MAX) {
             let failure = Failure {
-                message: format!("cannot {verb} {name}: {error}"),
+                message: format!("cannot {operation} {name}: {error}"),
                 expires: now + kept,
             };
             self.0.insert(name.to_owned(), failure);

@@ -87,9 +87,7 @@ impl Served<'_> {
                 }],
                 ..FetchRequest::default()
             };
-            let mut fetch = fetches
-                .respond(request, self.fixture.host.moment())
-                .unwrap();
+            let mut fetch = fetches.begin(request, self.fixture.host.moment()).unwrap();
             if fetch.is_loading() {
                 return None;
             }

@@ -12,15 +12,15 @@ use crate::look::{self, Tone};
 use crate::visit::{PageResult, Problem, Visit};
 
 /// The operations that a request can need.
-const REQUESTED: &[AclOperation] = OPERATIONS.split_at(OPERATIONS.len() - 1).0;
+const CHECKABLE_OPERATIONS: &[AclOperation] = OPERATIONS.split_at(OPERATIONS.len() - 1).0;
 
 pub(crate) async fn page(visit: Visit) -> PageResult {
-    let response = respond(&visit).await;
+    let response = check_access(&visit).await;
     let response = response.unwrap_or_else(|problem| problem.preview());
     let content = html! {
         form.toolbar.labelled action="/access/check" autocomplete="off" data-filter {
             (action::input(&visit, "user", "May the user", "", ""))
-            (select(&visit, "operation", "do", REQUESTED))
+            (select(&visit, "operation", "do", CHECKABLE_OPERATIONS))
             (select(&visit, "resource", "on the", &RESOURCES))
             (action::input(&visit, "name", "with the name", "", ""))
             (action::input(&visit, "groups", "Its groups at the identity provider", "", ""))
@@ -31,11 +31,11 @@ pub(crate) async fn page(visit: Visit) -> PageResult {
     Ok(super::tab(&visit, "Check", html! {}, Ok(content)).await)
 }
 
-async fn respond(visit: &Visit) -> Result<Html, Problem> {
+async fn check_access(visit: &Visit) -> Result<Html, Problem> {
     let request = "Enter a user to see whether it may, and by which rule.";
     let user = visit.fields.needed("user", request)?;
     let user = user.strip_prefix("User:").unwrap_or(user);
-    let operation = chosen(visit, "operation", REQUESTED)?;
+    let operation = chosen(visit, "operation", CHECKABLE_OPERATIONS)?;
     let resource = chosen(visit, "resource", &RESOURCES)?;
     let request = format!("Enter the name of the {}.", word(resource));
     let name = match resource {

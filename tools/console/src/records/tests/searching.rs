@@ -210,9 +210,9 @@ async fn a_search_reports_how_many_records_were_deleted_before_it_could_read_the
     let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
     write(&client, 0, (0..1000).map(|n| n.to_string())).await;
     // Without a permit, each search stops after its first round.
-    let turns = Arc::new(Semaphore::new(0));
+    let permits = Arc::new(Semaphore::new(0));
     let budget = Budget {
-        turns: Arc::clone(&turns),
+        permits: Arc::clone(&permits),
         free_bytes: 0,
         ..Budget::default()
     };
@@ -227,7 +227,7 @@ async fn a_search_reports_how_many_records_were_deleted_before_it_could_read_the
     write(&client, 0, ["0".to_owned()]).await;
     let before = [(PartitionId::ZERO, Some(Offset::new(600)))];
     client.admin().delete_records(TOPIC, &before).await.unwrap();
-    turns.add_permits(1);
+    permits.add_permits(1);
     // The first windows have 300 offsets, and the oldest one was read in time.
     for (search, gone) in searches.into_iter().zip([0..600, 300..600]) {
         let lines = search.finish().await;

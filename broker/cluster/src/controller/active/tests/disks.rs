@@ -330,7 +330,7 @@ fn uneven_site(brokers: u32) -> Site {
 }
 
 #[test]
-fn an_empty_broker_without_room_starts_no_balancing_among_the_others() {
+fn an_empty_broker_without_space_starts_no_balancing_among_the_others() {
     let mut site = uneven_site(3);
     site.bed.policy.settings.balance_on_add = true;
     site.fill(3, 900);
