@@ -156,7 +156,7 @@ fn decide<R: CoordinatorRequest>(
     parts: Vec<(String, <R::Machine as Machine>::Request)>,
 ) -> Decided<R::Machine> {
     let shards = R::shards(&shared.coordinators);
-    let now = Now::of(&shared.clock, &shared.cluster);
+    let now = Now::of(shared);
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     let mut reply_bytes = 0;
     for (id, part) in parts {
@@ -200,12 +200,7 @@ async fn in_transaction<R: CoordinatorRequest>(
         )
         .await?;
         until_free(&shard).await;
-        accepted.push(ask(
-            &shared,
-            &shard,
-            part,
-            &Now::of(&shared.clock, &shared.cluster),
-        ));
+        accepted.push(ask(&shared, &shard, part, &Now::of(&shared)));
         ids.push(id);
     }
     let outcomes = outcomes(&shared, accepted, Duration::ZERO).await;

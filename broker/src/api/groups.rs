@@ -285,7 +285,7 @@ pub(super) fn list<T: Send>(
     request: &GroupRequest,
     take: fn(Outcome<Groups>) -> Result<Vec<T>, ApiError>,
 ) -> Result<impl Future<Output = Listed<T>> + Send + use<T>, ApiError> {
-    let now = Now::of(&shared.clock, &shared.cluster);
+    let now = Now::of(shared);
     let shards = shared.coordinators.groups().all();
     let begun: Vec<_> = shards
         .iter()

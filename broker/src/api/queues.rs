@@ -191,14 +191,8 @@ impl Handle for m::QueueHoldsRequest {
     fn handle(self, call: Call<'_, Self>) -> Eventual<Response> {
         let (_, request) = part(QueueRequest::Holds);
         let shard = call.shared.coordinators.groups().get(self.shard);
-        let accepted = shard.and_then(|shard| {
-            ask(
-                call.shared,
-                &shard,
-                request,
-                &Now::of(&call.shared.clock, &call.shared.cluster),
-            )
-        });
+        let accepted =
+            shard.and_then(|shard| ask(call.shared, &shard, request, &Now::of(call.shared)));
         let outcomes = outcomes(call.shared, vec![accepted], Duration::ZERO);
         call.later(async move {
             let outcome = outcomes

@@ -288,7 +288,7 @@ pub(super) async fn list(
     shared: Arc<Shared>,
     request: m::ListTransactionsRequest,
 ) -> Result<m::ListTransactionsResponse, ApiError> {
-    let now = Now::of(&shared.clock, &shared.cluster);
+    let now = Now::of(&shared);
     let open_since = request.open_ms_min.map(|open_ms| {
         let open_ms = i64::try_from(open_ms).unwrap_or(i64::MAX);
         Timestamp::from_millis(shared.clock.stamp().millis().saturating_sub(open_ms))

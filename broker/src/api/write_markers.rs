@@ -55,7 +55,7 @@ pub(crate) fn write(
     shared: &Arc<Shared>,
     request: &WriteMarkersRequest,
 ) -> impl Future<Output = WriteMarkersResponse> + Send + use<> {
-    let now = Now::of(&shared.clock, &shared.cluster);
+    let now = Now::of(shared);
     let wall = shared.clock.stamp();
     let (mut waits, mut of_groups) = (Vec::new(), Vec::new());
     let mut timeout = COMMIT_TIMEOUT;

@@ -525,12 +525,7 @@ impl Connection<'_> {
     /// Applies the present quotas for memory to the receive buffer and to the responses.
     fn limit_memory(&mut self) {
         self.memory.quotas_at = self.shared.cluster.metadata.index();
-        let shares = memory_quotas::shares(
-            &self.shared.cluster,
-            &self.shared.resources,
-            &self.shared.security,
-            &self.peer,
-        );
+        let shares = memory_quotas::shares(self.shared, &self.peer);
         self.memory.reservation.limit_by(&shares);
         self.inbox.reservation.limit_by(&shares);
     }

@@ -52,14 +52,7 @@ where
     if let Ok(shard) = &shard {
         until_free(shard).await;
     }
-    let accepted = shard.and_then(|shard| {
-        ask(
-            shared,
-            &shard,
-            request,
-            &Now::of(&shared.clock, &shared.cluster),
-        )
-    });
+    let accepted = shard.and_then(|shard| ask(shared, &shard, request, &Now::of(shared)));
     let mut outcomes = outcomes(shared, vec![accepted], held_max).await;
     outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))
 }

@@ -11,7 +11,6 @@ use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_replica::api_error::ApiError;
 
 use crate::cluster::lease;
-use crate::resources::clock::Clock;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
@@ -25,12 +24,12 @@ pub(crate) struct Now {
 }
 
 impl Now {
-    pub(crate) fn of(clock: &Clock, cluster: &Cluster) -> Self {
-        let (index, image) = cluster.metadata.with_index();
+    pub(crate) fn of(shared: &Shared) -> Self {
+        let (index, image) = shared.cluster.metadata.with_index();
         Self {
             index,
             image,
-            expiry: clock.expiry(),
+            expiry: shared.clock.expiry(),
             now: lease::now(),
         }
     }

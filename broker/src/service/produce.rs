@@ -48,9 +48,7 @@ use self::producer_order::ProducerOrder;
 pub(crate) use self::results::{PartitionResult, Produced};
 use self::results::{Position, Results};
 use super::time_slice::TimeSlice;
-use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
-use crate::telemetry::metrics::Metrics;
 
 use super::eventual::Eventual;
 use super::topics::{RefusedTopics, TopicPartitions, authorize};
@@ -262,9 +260,7 @@ fn begin(
                 &mut decompression,
             ) {
                 Err(error) => {
-                    producing
-                        .results
-                        .refuse(&shared.cluster, &shared.metrics, position, error);
+                    producing.results.refuse(shared, position, error);
                 }
                 // A request can name a partition twice, so nothing overtakes a batch that waits.
                 Ok(Checked {
@@ -278,14 +274,7 @@ fn begin(
                 }) if waiting.is_empty() => {
                     let records = corrected.as_ref().unwrap_or(&batches.records);
                     let records = stored(rules.timestamps, records, now);
-                    producing.append(
-                        &shared.cluster,
-                        &shared.metrics,
-                        position,
-                        partition,
-                        &records,
-                        now,
-                    );
+                    producing.append(shared, position, partition, &records, now);
                 }
                 Ok(checked) => waiting.push(Postponed {
                     position,
@@ -381,8 +370,7 @@ impl Producing {
     /// Appends the result of [`stored`], or adds it to the transaction.
     fn append(
         &mut self,
-        cluster: &Cluster,
-        metrics: &Metrics,
+        shared: &Shared,
         position: Position,
         partition: Arc<Partition>,
         records: &Bytes,
@@ -393,7 +381,7 @@ impl Producing {
             None => {
                 let appended = partition.append_as_leader(records, self.acks, now);
                 self.results
-                    .settle(cluster, metrics, position, partition, records, appended);
+                    .settle(shared, position, partition, records, appended);
             }
         }
     }

@@ -195,12 +195,7 @@ async fn coordinate(shared: &Arc<Shared>, origin: &Origin, request: &CallRegistr
         .get(PartitionId::new(0))
         .map_err(failure)?;
     let decide = async |change| {
-        let accepted = ask(
-            shared,
-            &shard,
-            change,
-            &Now::of(&shared.clock, &shared.cluster),
-        );
+        let accepted = ask(shared, &shard, change, &Now::of(shared));
         let outcome = outcomes(shared, vec![accepted], Duration::ZERO).await.pop();
         outcome
             .unwrap_or_else(|| Err(not_coordinator()))

@@ -91,12 +91,7 @@ where
     let partitions = vec![shard.partition().key()];
     check_partitions(shared, transaction, rules, partitions, deadline).await?;
     until_free(&shard).await;
-    let accepted = ask(
-        shared,
-        &shard,
-        request,
-        &Now::of(&shared.clock, &shared.cluster),
-    );
+    let accepted = ask(shared, &shard, request, &Now::of(shared));
     let mut outcomes = outcomes(shared, vec![accepted], Duration::ZERO).await;
     outcomes.pop().unwrap_or_else(|| Err(not_coordinator()))
 }

@@ -168,7 +168,7 @@ fn tick<M: Machine>(shared: &Shared, shards: &[Arc<Shard<M>>]) {
     for shard in shards {
         if shared.cluster.lease.is_valid() && shard.set_retentions(retentions) {
             // For each shard anew: one that has decided with newer metadata in the meantime would ignore deletions of topics.
-            let now = Now::of(&shared.clock, &shared.cluster);
+            let now = Now::of(shared);
             lend_id::<M, _>(&shared.cluster, &shared.security, |id| {
                 ((), shard.tick(&now.at(id)))
             });
@@ -187,12 +187,7 @@ where
     loop {
         let step = {
             let (shared, shard) = (Arc::clone(&shared), Arc::clone(&shard));
-            spawn::blocking(move || {
-                shard.load_step(
-                    LOAD_STEP_BYTES,
-                    &Now::of(&shared.clock, &shared.cluster).at(None),
-                )
-            })
+            spawn::blocking(move || shard.load_step(LOAD_STEP_BYTES, &Now::of(&shared).at(None)))
         };
         match step.await {
             Ok(LoadStep::More) => {}

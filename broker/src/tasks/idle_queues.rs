@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use crate::api::queues::{ask_broker, reminders};
-use crate::resources::clock::Clock;
 use crate::service::cluster_client::ClusterClient;
 use crate::service::decisions::Now;
 use crate::shared::Shared;
@@ -88,16 +87,10 @@ struct Rounds {
 
 impl Rounds {
     /// Does one round. Returns whether it had to look at queues.
-    async fn go_on(
-        &mut self,
-        clock: &Clock,
-        cluster: &Cluster,
-        coordinators: &Coordinators,
-        client: &ClusterClient,
-    ) -> bool {
+    async fn go_on(&mut self, shared: &Shared, client: &ClusterClient) -> bool {
         if self.after.is_none() {
             // Taken before the look at the queues, so that no change is missed.
-            let settled = settled(cluster, coordinators);
+            let settled = settled(&shared.cluster, &shared.coordinators);
             if let Some(calm) = &mut self.calm
                 && settled.as_ref() == Some(&calm.settled)
                 && !calm.finds_expired(client).await
@@ -110,11 +103,11 @@ impl Rounds {
                 after: None,
             });
         }
-        let chosen = choose(clock, cluster, coordinators, self.after.as_ref());
+        let chosen = choose(shared, self.after.as_ref());
         let last_of_full_round = chosen.get(PARTITIONS_MAX - 1);
         self.after = last_of_full_round.map(|(queue, one)| (queue.clone(), one.at));
         self.calm = self.calm.take().and_then(|calm| calm.with(&chosen));
-        load_where_needed(coordinators, client, chosen).await;
+        load_where_needed(&shared.coordinators, client, chosen).await;
         true
     }
 }
@@ -126,14 +119,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         sleep(EVERY).await;
         if shared.cluster.lease.is_valid() {
-            rounds
-                .go_on(
-                    &shared.clock,
-                    &shared.cluster,
-                    &shared.coordinators,
-                    &client,
-                )
-                .await;
+            rounds.go_on(&shared, &client).await;
         }
     }
 }
@@ -150,13 +136,8 @@ fn settled(cluster: &Cluster, coordinators: &Coordinators) -> Option<Settled> {
 }
 
 /// The partitions of the next round, each with the name of its queue.
-fn choose(
-    clock: &Clock,
-    cluster: &Cluster,
-    coordinators: &Coordinators,
-    after: Option<&Cursor>,
-) -> Vec<(String, QueuePartitionDescription)> {
-    let (shards, now) = (coordinators.groups().all(), Now::of(clock, cluster));
+fn choose(shared: &Shared, after: Option<&Cursor>) -> Vec<(String, QueuePartitionDescription)> {
+    let (shards, now) = (shared.coordinators.groups().all(), Now::of(shared));
     let mut idle = BTreeMap::new();
     for shard in &shards {
         let listed = shard.look(|groups| groups.queues().list(false));
@@ -256,29 +237,11 @@ mod tests {
         let shared = world.shared();
         let client = ClusterClient::new(shared, &Handle::current());
         let mut rounds = Rounds::default();
-        let rests = async || {
-            !rounds
-                .go_on(
-                    &shared.clock,
-                    &shared.cluster,
-                    &shared.coordinators,
-                    &client,
-                )
-                .await
-        };
+        let rests = async || !rounds.go_on(&shared, &client).await;
         eventually("a round looks at no queue", rests).await;
         let trim = delete_records(topic_id, Some(Offset::new(1)));
         world.insist(&trim).await;
-        assert!(
-            rounds
-                .go_on(
-                    &shared.clock,
-                    &shared.cluster,
-                    &shared.coordinators,
-                    &client
-                )
-                .await
-        );
+        assert!(rounds.go_on(&shared, &client).await);
         world.broker.shutdown().await.unwrap();
     }
 }

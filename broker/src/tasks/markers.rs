@@ -31,7 +31,7 @@ pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions
     let mut in_flight = FuturesUnordered::new();
     let mut poll = None;
     while !shard.is_over() {
-        let now = Now::of(&shared.clock, &shared.cluster);
+        let now = Now::of(&shared);
         while let Some(request) = sender.next_request(lease::now()) {
             let is_poll = matches!(request, Request::Markers { .. });
             match ask(&shared, &shard, request.clone(), &now) {

@@ -156,12 +156,7 @@ async fn find_cuts(client: &ClusterClient, open: &mut Elections) -> Cuts {
 async fn lower(shared: &Shared, shard: &Shard<Groups>, cuts: &Cuts) -> bool {
     loop {
         let request = GroupRequest::Lower(cuts.clone());
-        let Ok(accepted) = ask(
-            shared,
-            shard,
-            request,
-            &Now::of(&shared.clock, &shared.cluster),
-        ) else {
+        let Ok(accepted) = ask(shared, shard, request, &Now::of(shared)) else {
             return false;
         };
         let outcome = timeout(

@@ -138,18 +138,11 @@ impl Session {
         if peer.caller != origin.caller {
             peer.caller = Arc::clone(&origin.caller);
         }
-        let wait = throttle
-            .follow(&shared.cluster, &shared.resources, &shared.security, peer)
-            .map_err(|error| {
-                shared.metrics.access().quota_refused();
-                codes::failure(&error)
-            })?;
-        memory.limit_by(&memory_quotas::shares(
-            &shared.cluster,
-            &shared.resources,
-            &shared.security,
-            peer,
-        ));
+        let wait = throttle.follow(shared, peer).map_err(|error| {
+            shared.metrics.access().quota_refused();
+            codes::failure(&error)
+        })?;
+        memory.limit_by(&memory_quotas::shares(shared, peer));
         Ok((peer.quota_accounts.clone(), wait))
     }
 }

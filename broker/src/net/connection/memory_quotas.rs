@@ -10,32 +10,31 @@ use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
 use super::throttle::{account_of, holders};
 use crate::api::Peer;
 use crate::resources::admission::QuotaShare;
-use crate::shared::Resources;
-use crate::shared::cluster::Cluster;
-use crate::shared::security::Security;
+use crate::shared::Shared;
 
 /// With `security.mode = on`, a user without a quota can reserve this fraction of the clients' budget.
 const USER_PART: u64 = 4;
 
 /// The shares from which the connection reserves, the narrowest first.
-pub(crate) fn shares(
-    cluster: &Cluster,
-    resources: &Resources,
-    security: &Security,
-    peer: &Peer,
-) -> Vec<Arc<QuotaShare>> {
-    let image = cluster.metadata.published().load();
+pub(crate) fn shares(shared: &Shared, peer: &Peer) -> Vec<Arc<QuotaShare>> {
+    let image = shared.cluster.metadata.published().load();
     let quotas = image.security().quotas();
-    let is_closed = security.mode == SecurityMode::On;
+    let is_closed = shared.security.mode == SecurityMode::On;
     if !is_closed && quotas.is_empty() {
         return Vec::new();
     }
-    let shares = holders(security, &image, peer).into_iter();
+    let shares = holders(&shared.security, &image, peer).into_iter();
     let shares = shares.filter_map(|holder| {
         let default = (is_closed && holder.0 == QuotaEntity::User)
-            .then_some(resources.limits.in_flight_bytes_max / USER_PART);
+            .then_some(shared.resources.limits.in_flight_bytes_max / USER_PART);
         let bytes = quotas.limits(holder.0, &holder.1)[QuotaLimit::Memory as usize].or(default)?;
-        Some(resources.budgets.quotas.of(account_of(holder, peer), bytes))
+        Some(
+            shared
+                .resources
+                .budgets
+                .quotas
+                .of(account_of(holder, peer), bytes),
+        )
     });
     shares.collect()
 }

@@ -147,8 +147,7 @@ impl Throttle {
         if peer.client.is_none() && protocol.has_hello() {
             return Ok(Some(frame));
         }
-        let mut wait = match self.follow(&shared.cluster, &shared.resources, &shared.security, peer)
-        {
+        let mut wait = match self.follow(shared, peer) {
             Ok(wait) => wait,
             Err(error) => {
                 shared.metrics.access().quota_refused();
@@ -197,12 +196,10 @@ impl Throttle {
     /// that is in use stays, whatever the new quotas are.
     pub(crate) fn follow(
         &mut self,
-        cluster: &Cluster,
-        resources: &Resources,
-        security: &Security,
+        shared: &Shared,
         peer: &mut Peer,
     ) -> Result<Duration, ApiError> {
-        let image = cluster.metadata.published().load();
+        let image = shared.cluster.metadata.published().load();
         let quotas = image.security().quotas();
         let known = self.known.as_ref();
         let is_same_caller = self.had_name == peer.client.is_some()
@@ -210,11 +207,11 @@ impl Throttle {
         if is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas)) {
             return Ok(Duration::ZERO);
         }
-        let holders = holders(security, &image, peer);
+        let holders = holders(&shared.security, &image, peer);
         let seats = holders.into_iter().filter_map(|holder| {
             let limits = quotas.limits(holder.0, &holder.1);
             let holder = account_of(holder, peer);
-            (limits != Limits::default()).then(|| resources.accounts.enter(holder, limits))
+            (limits != Limits::default()).then(|| shared.resources.accounts.enter(holder, limits))
         });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));

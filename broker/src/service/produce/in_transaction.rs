@@ -33,8 +33,6 @@ use super::{Producer, TransactionParams};
 use crate::service::api_error;
 use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
-use crate::shared::cluster::Cluster;
-use crate::telemetry::metrics::Metrics;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.
 const ATTEMPTS_MAX: usize = 3;
@@ -174,20 +172,13 @@ impl Unwritten {
             if let Err(error) = check_lease(&shared.cluster)
                 .and_then(|()| check_disk(&shared.config, &shared.replicas))
             {
-                results.refuse(&shared.cluster, &shared.metrics, position, error);
+                results.refuse(shared, position, error);
                 continue;
             }
             match write.append(now) {
                 None => self.writes.push((position, write)),
                 Some(appended) => {
-                    results.settle(
-                        &shared.cluster,
-                        &shared.metrics,
-                        position,
-                        write.partition,
-                        &write.records,
-                        appended,
-                    );
+                    results.settle(shared, position, write.partition, &write.records, appended);
                 }
             }
         }
@@ -204,24 +195,12 @@ impl Unwritten {
             if timeout_at(deadline, self.ticket.come()).await.is_err() {
                 let message =
                     "nothing was appended, because earlier batches of the producer still wait";
-                return self.refuse(
-                    &shared.cluster,
-                    &shared.metrics,
-                    results,
-                    ErrorCode::Busy,
-                    message,
-                );
+                return self.refuse(shared, results, ErrorCode::Busy, message);
             }
             if !self.may_append()
                 && let Err(error) = self.ask_coordinator(shared, deadline).await
             {
-                return self.refuse(
-                    &shared.cluster,
-                    &shared.metrics,
-                    results,
-                    error.code,
-                    &error.message,
-                );
+                return self.refuse(shared, results, error.code, &error.message);
             }
             self.append(shared, results);
         }
@@ -230,37 +209,18 @@ impl Unwritten {
                 return;
             }
             if let Err(error) = self.ask_coordinator(shared, deadline).await {
-                return self.refuse(
-                    &shared.cluster,
-                    &shared.metrics,
-                    results,
-                    error.code,
-                    &error.message,
-                );
+                return self.refuse(shared, results, error.code, &error.message);
             }
             self.append(shared, results);
         }
         let message = "nothing was appended, because the producer has an earlier transaction that is open here";
-        self.refuse(
-            &shared.cluster,
-            &shared.metrics,
-            results,
-            ErrorCode::ConcurrentTransactions,
-            message,
-        );
+        self.refuse(shared, results, ErrorCode::ConcurrentTransactions, message);
     }
 
-    fn refuse(
-        self,
-        cluster: &Cluster,
-        metrics: &Metrics,
-        results: &mut Results,
-        code: ErrorCode,
-        message: &str,
-    ) {
+    fn refuse(self, shared: &Shared, results: &mut Results, code: ErrorCode, message: &str) {
         for (position, _) in self.writes {
             let message = message.to_owned();
-            results.refuse(cluster, metrics, position, ApiError { code, message });
+            results.refuse(shared, position, ApiError { code, message });
         }
     }
 }

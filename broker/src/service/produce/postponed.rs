@@ -48,19 +48,10 @@ pub(super) fn append(
                 Ok(partition) => {
                     let now = shared.clock.stamp();
                     let records = stored(one.checked.rules.timestamps, &one.batches.records, now);
-                    producing.append(
-                        &shared.cluster,
-                        &shared.metrics,
-                        one.position,
-                        partition,
-                        &records,
-                        now,
-                    );
+                    producing.append(&shared, one.position, partition, &records, now);
                 }
                 Err(error) => {
-                    producing
-                        .results
-                        .refuse(&shared.cluster, &shared.metrics, one.position, error);
+                    producing.results.refuse(&shared, one.position, error);
                 }
             }
         }

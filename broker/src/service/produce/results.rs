@@ -20,9 +20,9 @@ use super::{PartitionBatches, ProduceError, Producer, Size};
 use crate::service::acknowledgement::{Wait, acknowledged};
 use crate::service::api_error;
 use crate::service::topics::TopicPartitions;
+use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
-use crate::telemetry::metrics::Metrics;
 
 /// The result of a produce request.
 #[derive(Debug)]
@@ -124,8 +124,7 @@ impl Results {
     #[cold]
     pub(super) fn refuse(
         &mut self,
-        cluster: &Cluster,
-        metrics: &Metrics,
+        shared: &Shared,
         position: Position,
         error: impl Into<ProduceError>,
     ) {
@@ -138,16 +137,20 @@ impl Results {
             &self.produced.topics[position.0].topic,
             error.to_api_error(),
         );
-        let image = cluster.metadata.image();
+        let image = shared.cluster.metadata.image();
         match (topic, topic.find(&image)) {
             (_, Some(found)) => {
-                metrics.batch_refused(found.name.as_str(), self.client, &rejection);
+                shared
+                    .metrics
+                    .batch_refused(found.name.as_str(), self.client, &rejection);
             }
             (TopicRef::Name(name), None) => {
-                metrics.batch_refused(name, self.client, &rejection);
+                shared.metrics.batch_refused(name, self.client, &rejection);
             }
             (TopicRef::Id(id), None) => {
-                metrics.batch_refused(&id.to_string(), self.client, &rejection);
+                shared
+                    .metrics
+                    .batch_refused(&id.to_string(), self.client, &rejection);
             }
         }
         self.held_bytes += rejection.message.len();
@@ -158,8 +161,7 @@ impl Results {
     /// Sets the result of an append of these batches.
     pub(super) fn settle(
         &mut self,
-        cluster: &Cluster,
-        metrics: &Metrics,
+        shared: &Shared,
         position: Position,
         partition: Arc<Partition>,
         records: &[u8],
@@ -168,11 +170,11 @@ impl Results {
         let appended = match appended {
             Ok(appended) => appended,
             Err(error) => {
-                return self.refuse(cluster, metrics, position, append_error(&partition, &error));
+                return self.refuse(shared, position, append_error(&partition, &error));
             }
         };
         if !appended.is_duplicate {
-            metrics.produced(records.len());
+            shared.metrics.produced(records.len());
         }
         let log_start = appended.log_start;
         let written = appended.base_offset.map(|base_offset| Written {
