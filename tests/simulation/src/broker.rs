@@ -124,9 +124,9 @@ impl Cluster {
             "{node} found {:?} {:?}",
             evidence.end, evidence.doubt
         ));
-        process.has_synced_all = evidence.end != SessionEnd::Unclean;
-        process.opened = Some(opened);
-        process.registering = Some((0, request));
+        process.registration.has_synced_all = evidence.end != SessionEnd::Unclean;
+        process.registration.opened = Some(opened);
+        process.registration.registering = Some((0, request));
         self.nodes[node].process = Some(process);
         self.begin_probes(node);
         self.report_death(node);
@@ -143,15 +143,15 @@ impl Cluster {
     pub(crate) fn register(&mut self, node: usize) {
         let controller = self.believed_controller(node);
         let process = self.nodes[node].running();
-        if process.registered_at.is_some() {
+        if process.registration.registered_at.is_some() {
             return;
         }
-        let Some((_, request)) = &process.registering else {
+        let Some((_, request)) = &process.registration.registering else {
             return;
         };
         let request = Message::Register(Box::new(request.clone()));
         let call = self.ask(node, controller, request, 3 * REGISTER_PAUSE_MS);
-        if let Some((waits_for, _)) = &mut self.nodes[node].running_mut().registering {
+        if let Some((waits_for, _)) = &mut self.nodes[node].running_mut().registration.registering {
             *waits_for = call;
         }
     }
@@ -170,11 +170,11 @@ impl Cluster {
             return self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
         };
         if let Some(epoch) = response.broker_epoch {
-            process.registered_at = Some((epoch, response.metadata_index as usize));
+            process.registration.registered_at = Some((epoch, response.metadata_index as usize));
             return self.begin_serving(node);
         }
         let raised = process.engine.take_start_after(response.start);
-        match (raised, &mut process.registering) {
+        match (raised, &mut process.registration.registering) {
             (Ok(start), Some((_, request))) => {
                 request.restored_directory(start);
                 self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
@@ -187,10 +187,10 @@ impl Cluster {
     /// Once the broker has applied its own registration, it stores the broker epoch and takes its roles.
     fn begin_serving(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
-        let Some((epoch, index)) = process.registered_at else {
+        let Some((epoch, index)) = process.registration.registered_at else {
             return;
         };
-        if process.index < index || process.broker_epoch.is_some() {
+        if process.index < index || process.registration.broker_epoch.is_some() {
             return;
         }
         if process.engine.begin_life(epoch).is_err() {
@@ -198,8 +198,8 @@ impl Cluster {
             self.crash(node);
             return;
         }
-        process.broker_epoch = Some(epoch);
-        let opened = process.opened.take().unwrap_or_default();
+        process.registration.broker_epoch = Some(epoch);
+        let opened = process.registration.opened.take().unwrap_or_default();
         self.take_in_opened(node, opened);
         self.plan_timer(node, 1, Timer::Heartbeat);
         if self.plan.failover_ms(node).is_some() {
@@ -272,7 +272,7 @@ impl Cluster {
         }
         let newest = (index, Arc::clone(&after));
         let (_, before) = std::mem::replace(&mut process.newest, newest);
-        let is_serving = process.broker_epoch.is_some();
+        let is_serving = process.registration.broker_epoch.is_some();
         if !is_serving {
             process.index = index;
             process.image = Arc::clone(&after);
@@ -324,13 +324,13 @@ impl Cluster {
         let now_ms = self.local_ms(node);
         let now = self.moment(node);
         let process = self.nodes[node].running();
-        let Some(broker_epoch) = process.broker_epoch else {
+        let Some(broker_epoch) = process.registration.broker_epoch else {
             return;
         };
         let is_waiting = |renewal: &Renewal| now_ms <= renewal.ends_ms;
-        if process.is_over
-            || process.heartbeat.is_some()
-            || process.renewal.as_ref().is_some_and(is_waiting)
+        if process.liveness.is_over
+            || process.liveness.heartbeat.is_some()
+            || process.liveness.renewal.as_ref().is_some_and(is_waiting)
         {
             return;
         }
@@ -339,7 +339,7 @@ impl Cluster {
             broker_epoch,
             metadata_index: process.index as u64,
             wants_fence: false,
-            wants_shutdown: process.wish == Wish::Stop,
+            wants_shutdown: process.liveness.wish == Wish::Stop,
             offline: process.replicas.partitions.offline(),
             to_rebuild: process.replicas.partitions.to_rebuild(now),
             log_bytes: 0,
@@ -351,7 +351,7 @@ impl Cluster {
         };
         let within = self.plan.session_ms / 3;
         let call = self.ask(node, controller, Message::Heartbeat(request), within);
-        self.nodes[node].running_mut().heartbeat = Some((call, now));
+        self.nodes[node].running_mut().liveness.heartbeat = Some((call, now));
     }
 
     pub(crate) fn on_heard(
@@ -362,13 +362,13 @@ impl Cluster {
     ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
         let process = self.nodes[node].running_mut();
-        let Some((_, sent)) = process.heartbeat.take_if(|(one, _)| *one == call) else {
+        let Some((_, sent)) = process.liveness.heartbeat.take_if(|(one, _)| *one == call) else {
             return;
         };
         match response {
             Ok(response) => {
-                process.may_stop = response.may_shut_down;
-                process.renewal = Some(Renewal {
+                process.liveness.may_stop = response.may_shut_down;
+                process.liveness.renewal = Some(Renewal {
                     sent,
                     response: response.clone(),
                     ends_ms,
@@ -379,8 +379,8 @@ impl Cluster {
                 self.stop_if_allowed(node);
             }
             Err(ErrorCode::StaleBrokerEpoch | ErrorCode::UnknownNode) => {
-                process.is_over = true;
-                process.lease.change(LeaseChange::End);
+                process.liveness.is_over = true;
+                process.liveness.lease.change(LeaseChange::End);
             }
             Err(_) => {}
         }
@@ -393,8 +393,11 @@ impl Cluster {
         let may_serve = !self.awaits_second_clock(node);
         let process = self.nodes[node].running_mut();
         let gave_up_at = process.newest.0 as u64;
-        let Some(Renewal { sent, response, .. }) =
-            process.renewal.as_ref().filter(|one| now_ms <= one.ends_ms)
+        let Some(Renewal { sent, response, .. }) = process
+            .liveness
+            .renewal
+            .as_ref()
+            .filter(|one| now_ms <= one.ends_ms)
         else {
             return;
         };
@@ -402,23 +405,23 @@ impl Cluster {
         match (change, timeout_ms) {
             (LeaseChange::None, _) => return,
             (LeaseChange::ValidUntil(_), _) if !may_serve => {
-                process.renewal = None;
+                process.liveness.renewal = None;
                 return;
             }
             (LeaseChange::ValidUntil(_), Some(timeout_ms)) => {
-                process.lease.on_granted(*sent, timeout_ms);
+                process.liveness.lease.on_granted(*sent, timeout_ms);
             }
             _ => {}
         }
-        process.lease.change(change);
-        process.renewal = None;
+        process.liveness.lease.change(change);
+        process.liveness.renewal = None;
     }
 
     /// Whether the broker may answer clients.
     pub(crate) fn has_lease(&self, node: usize) -> bool {
         let now = self.moment(node);
         let process = self.nodes[node].process.as_ref();
-        process.is_some_and(|process| now < process.lease.valid_until())
+        process.is_some_and(|process| now < process.liveness.lease.valid_until())
     }
 
     // ---- crash and shutdown ----
@@ -438,7 +441,7 @@ impl Cluster {
             self.note(format_args!("{node} loses power"));
             self.nodes[node].disk.crash(&mut self.dice);
             // A new incarnation that has not served yet cannot lose data if it found everything synced.
-            if process.broker_epoch.is_some() || !process.has_synced_all {
+            if process.registration.broker_epoch.is_some() || !process.registration.has_synced_all {
                 self.oracle.on_power_loss(node, process.life);
             }
             self.come_back(node);
@@ -453,10 +456,10 @@ impl Cluster {
     /// Asks the broker to shut down cleanly.
     pub(crate) fn ask_to_stop(&mut self, node: usize) {
         if let Some(process) = &mut self.nodes[node].process
-            && process.broker_epoch.is_some()
-            && process.wish == Wish::Serve
+            && process.registration.broker_epoch.is_some()
+            && process.liveness.wish == Wish::Serve
         {
-            process.wish = Wish::Stop;
+            process.liveness.wish = Wish::Stop;
             self.note(format_args!("{node} wants to stop"));
             self.plan_timer(node, STOP_MS, Timer::StopAnyway);
         }
@@ -464,7 +467,7 @@ impl Cluster {
 
     fn stop_if_allowed(&mut self, node: usize) {
         let process = self.nodes[node].running();
-        if process.wish == Wish::Stop && process.may_stop {
+        if process.liveness.wish == Wish::Stop && process.liveness.may_stop {
             self.stop_now(node);
         }
     }
@@ -473,7 +476,7 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         process.replicas.partitions.checkpoint_high_watermarks();
         process.cleaner.stop();
-        process.lease.change(LeaseChange::End);
+        process.liveness.lease.change(LeaseChange::End);
         let closed = process.engine.close();
         self.note(format_args!("{node} stops: {:?}", closed.is_ok()));
         self.nodes[node].process = None;

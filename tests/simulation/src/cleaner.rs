@@ -61,7 +61,7 @@ impl Cluster {
             self.note(format_args!(
                 "{node} compacts {name}: {removed} records less"
             ));
-            self.oracle.compacted += removed;
+            self.oracle.reached.compacted += removed;
         }
         // An offline log is not read any more. Reading takes operations of the disk, which may be its last ones.
         let is_doomed = self.nodes[node].is_doomed();

@@ -413,7 +413,7 @@ impl Cluster {
                                 self.now,
                                 format_args!("{id} gives up {sequence} and later ones in {name}"),
                             );
-                            self.oracle.given_up += stream.unacked.len();
+                            self.oracle.reached.given_up += stream.unacked.len();
                             stream.begin_epoch();
                         }
                         // This batch and the following ones are sent again.

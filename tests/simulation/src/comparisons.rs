@@ -46,7 +46,7 @@ impl Cluster {
 
     pub(crate) fn on_asked_for_logs(&mut self, node: usize, from: Sender, question: LogQuestion) {
         let process = self.nodes[node].running();
-        let Some(broker_epoch) = process.broker_epoch else {
+        let Some(broker_epoch) = process.registration.broker_epoch else {
             return;
         };
         let request = ReplicaLogsRequest {

@@ -461,7 +461,9 @@ impl Cluster {
         let staying = || image.brokers().filter(|(_, one)| !one.draining);
         let active = staying().filter(|(_, one)| one.is_active()).count();
         match created {
-            Ok(_) => self.oracle.created_short_handed += usize::from(active < replicas.into()),
+            Ok(_) => {
+                self.oracle.reached.created_short_handed += usize::from(active < replicas.into());
+            }
             Err(error @ ControllerError::ReplicationFactor { .. })
                 if staying().count() >= replicas.into() =>
             {
@@ -576,7 +578,7 @@ impl Cluster {
                     self.note(format_args!("periodic work by {node}: {event:?}"));
                     let is_replaced =
                         matches!(event, active_controller::Event::LeaderReplaced { .. });
-                    self.oracle.replaced += usize::from(is_replaced);
+                    self.oracle.reached.replaced += usize::from(is_replaced);
                 }
                 if let Some(term) = self.controller(node) {
                     match ticked.next {

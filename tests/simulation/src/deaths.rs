@@ -29,7 +29,7 @@ impl Cluster {
     /// Reports the death of the last incarnation, until the controller has responded.
     pub(crate) fn report_death(&mut self, node: usize) {
         let process = self.nodes[node].process.as_ref();
-        let process = process.filter(|process| !process.has_reported_death);
+        let process = process.filter(|process| !process.registration.has_reported_death);
         if let Some(report) =
             process.and_then(|process| report_of(node, self.directory_of(node), &process.engine))
         {
@@ -44,7 +44,10 @@ impl Cluster {
     }
 
     pub(crate) fn on_death_noted(&mut self, node: usize, is_noted: bool) {
-        self.nodes[node].running_mut().has_reported_death |= is_noted;
+        self.nodes[node]
+            .running_mut()
+            .registration
+            .has_reported_death |= is_noted;
     }
 
     /// A process starts on a copy of a running broker's disk, on the same machine or on another. It is stopped before it

@@ -128,7 +128,7 @@ impl Cluster {
 
     /// A process keeps the link to every leader that it has followed.
     fn link(&mut self, node: usize, leader: usize) -> &mut Link {
-        let links = &mut self.nodes[node].running_mut().links;
+        let links = &mut self.nodes[node].running_mut().replication.links;
         links.get_mut(&leader).expect("the leader was followed")
     }
 
@@ -276,7 +276,7 @@ impl Cluster {
     /// The response to a fetch has timed out.
     pub(crate) fn on_fetch_overdue(&mut self, node: usize, call: u64) {
         let process = self.nodes[node].running_mut();
-        for (leader, link) in &mut process.links {
+        for (leader, link) in &mut process.replication.links {
             let leader = *leader;
             if link.reporting.as_ref().is_some_and(|one| one.call == call) {
                 return self.on_reported(node, leader, None);
@@ -423,7 +423,7 @@ impl Cluster {
                     Bytes::new()
                 },
             };
-            process.taken_in.insert(key, taken_in);
+            process.replication.taken_in.insert(key, taken_in);
             self.touched.push((node, key));
             all_applied.push(applied);
         }
@@ -462,7 +462,7 @@ impl Cluster {
         // When the connection fails, the waiting fetch is lost, and so is its session.
         let is_cut_off = self.is_faulty && self.dice.one_in(200);
         let process = self.nodes[node].running_mut();
-        let poll = process.polls.remove(&number);
+        let poll = process.replication.polls.remove(&number);
         if let Some(mut poll) = poll.filter(|_| !is_cut_off) {
             let fetches = process.replicas.fetches(&self.plan, node);
             poll.fetch.look_again(&fetches);
@@ -475,7 +475,7 @@ impl Cluster {
         let wait = 1 + self.dice.below(self.plan.pace().poll_ms);
         let process = self.nodes[node].running_mut();
         if !poll.fetch.is_enough() && self.now < poll.until {
-            process.polls.insert(number, poll);
+            process.replication.polls.insert(number, poll);
             self.plan_timer(node, wait, Timer::Poll(number));
             return;
         }

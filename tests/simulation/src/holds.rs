@@ -34,7 +34,7 @@ impl Cluster {
                 self.note(format_args!("at {node}, {} expires up to {to}", Name(key)));
                 self.oracle.on_aged(key, to.get());
                 self.oracle.on_trimmed(key, to.get());
-                self.oracle.expired += 1;
+                self.oracle.reached.expired += 1;
             }
         }
         let (call, shard) = (self.next_call(), self.coordinator_of::<Groups>(QUEUE));

@@ -164,43 +164,49 @@ pub(crate) struct Oracle {
     registered: BTreeMap<usize, u64>,
     /// The fetch sessions, by follower and leader.
     sessions: BTreeMap<(usize, usize), sessions::Session>,
-    /// Number of batches that producers gave up with unknown outcome.
-    pub(crate) given_up: usize,
+    pub(crate) reached: Reached,
     /// What clients know about the counters.
     counters: BTreeMap<String, counters::Known>,
-    /// Number of responses of coordinators.
-    pub(crate) counted: usize,
     /// The highest committed offsets that clients know, by group and partition.
     offsets: BTreeMap<(String, Key), u64>,
-    /// Number of offsets that clients committed or read.
-    pub(crate) grouped: usize,
-    /// Number of partitions in which groups have kept their offsets through a long pause.
-    pub(crate) paused: usize,
-    /// Number of records that compaction has removed from replicas.
-    pub(crate) compacted: u64,
     settled: BTreeMap<(usize, Key), compaction::Settled>,
-    /// Number of responses with records that readers got from followers.
-    pub(crate) follower_reads: usize,
-    /// Number of topics that were created with more replicas than there were active brokers.
-    pub(crate) created_short_handed: usize,
-    /// Number of times that retention deleted records.
-    pub(crate) expired: usize,
     /// When leaders appended the batches of producers, by partition, base offset and leader epoch, in ms.
     pub(crate) arrivals: BTreeMap<(Key, Offset, LeaderEpoch), i64>,
-    /// Number of decisions to fence a broker early.
-    pub(crate) fenced_early: usize,
-    /// Number of times that the controller replaced a leader which lacked a healthy set.
-    pub(crate) replaced: usize,
     /// When a leader last acknowledged a write with `acks=all` in each partition.
     pub(crate) acknowledged_at: BTreeMap<Key, u64>,
-    /// For how long R34 has been demanded, in ms.
-    pub(crate) promised_ms: u64,
     /// What is known about transactions in all partitions.
     decisions: transactions::Decisions,
     /// Every object that a broker has sent to the store.
     objects: BTreeMap<String, Bytes>,
     pub(crate) tier_use: TierUse,
     pub(crate) queue: queues::Ledger,
+}
+
+/// How often a run has reached the states that make it worth its time.
+#[derive(Debug, Default)]
+pub(crate) struct Reached {
+    /// Number of batches that producers gave up with unknown outcome.
+    pub(crate) given_up: usize,
+    /// Number of responses of coordinators.
+    pub(crate) counted: usize,
+    /// Number of offsets that clients committed or read.
+    pub(crate) grouped: usize,
+    /// Number of partitions in which groups have kept their offsets through a long pause.
+    pub(crate) paused: usize,
+    /// Number of records that compaction has removed from replicas.
+    pub(crate) compacted: u64,
+    /// Number of responses with records that readers got from followers.
+    pub(crate) follower_reads: usize,
+    /// Number of topics that were created with more replicas than there were active brokers.
+    pub(crate) created_short_handed: usize,
+    /// Number of times that retention deleted records.
+    pub(crate) expired: usize,
+    /// Number of decisions to fence a broker early.
+    pub(crate) fenced_early: usize,
+    /// Number of times that the controller replaced a leader which lacked a healthy set.
+    pub(crate) replaced: usize,
+    /// For how long R34 has been demanded, in ms.
+    pub(crate) promised_ms: u64,
 }
 
 impl Oracle {

@@ -100,8 +100,8 @@ impl Cluster {
         }
         for node in 0..self.nodes.len() {
             let process = self.nodes[node].process.as_ref();
-            let has_session =
-                process.is_some_and(|process| self.moment(node) < process.lease.session_end());
+            let has_session = process
+                .is_some_and(|process| self.moment(node) < process.liveness.lease.session_end());
             if has_session && !self.has_lease(node) {
                 let what = format!("the lease of broker {node} has lapsed");
                 self.oracle.broken("R30", what);

@@ -65,11 +65,12 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         let shards = process.transactions.shards.all();
         process
+            .markers
             .pending_rpcs
             .retain(|_, pending_rpc| !pending_rpc.shard.is_over());
         for shard in shards {
             let process = self.nodes[node].running_mut();
-            let mut pending_rpc = match process.pending_rpcs.remove(&shard.index()) {
+            let mut pending_rpc = match process.markers.pending_rpcs.remove(&shard.index()) {
                 Some(pending_rpc) if Arc::ptr_eq(&pending_rpc.shard, &shard) => pending_rpc,
                 _ => PendingMarkers {
                     shard: Arc::clone(&shard),
@@ -79,7 +80,7 @@ impl Cluster {
                 },
             };
             self.run_pending_rpc(node, &mut pending_rpc);
-            let pending_rpcs = &mut self.nodes[node].running_mut().pending_rpcs;
+            let pending_rpcs = &mut self.nodes[node].running_mut().markers.pending_rpcs;
             pending_rpcs.insert(shard.index(), pending_rpc);
         }
     }
@@ -122,7 +123,7 @@ impl Cluster {
     ) -> bool {
         let now = self.moment(node);
         let process = self.nodes[node].running_mut();
-        for pending_rpc in process.pending_rpcs.values_mut() {
+        for pending_rpc in process.markers.pending_rpcs.values_mut() {
             if let Some(delivery) = pending_rpc.in_flight.remove(&call) {
                 let delivered = response.map_or(Delivered::Unknown, Delivered::Responded);
                 pending_rpc.sender.on_response(&delivery, &delivered, now);
@@ -143,7 +144,7 @@ impl Cluster {
         let wall = self.wall(node);
         let process = self.nodes[node].running();
         let image = Arc::clone(&process.image);
-        let arrivals = Arc::clone(&process.arrivals);
+        let arrivals = Arc::clone(&process.markers.arrivals);
         let (mut batches, mut offsets) = (Vec::new(), Vec::new());
         let response = write::write_all(request, &image, &arrivals, |place, key, epoch, write| {
             let process = self.nodes[node].running();
@@ -176,7 +177,7 @@ impl Cluster {
             offsets,
             until: self.now + COMMIT_MS,
         };
-        self.nodes[node].running_mut().marking.push(marking);
+        self.nodes[node].running_mut().markers.marking.push(marking);
         self.use_disk(node);
     }
 
@@ -185,10 +186,10 @@ impl Cluster {
         let (now, has_lease) = (self.now, self.has_lease(node));
         let process = self.nodes[node].running_mut();
         let mut responses = Vec::new();
-        for mut marking in std::mem::take(&mut process.marking) {
+        for mut marking in std::mem::take(&mut process.markers.marking) {
             marking.look(now);
             if !marking.batches.is_empty() || !marking.offsets.is_empty() {
-                process.marking.push(marking);
+                process.markers.marking.push(marking);
                 continue;
             }
             if !has_lease {

@@ -99,8 +99,9 @@ pub(crate) struct TakenIn {
 }
 
 /// What a broker requests with its heartbeats.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wish {
+    #[default]
     Serve,
     Stop,
 }
@@ -191,51 +192,20 @@ pub(crate) struct ControllerTerm {
 pub(crate) struct Process {
     pub(crate) life: u64,
     pub(crate) engine: Arc<Engine>,
-    /// The broker epoch, once the broker is registered.
-    pub(crate) broker_epoch: Option<BrokerEpoch>,
-    /// The logs that the start has opened, until the replicas take them over.
-    pub(crate) opened: Option<Vec<OpenedPartition>>,
-    /// All data of earlier incarnations was on disk when this one began.
-    pub(crate) has_synced_all: bool,
-    pub(crate) has_reported_death: bool,
-    pub(crate) registering: Option<(u64, RegisterBrokerRequest)>,
-    /// The registration, and the index from which on the broker follows the metadata.
-    pub(crate) registered_at: Option<(BrokerEpoch, usize)>,
+    pub(crate) registration: Registration,
     /// The newest metadata that arrived here, and its index. The leaderships that ended in it have been given up.
     pub(crate) newest: (usize, Arc<ClusterImage>),
     /// Index of the metadata whose roles have been taken. It may be lower than the newest one.
     pub(crate) index: usize,
     pub(crate) image: Arc<ClusterImage>,
     pub(crate) replicas: Replicas,
-    /// Appends that wait to be acknowledged.
-    pub(crate) waiting: BTreeMap<Key, Vec<Waiting>>,
-    /// The data that followers appended since the last check of the oracle.
-    pub(crate) taken_in: BTreeMap<Key, TakenIn>,
-    pub(crate) lease: LeaseState,
+    pub(crate) replication: Replication,
+    pub(crate) liveness: Liveness,
     /// What the broker knows of the cluster's time, and the number of clocks in the last complete response.
     pub(crate) time: ClusterClock,
     pub(crate) known_clocks: u32,
     /// The clocks that this broker has heard as the controller.
     pub(crate) heard_clocks: HeardClocks,
-    pub(crate) peer_leases: PeerLeases,
-    /// `None` in a plan without probes.
-    pub(crate) health: Option<Health>,
-    /// The controller's questions to grantors, by call.
-    pub(crate) inquiries: BTreeMap<u64, Inquiry>,
-    pub(crate) renewal: Option<Renewal>,
-    pub(crate) wish: Wish,
-    pub(crate) may_stop: bool,
-    /// Another incarnation was registered.
-    pub(crate) is_over: bool,
-    /// The heartbeat in flight, and the time at which it was sent.
-    pub(crate) heartbeat: Option<(u64, Moment)>,
-    /// The traffic with each leader.
-    pub(crate) links: BTreeMap<usize, Link>,
-    /// Fetches of followers that wait here for records.
-    pub(crate) polls: BTreeMap<u64, Poll>,
-    /// Proposals will be sent soon.
-    pub(crate) is_proposing: bool,
-    pub(crate) altering: Option<Altering>,
     /// Since when operations have been waiting for the disk.
     pub(crate) disk_busy_since: Option<u64>,
     pub(crate) controller: Option<ControllerTerm>,
@@ -249,16 +219,71 @@ pub(crate) struct Process {
     pub(crate) groups: Coordinators<Groups>,
     /// The coordinators of transactions, and the markers that each has to write.
     pub(crate) transactions: Coordinators<Transactions>,
-    pub(crate) pending_rpcs: BTreeMap<PartitionId, PendingMarkers>,
-    /// The newest request for markers of each coordinator.
-    pub(crate) arrivals: Arc<Arrivals>,
-    /// Requests for markers that are not committed yet.
-    pub(crate) marking: Vec<Marking>,
+    pub(crate) markers: Markers,
     /// What waits until a coordinator has added a partition to a transaction.
     pub(crate) unverified: BTreeMap<u64, Unverified>,
     pub(crate) queueing: Queueing,
     /// The last field: when a process dies, its engine ends first, so that the files of an unfinished pass stay.
     pub(crate) cleaner: Cleaner,
+}
+
+/// From the start of a process to its registration.
+#[derive(Debug, Default)]
+pub(crate) struct Registration {
+    /// The broker epoch, once the broker is registered.
+    pub(crate) broker_epoch: Option<BrokerEpoch>,
+    /// The logs that the start has opened, until the replicas take them over.
+    pub(crate) opened: Option<Vec<OpenedPartition>>,
+    /// All data of earlier incarnations was on disk when this one began.
+    pub(crate) has_synced_all: bool,
+    pub(crate) has_reported_death: bool,
+    pub(crate) registering: Option<(u64, RegisterBrokerRequest)>,
+    /// The registration, and the index from which on the broker follows the metadata.
+    pub(crate) registered_at: Option<(BrokerEpoch, usize)>,
+}
+
+/// Whether a process may serve, and what it knows of the others.
+#[derive(Debug, Default)]
+pub(crate) struct Liveness {
+    pub(crate) lease: LeaseState,
+    pub(crate) peer_leases: PeerLeases,
+    /// `None` in a plan without probes.
+    pub(crate) health: Option<Health>,
+    /// The controller's questions to grantors, by call.
+    pub(crate) inquiries: BTreeMap<u64, Inquiry>,
+    pub(crate) renewal: Option<Renewal>,
+    pub(crate) wish: Wish,
+    pub(crate) may_stop: bool,
+    /// Another incarnation was registered.
+    pub(crate) is_over: bool,
+    /// The heartbeat in flight, and the time at which it was sent.
+    pub(crate) heartbeat: Option<(u64, Moment)>,
+}
+
+/// The appends, fetches and proposals that are under way.
+#[derive(Debug, Default)]
+pub(crate) struct Replication {
+    /// Appends that wait to be acknowledged.
+    pub(crate) waiting: BTreeMap<Key, Vec<Waiting>>,
+    /// The data that followers appended since the last check of the oracle.
+    pub(crate) taken_in: BTreeMap<Key, TakenIn>,
+    /// The traffic with each leader.
+    pub(crate) links: BTreeMap<usize, Link>,
+    /// Fetches of followers that wait here for records.
+    pub(crate) polls: BTreeMap<u64, Poll>,
+    /// Proposals will be sent soon.
+    pub(crate) is_proposing: bool,
+    pub(crate) altering: Option<Altering>,
+}
+
+/// The markers of transactions that are under way.
+#[derive(Debug, Default)]
+pub(crate) struct Markers {
+    pub(crate) pending_rpcs: BTreeMap<PartitionId, PendingMarkers>,
+    /// The newest request for markers of each coordinator.
+    pub(crate) arrivals: Arc<Arrivals>,
+    /// Requests for markers that are not committed yet.
+    pub(crate) marking: Vec<Marking>,
 }
 
 impl Node {
@@ -307,7 +332,7 @@ impl Node {
 
     /// The broker epoch, if the registered incarnation is running.
     pub(crate) fn broker_epoch(&self) -> Option<BrokerEpoch> {
-        self.process.as_ref()?.broker_epoch
+        self.process.as_ref()?.registration.broker_epoch
     }
 }
 
@@ -323,34 +348,16 @@ impl Process {
         Self {
             life,
             engine,
-            broker_epoch: None,
-            opened: None,
-            has_synced_all: false,
-            has_reported_death: false,
-            registering: None,
-            registered_at: None,
+            registration: Registration::default(),
             newest: (index, Arc::clone(&image)),
             index,
             image,
             replicas,
-            waiting: BTreeMap::new(),
-            taken_in: BTreeMap::new(),
-            lease: LeaseState::default(),
+            replication: Replication::default(),
+            liveness: Liveness::default(),
             time: ClusterClock::default(),
             known_clocks: 0,
             heard_clocks,
-            peer_leases: PeerLeases::default(),
-            health: None,
-            inquiries: BTreeMap::new(),
-            renewal: None,
-            wish: Wish::Serve,
-            may_stop: false,
-            is_over: false,
-            heartbeat: None,
-            links: BTreeMap::new(),
-            polls: BTreeMap::new(),
-            is_proposing: false,
-            altering: None,
             disk_busy_since: None,
             controller: None,
             policy,
@@ -364,9 +371,7 @@ impl Process {
                 epoch_max: EPOCH_MAX,
                 ..TransactionSettings::default()
             }),
-            pending_rpcs: BTreeMap::new(),
-            arrivals: Arc::default(),
-            marking: Vec::new(),
+            markers: Markers::default(),
             unverified: BTreeMap::new(),
             queueing: Queueing::default(),
             cleaner: Cleaner::default(),
@@ -381,7 +386,12 @@ impl Process {
 
     /// Whether the registration still waits for the response to a call.
     pub(crate) fn is_registering_with(&self, call: u64) -> bool {
-        self.registered_at.is_none() && self.registering.as_ref().is_some_and(|one| one.0 == call)
+        self.registration.registered_at.is_none()
+            && self
+                .registration
+                .registering
+                .as_ref()
+                .is_some_and(|one| one.0 == call)
     }
 
     /// Whether a replica is offline.

@@ -75,8 +75,8 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         let (index, image) = &process.newest;
         let is_watched = is_watched(image, node_id(node), timeout_ms);
-        process.lease.watch(is_watched);
-        process.peer_leases.on_image(*index as u64, image);
+        process.liveness.lease.watch(is_watched);
+        process.liveness.peer_leases.on_image(*index as u64, image);
     }
 
     /// A round of pings.
@@ -84,15 +84,15 @@ impl Cluster {
         let Some(timeout_ms) = self.plan.failover_ms(node) else {
             return;
         };
-        if self.nodes[node].running().is_over {
+        if self.nodes[node].running().liveness.is_over {
             return;
         }
         self.plan_timer(node, timeout_ms / ROUNDS_PER_TIMEOUT, Timer::Ping);
         let (from, sent) = (self.grantor_name(node), self.moment(node));
         let sends_pings = self.stance(node).sends_pings;
         let process = self.nodes[node].running_mut();
-        process.peer_leases.on_round();
-        let needs_heartbeat = process.lease.needs_heartbeat(timeout_ms, sent);
+        process.liveness.peer_leases.on_round();
+        let needs_heartbeat = process.liveness.lease.needs_heartbeat(timeout_ms, sent);
         let others = to_ping(&process.newest.1, from, Some(timeout_ms));
         let ping = Ping {
             from,
@@ -117,8 +117,11 @@ impl Cluster {
         let (by, now) = (self.grantor_name(node), self.moment(node));
         let session_ms = self.plan.session_ms;
         let process = self.nodes[node].running_mut();
-        let may_grant = process.lease.may_grant(process.wish == Wish::Stop, now);
-        let peer_leases = &mut process.peer_leases;
+        let may_grant = process
+            .liveness
+            .lease
+            .may_grant(process.liveness.wish == Wish::Stop, now);
+        let peer_leases = &mut process.liveness.peer_leases;
         peer_leases.on_position(ping.from, ping.index);
         let agrees = peer_leases.on_ping(ping.from, ping.timeout_ms, session_ms, may_grant, now);
         let response = Message::Granted(Testimony { by, agrees }, ping.sent);
@@ -133,11 +136,11 @@ impl Cluster {
             return;
         };
         let process = self.nodes[node].running_mut();
-        process.peer_leases.on_response(testimony.by);
+        process.liveness.peer_leases.on_response(testimony.by);
         if testimony.agrees
-            && let Some(since) = process.peer_leases.on_grant(testimony.by.0, sent)
+            && let Some(since) = process.liveness.peer_leases.on_grant(testimony.by.0, sent)
         {
-            process.lease.on_granted(since, timeout_ms);
+            process.liveness.lease.on_granted(since, timeout_ms);
         }
     }
 
@@ -151,7 +154,7 @@ impl Cluster {
 
     fn testify(&mut self, node: usize, question: Question) -> Testimony {
         let (by, now) = (self.grantor_name(node), self.moment(node));
-        let peer_leases = &mut self.nodes[node].running_mut().peer_leases;
+        let peer_leases = &mut self.nodes[node].running_mut().liveness.peer_leases;
         // A real broker's `PeerLeases` has no image before the registration.
         if let Some(session_ms) = question.introduction.filter(|_| by.1 != BrokerEpoch::ZERO) {
             peer_leases.on_introduction(question.subject, question.timeout_ms, session_ms, now);
@@ -164,13 +167,19 @@ impl Cluster {
     /// The broker with its epoch, which is 0 before its registration and after its end.
     fn grantor_name(&self, node: usize) -> Incarnation {
         let process = self.nodes[node].running();
-        let epoch = process.broker_epoch.filter(|_| !process.is_over);
+        let epoch = process
+            .registration
+            .broker_epoch
+            .filter(|_| !process.liveness.is_over);
         (node_id(node), epoch.unwrap_or_default())
     }
 
     /// Whether a broker has no lease, and this is more than a short lapse.
     pub(crate) fn is_cut_off(&self, node: usize) -> bool {
-        let (lease, now) = (&self.nodes[node].running().lease, self.moment(node));
+        let (lease, now) = (
+            &self.nodes[node].running().liveness.lease,
+            self.moment(node),
+        );
         let time_limit_ms = self.plan.failover_ms(node).unwrap_or(0);
         now >= lease.session_end() || now >= lease.valid_until().plus_millis(time_limit_ms)
     }
@@ -184,13 +193,17 @@ impl Cluster {
         let Some(timeout_ms) = timeout_ms.filter(|_| process.controller.is_some()) else {
             return;
         };
-        let overdue = process.inquiries.iter().filter(|(_, one)| now >= one.ends);
+        let overdue = process
+            .liveness
+            .inquiries
+            .iter()
+            .filter(|(_, one)| now >= one.ends);
         let overdue: Vec<u64> = overdue.map(|(call, _)| *call).collect();
         self.plan_timer(node, timeout_ms / LOOKS_PER_TIMEOUT, Timer::Suspects);
         for call in overdue {
             self.end_inquiry(node, call);
         }
-        if !self.nodes[node].running().inquiries.is_empty() {
+        if !self.nodes[node].running().liveness.inquiries.is_empty() {
             return;
         }
         let suspects = self.ask_policy(node, |policy, now| Ok(policy.suspects(now, timeout_ms)));
@@ -211,7 +224,10 @@ impl Cluster {
         let mut agreed = Vec::new();
         for (peer_leases, _) in &suspicion.grantors {
             if *peer_leases != node_id(node) {
-                let (own, now) = (&self.nodes[node].running().peer_leases, self.moment(node));
+                let (own, now) = (
+                    &self.nodes[node].running().liveness.peer_leases,
+                    self.moment(node),
+                );
                 let introduction =
                     own.introduction(question.subject, *peer_leases, question.timeout_ms, now);
                 let body = Message::Question(Question {
@@ -235,12 +251,17 @@ impl Cluster {
             has_objection: false,
             is_over: false,
         };
-        let inquiries = &mut self.nodes[node].running_mut().inquiries;
+        let inquiries = &mut self.nodes[node].running_mut().liveness.inquiries;
         inquiries.insert(call, inquiry);
     }
 
     pub(crate) fn on_given_up(&mut self, node: usize, call: u64, testimony: Testimony) {
-        let Some(inquiry) = self.nodes[node].running_mut().inquiries.get_mut(&call) else {
+        let Some(inquiry) = self.nodes[node]
+            .running_mut()
+            .liveness
+            .inquiries
+            .get_mut(&call)
+        else {
             return;
         };
         if is_objection(testimony.agrees, testimony.by.1) {
@@ -261,7 +282,7 @@ impl Cluster {
     /// runs that check liveness. The others pass it on, because safety must not depend on the caller's checks.
     fn end_inquiry(&mut self, node: usize, call: u64) {
         let heeds_objections = self.plan.liveness.is_some();
-        let inquiries = &mut self.nodes[node].running_mut().inquiries;
+        let inquiries = &mut self.nodes[node].running_mut().liveness.inquiries;
         let Some(inquiry) = inquiries.get_mut(&call) else {
             return;
         };
@@ -277,7 +298,7 @@ impl Cluster {
     /// The controller has decided to fence a broker early.
     pub(crate) fn on_early_fencing(&mut self, subject: Incarnation) {
         self.note(format_args!("{} is given up", number_of(subject.0)));
-        self.oracle.fenced_early += 1;
+        self.oracle.reached.fenced_early += 1;
         self.check_no_false_alarm(subject);
     }
 }

@@ -62,11 +62,11 @@ pub(crate) struct WrongConditions {
 
 impl Cluster {
     pub(crate) fn health(&self, node: usize) -> Option<&Health> {
-        self.nodes[node].process.as_ref()?.health.as_ref()
+        self.nodes[node].process.as_ref()?.liveness.health.as_ref()
     }
 
     fn health_mut(&mut self, node: usize) -> Option<&mut Health> {
-        self.nodes[node].process.as_mut()?.health.as_mut()
+        self.nodes[node].process.as_mut()?.liveness.health.as_mut()
     }
 
     /// What the clock of a broker's probes shows at a true time.
@@ -81,7 +81,7 @@ impl Cluster {
         };
         let process = self.nodes[node].running_mut();
         let life = incarnation(node, process.life);
-        process.health = Some(Health {
+        process.liveness.health = Some(Health {
             speed: plan.speed,
             monitor: Monitor::new(node_id(node), life, DEFAULT_SESSION_MS),
             presence: Presence::new(DEFAULT_SESSION_MS),
@@ -109,7 +109,7 @@ impl Cluster {
         let due = self.health(node).map_or(self.now, |health| health.due);
         let (due, sent) = (self.probe_time(node, due), self.probe_time(node, self.now));
         let process = self.nodes[node].running_mut();
-        let Some(health) = &mut process.health else {
+        let Some(health) = &mut process.liveness.health else {
             return;
         };
         let round = health.monitor.on_round(&process.newest.1, due, sent);
@@ -144,7 +144,7 @@ impl Cluster {
         process.policy.on_health(&outlook);
         let partitions = &process.replicas.partitions;
         partitions.on_conditions(&outlook.followers, now);
-        let Some(health) = &mut process.health else {
+        let Some(health) = &mut process.liveness.health else {
             return;
         };
         let has_changed = health.outlook != outlook;
@@ -199,7 +199,7 @@ impl Cluster {
     pub(crate) fn note_presence(&mut self, node: usize, response: &BrokerHeartbeatResponse) {
         let now = self.probe_time(node, self.now);
         let process = self.nodes[node].running_mut();
-        if let Some(health) = &mut process.health {
+        if let Some(health) = &mut process.liveness.health {
             health.was_answered = true;
             let applied = process.newest.0 as u64;
             health.presence.on_response(response, applied, now);
@@ -210,14 +210,16 @@ impl Cluster {
     pub(crate) fn stance(&mut self, node: usize) -> Stance {
         let now = self.probe_time(node, self.now);
         let process = self.nodes[node].running_mut();
-        let Some(health) = &mut process.health else {
+        let Some(health) = &mut process.liveness.health else {
             return PRESENT;
         };
         // The same lease by the clock of the probes.
         let scaled = |moment: Moment| Moment::from_millis(moment.millis() * health.speed);
         let mut lease = LeaseState::default();
-        lease.change(LeaseChange::ValidUntil(scaled(process.lease.session_end())));
-        lease.on_granted(scaled(process.lease.valid_until()), 0);
+        lease.change(LeaseChange::ValidUntil(scaled(
+            process.liveness.lease.session_end(),
+        )));
+        lease.on_granted(scaled(process.liveness.lease.valid_until()), 0);
         lease.watch(true);
         let facts = Facts {
             applied: process.newest.0 as u64,

@@ -168,7 +168,7 @@ impl Cluster {
             partition.announce_log_start();
             self.note(format_args!("at {node}, {} expires up to {to}", Name(key)));
             self.oracle.on_trimmed(key, to.get());
-            self.oracle.expired += 1;
+            self.oracle.reached.expired += 1;
             self.touched.push((node, key));
         }
     }

@@ -202,7 +202,7 @@ impl Cluster {
             ErrorCode::None if !has_agreed => "serves before its leader has agreed with its log",
             ErrorCode::None if skips => "skips records",
             ErrorCode::None => {
-                self.oracle.follower_reads += usize::from(!records.is_empty());
+                self.oracle.reached.follower_reads += usize::from(!records.is_empty());
                 return;
             }
             _ => return,

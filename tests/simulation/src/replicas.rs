@@ -246,7 +246,7 @@ impl Cluster {
         let mut changed = Vec::new();
         for source in process.replicas.following.sources() {
             let leader = number_of(source.leader());
-            let link = process.links.entry(leader);
+            let link = process.replication.links.entry(leader);
             let link = link.or_insert_with(|| Link::new(source));
             for fetcher_kind in FetcherKind::ALL {
                 if link.has_changed(fetcher_kind, self.dice.one_in(2)) {

@@ -27,10 +27,10 @@ impl Cluster {
     pub(crate) fn announce_proposals(&mut self, node: usize) {
         let process = self.nodes[node].running_mut();
         let is_due = !process.replicas.partitions.proposals().is_empty()
-            && !process.is_proposing
-            && process.altering.is_none();
+            && !process.replication.is_proposing
+            && process.replication.altering.is_none();
         if is_due {
-            process.is_proposing = true;
+            process.replication.is_proposing = true;
             self.plan_timer(node, 1, Timer::Propose);
         }
     }
@@ -39,11 +39,11 @@ impl Cluster {
     pub(crate) fn propose(&mut self, node: usize) {
         let controller = self.believed_controller(node);
         let process = self.nodes[node].running_mut();
-        process.is_proposing = false;
-        let Some(broker_epoch) = process.broker_epoch else {
+        process.replication.is_proposing = false;
+        let Some(broker_epoch) = process.registration.broker_epoch else {
             return;
         };
-        if process.altering.is_some() {
+        if process.replication.altering.is_some() {
             return;
         }
         let mut sent = Vec::new();
@@ -74,7 +74,7 @@ impl Cluster {
         };
         let within = self.plan.pace().alter_ms;
         let call = self.ask(node, controller, Message::Alter(request), within);
-        self.nodes[node].running_mut().altering = Some(Altering { call, sent });
+        self.nodes[node].running_mut().replication.altering = Some(Altering { call, sent });
     }
 
     pub(crate) fn on_altered(
@@ -84,7 +84,7 @@ impl Cluster {
         response: Option<&AlterPartitionResponse>,
     ) {
         let process = self.nodes[node].running_mut();
-        if let Some(altering) = process.altering.take_if(|one| one.call == call) {
+        if let Some(altering) = process.replication.altering.take_if(|one| one.call == call) {
             self.resolve(node, altering, response);
         }
     }
@@ -115,12 +115,12 @@ impl Cluster {
     /// The response to a call has timed out.
     pub(crate) fn on_overdue(&mut self, node: usize, call: u64) {
         let process = self.nodes[node].running_mut();
-        process.heartbeat.take_if(|(one, _)| *one == call);
+        process.liveness.heartbeat.take_if(|(one, _)| *one == call);
         if process.is_registering_with(call) {
             self.plan_timer(node, 1, Timer::Register);
             return;
         }
-        if let Some(altering) = process.altering.take_if(|one| one.call == call) {
+        if let Some(altering) = process.replication.altering.take_if(|one| one.call == call) {
             self.resolve(node, altering, None);
             return;
         }
@@ -159,7 +159,7 @@ impl Cluster {
         }
         process.disk_busy_since = None;
         process.engine.run_pending();
-        let leaders: Vec<usize> = process.links.keys().copied().collect();
+        let leaders: Vec<usize> = process.replication.links.keys().copied().collect();
         self.touch_all(node);
         for leader in leaders {
             for fetcher_kind in FetcherKind::ALL {

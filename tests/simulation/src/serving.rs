@@ -61,7 +61,11 @@ impl Cluster {
     ) {
         let process = self.nodes[node].running_mut();
         let records = BatchHeader::parse(batch).map_or(0, |header| header.record_count);
-        let waiting = process.waiting.entry(partition.key()).or_default();
+        let waiting = process
+            .replication
+            .waiting
+            .entry(partition.key())
+            .or_default();
         waiting.push(Waiting {
             partition,
             client,
@@ -83,7 +87,7 @@ impl Cluster {
         };
         let mut responses = Vec::new();
         let mut left = Vec::new();
-        for waiting in process.waiting.remove(&key).unwrap_or_default() {
+        for waiting in process.replication.waiting.remove(&key).unwrap_or_default() {
             let partition = &waiting.partition;
             let response = match partition.acknowledgement(waiting.epoch, waiting.when) {
                 Acknowledgement::NotLeader => Err(ErrorCode::NotLeader),
@@ -99,7 +103,7 @@ impl Cluster {
             responses.push((waiting, response));
         }
         if !left.is_empty() {
-            process.waiting.insert(key, left);
+            process.replication.waiting.insert(key, left);
         }
         for (waiting, response) in responses {
             if response.is_ok() && waiting.acks == Acks::All {

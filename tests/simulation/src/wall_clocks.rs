@@ -220,7 +220,7 @@ impl Cluster {
                 last.end
             ));
             self.oracle.on_trimmed(key, last.end.get());
-            self.oracle.expired += 1;
+            self.oracle.reached.expired += 1;
             let newest_ms = deleted
                 .chain([last])
                 .filter_map(|one| one.max_timestamp_ms)

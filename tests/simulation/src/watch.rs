@@ -43,7 +43,11 @@ impl Cluster {
             return;
         };
         let isr_min = process.isr_min(key);
-        let TakenIn { restarted, records } = process.taken_in.remove(&key).unwrap_or_default();
+        let TakenIn { restarted, records } = process
+            .replication
+            .taken_in
+            .remove(&key)
+            .unwrap_or_default();
         let Some(replica) = process.replicas.partitions.online_one(key) else {
             return;
         };
@@ -105,8 +109,8 @@ impl Cluster {
                 continue;
             };
             // A broker does not lead before it is registered, nor once the replica is offline.
-            let is_this_life = process.broker_epoch.is_some()
-                && process.broker_epoch == Oracle::registration(&image, *member);
+            let is_this_life = process.registration.broker_epoch.is_some()
+                && process.registration.broker_epoch == Oracle::registration(&image, *member);
             if is_this_life && !process.is_offline(key) {
                 if partition.isr.contains(member) {
                     self.oracle.on_in_sync(number_of(*member), key);
@@ -134,7 +138,7 @@ impl Cluster {
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        if process.broker_epoch != Oracle::registration(&image, node_id(node)) {
+        if process.registration.broker_epoch != Oracle::registration(&image, node_id(node)) {
             return;
         }
         let isr_min = process.isr_min(key);

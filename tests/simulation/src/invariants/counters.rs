@@ -27,7 +27,7 @@ impl Oracle {
 
     /// A client got a response. `known` is what was known about the counter when the request was sent.
     pub(crate) fn on_counted(&mut self, request: &CounterRequest, known: u64, reply: CounterReply) {
-        self.counted += 1;
+        self.reached.counted += 1;
         let CounterReply { counter, twin } = reply;
         if counter != twin {
             let what = format!("{request:?}: {counter:?}, and its twin has {twin:?}");

@@ -107,7 +107,7 @@ impl Cluster {
                 groups.apply(record);
             }
         }
-        self.oracle.paused += groups.unused_partitions().len();
+        self.oracle.reached.paused += groups.unused_partitions().len();
     }
 }
 
@@ -144,7 +144,7 @@ impl Oracle {
         known: Option<u64>,
         offset: Option<u64>,
     ) {
-        self.grouped += 1;
+        self.reached.grouped += 1;
         if offset < known {
             let what = format!(
                 "{group}: the committed offset of {} went from {known:?} to {offset:?}",

@@ -61,7 +61,7 @@ impl Cluster {
                 return false;
             };
             if replica.offline_reason().is_some()
-                || process.altering.is_some()
+                || process.replication.altering.is_some()
                 || replica.high_watermark() != replica.log().end()
                 || (replica.is_unstable() && !may_hang)
             {

@@ -100,7 +100,7 @@ impl Promise {
         let Some(since) = self.holds_since else {
             return Ok(());
         };
-        cluster.oracle.promised_ms += cluster.plan.pace().look_ms;
+        cluster.oracle.reached.promised_ms += cluster.plan.pace().look_ms;
         self.check_writes(cluster, since)?;
         self.check_guidance(cluster, since)?;
         // Without a time to recover, a broker may not have measured its links and its disk before they became slow.
@@ -119,7 +119,7 @@ impl Promise {
             let id = node_id(node);
             // The usual faults may have told it to stop, which the metadata does not show yet.
             let process = cluster.nodes[node].process.as_ref();
-            process.is_some_and(|process| process.wish == Wish::Serve)
+            process.is_some_and(|process| process.liveness.wish == Wish::Serve)
                 && image.broker(id).is_some_and(BrokerImage::is_active)
                 && cluster.nodes[node].broker_epoch() == Oracle::registration(image, id)
                 && all.iter().all(|(_, _, one)| one.isr.contains(&id))
