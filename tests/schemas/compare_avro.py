@@ -1,4 +1,4 @@
-"""Compares Highwater's Avro with fastavro. `tests/external/kafka_clients/avro_judge.rs` compares it with Java's."""
+"""Compares Highwater's Avro with fastavro. `tests/external/kafka_clients/avro_validator.rs` compares it with Java's."""
 
 import copy
 import io

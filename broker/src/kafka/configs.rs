@@ -239,7 +239,7 @@ pub(super) async fn describe(
         }
         _ => Err((
             INVALID_REQUEST,
-            "only topics, groups and the requested broker itself have settings".to_owned(),
+            "only topics, groups and the asked broker itself have settings".to_owned(),
         )),
     };
     let (error_code, error_message, mut configs) = match configs {

@@ -311,7 +311,7 @@ impl Log {
         let bytes = batches.len() as u64;
         self.make_space(writer, bytes, end_offset, origin, now)?;
         let active = writer.active.as_mut();
-        let active = active.expect("make_room leaves an active segment");
+        let active = active.expect("make_space leaves an active segment");
         active.tail.note_append(bytes);
         active.writer.writes_in_pieces = self.is_catching_up();
         let unstamped = match origin {

@@ -56,7 +56,7 @@ pub(super) struct Found {
     pub(super) is_loading: bool,
     /// See [`super::Fetch::is_unlocated`].
     pub(super) is_unlocated: bool,
-    /// See [`super::FetchOutput::files`].
+    /// See [`super::Response::files`].
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
@@ -64,7 +64,7 @@ pub(super) struct Found {
     forfeited: usize,
     /// Partitions whose next batch did not fit.
     misses: u32,
-    /// See [`super::FetchOutput::follower_bytes`].
+    /// See [`super::Response::follower_bytes`].
     pub(super) follower_bytes: usize,
     pub(super) redirects: Vec<FetchRedirect>,
     /// The partitions whose high watermarks a follower needs at once, for its consumers.
@@ -95,7 +95,7 @@ enum Strictness {
     /// For followers, which take one more batch while any capacity is left.
     None,
     /// For Highwater's consumers, which need not let partitions take turns unless the response is full.
-    FetchOutput,
+    Response,
     /// For Kafka's clients.
     ResponseAndPartition,
 }
@@ -282,7 +282,7 @@ impl Found {
             strictness: if fetches.needs.strict_partition_limits {
                 Strictness::ResponseAndPartition
             } else {
-                Strictness::FetchOutput
+                Strictness::Response
             },
         };
         let out_of_range = |requested| {
@@ -329,7 +329,7 @@ impl Found {
     pub(super) fn admits(&mut self, bounds: &Bounds, bytes: usize) -> bool {
         let fits = match bounds.strictness {
             Strictness::None => true,
-            Strictness::FetchOutput => bytes <= bounds.left,
+            Strictness::Response => bytes <= bounds.left,
             Strictness::ResponseAndPartition => bytes <= bounds.capacity(),
         };
         if fits || self.bytes == 0 {

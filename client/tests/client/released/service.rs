@@ -24,7 +24,7 @@ use tracing::{error, info, warn};
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The time limit for storing an order, and for each of the last steps of a shutdown.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct OrderPlaced {
@@ -75,7 +75,7 @@ pub(crate) async fn run(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), Failure> {
     // A caller waits for each order, but an invoice can wait for the end of an outage.
-    let orders = client.producer().delivery_timeout(WAIT_TIMEOUT).build();
+    let orders = client.producer().delivery_timeout(PATIENCE).build();
     let invoices = client.producer().delivery_timeout(Duration::MAX).build();
 
     let routes: Router = Router::new()
@@ -100,11 +100,11 @@ pub(crate) async fn run(
         .run(|record| bill(invoices.clone(), record))
         .await;
 
-    if timeout(WAIT_TIMEOUT, server).await.is_err() {
+    if timeout(PATIENCE, server).await.is_err() {
         warn!("some requests get no answer");
     }
     // The producers close last, because requests and handlers use them.
-    let (orders, invoices) = tokio::join!(orders.close(WAIT_TIMEOUT), invoices.close(WAIT_TIMEOUT));
+    let (orders, invoices) = tokio::join!(orders.close(PATIENCE), invoices.close(PATIENCE));
     consumed?;
     Ok(orders.and(invoices)?)
 }

@@ -16,7 +16,7 @@ pub(crate) enum FormatError {
     Escape(#[from] EscapeError),
     /// An unknown verb.
     #[error("unknown format verb %{0}: known are %t %p %o %k %v %h %d %T %K %S %%")]
-    UnknownSubcommand(char),
+    UnknownVerb(char),
     /// A percent sign at the end.
     #[error("the format ends in a lone %: write %% for the sign itself")]
     LonePercent,
@@ -70,7 +70,7 @@ impl Format {
                     'T' => Piece::Millis,
                     'K' => Piece::KeyLength,
                     'S' => Piece::ValueLength,
-                    other => return Err(FormatError::UnknownSubcommand(other)),
+                    other => return Err(FormatError::UnknownVerb(other)),
                 },
                 other => {
                     literal.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes());
@@ -211,7 +211,7 @@ mod tests {
     fn invalid_format_strings_are_refused() {
         assert_eq!(
             Format::parse("%q"),
-            Err(FormatError::UnknownSubcommand('q'))
+            Err(FormatError::UnknownVerb('q'))
         );
         assert_eq!(Format::parse("100%"), Err(FormatError::LonePercent));
         assert_eq!(

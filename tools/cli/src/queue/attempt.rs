@@ -85,7 +85,7 @@ pub(super) async fn run(job: Job, program: Arc<Program>, stdout: Arc<Hangup>) ->
 
 fn evaluate(ended: &Ended, is_stdout_broken: bool) -> Verdict {
     let is_stop = |signal| {
-        ended.is_stop_requested
+        ended.is_asked_to_stop
             && [Signal::TERM, Signal::INT]
                 .map(Signal::as_raw)
                 .contains(&signal)
@@ -142,7 +142,7 @@ mod tests {
         ] {
             let mut ended = Ended::from(end);
             let (normally, without_stdout) = (evaluate(&ended, false), evaluate(&ended, true));
-            ended.is_stop_requested = true;
+            ended.is_asked_to_stop = true;
             assert_eq!(
                 [normally, without_stdout, evaluate(&ended, false)],
                 verdicts,

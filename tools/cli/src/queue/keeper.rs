@@ -61,7 +61,7 @@ pub(super) struct Ended {
     /// What the program has written to the file `HIGHWATER_JOB_RETRY_FILE`.
     pub(super) retry_after: String,
     /// The keeper got a SIGTERM or SIGINT, which is meant for the worker.
-    pub(super) is_stop_requested: bool,
+    pub(super) is_asked_to_stop: bool,
 }
 
 /// How a program has ended.
@@ -86,7 +86,7 @@ impl From<End> for Ended {
         Self {
             end,
             retry_after: String::new(),
-            is_stop_requested: false,
+            is_asked_to_stop: false,
         }
     }
 }
@@ -156,7 +156,7 @@ async fn keep(worker: &mut Worker) -> io::Result<Ended> {
     // If the worker is gone, `supervise` notices that.
     let _ = send(worker, &Report::Started(program.as_raw_nonzero().get())).await;
 
-    let (end, is_stop_requested) =
+    let (end, is_asked_to_stop) =
         supervise(program, &orders, worker, &mut changes, &mut stops).await;
     let mut retry_after = Vec::new();
     // A read from memory does not fail.
@@ -166,7 +166,7 @@ async fn keep(worker: &mut Worker) -> io::Result<Ended> {
     Ok(Ended {
         end,
         retry_after: String::from_utf8_lossy(&retry_after).trim().to_owned(),
-        is_stop_requested,
+        is_asked_to_stop,
     })
 }
 
@@ -209,15 +209,15 @@ async fn supervise(
     };
     // Lets the runtime take in a signal that came together with the program's end.
     tokio::task::yield_now().await;
-    let is_stop_requested = stops
+    let is_asked_to_stop = stops
         .iter_mut()
         .any(|signal| signal.recv().now_or_never().is_some());
     match end {
         // A program may start a daemon on purpose.
-        End::Exited(0) => return (end, is_stop_requested),
+        End::Exited(0) => return (end, is_asked_to_stop),
         End::Exited(_) | End::Signalled(_) => {
             // When a service is stopped, the children have had their SIGTERM.
-            let wait_timeout = if is_stop_requested {
+            let wait_timeout = if is_asked_to_stop {
                 orders.grace
             } else {
                 LINGER
@@ -227,7 +227,7 @@ async fn supervise(
         _ => {}
     }
     descendants::end(program, timeout(orders.grace, lease.then(sleep))).await;
-    (end, is_stop_requested)
+    (end, is_asked_to_stop)
 }
 
 /// Also reaps the orphans that end meanwhile.

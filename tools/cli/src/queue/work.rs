@@ -115,7 +115,7 @@ pub(super) async fn run(args: &WorkArgs, session: &Session) -> Outcome {
                     End::NotStarted(_) if interrupt.is_set() => Ok(interrupted),
                     end @ (End::NotStarted(_) | End::WantedTerminal) => Err(cannot_run(args, end)),
                     end @ End::Exited(126 | 127) if tally.accepted == 0 => Err(cannot_run(args, end)),
-                    _ if has_work_left && attempt.ended.is_stop_requested => Ok(interrupted),
+                    _ if has_work_left && attempt.ended.is_asked_to_stop => Ok(interrupted),
                     _ if has_work_left && attempt.is_stdout_broken => Err(cannot_print()),
                     _ => continue,
                 }
