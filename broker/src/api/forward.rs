@@ -72,7 +72,8 @@ impl Handle for ForwardRequest {
         }
         call.later(async move {
             let response = reply.await;
-            if response.is_empty() {
+            // A request that has failed on its worker pool may have had its effects. Its empty frame says that this is unknown.
+if response.is_empty() && !response.closes {
                 return Err(invalid("the request has no response"));
             }
             let frame = Bytes::from(response.into_slices().concat());
