@@ -1,4 +1,4 @@
-//! The APIs, one file each. A handler receives a decoded request and responds at once or later.
+//! The APIs of Highwater's own protocol. A handler receives a decoded request and responds at once or later.
 //!
 //! The row of an API in `highwater_protocol::api` defines its permitted senders, its
 //! preconditions and the broker that answers; this module enforces them for all APIs. An API that
@@ -99,7 +99,6 @@ pub(crate) use self::response::{Repeatable, Response};
 pub(crate) use self::write_markers::write as write_markers;
 use crate::access::{Guarded, Permissions};
 use crate::auth::audit::{NOT_LOGGED_IN, NOT_THIS_NODE};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::telemetry::metrics::Stalls;
@@ -217,7 +216,7 @@ pub(crate) fn dispatch(
     if let Err(error) = gate::check(&shared.readiness, api, peer.node_id()) {
         return Eventual::Ready(sender.refuse(api, &shared.metrics, &error));
     }
-    let held = input.remaining().saturating_mul(4);
+    let held = decoded_bytes(input.remaining());
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer| {
         route(Incoming {
             shared,
@@ -233,6 +232,11 @@ pub(crate) fn dispatch(
     } else {
         handle(shared, peer)
     }
+}
+
+/// The memory of a request after decoding. Strings and lists take a small multiple of their encoded size.
+pub(crate) const fn decoded_bytes(encoded_bytes: usize) -> usize {
+    encoded_bytes.saturating_mul(4)
 }
 
 /// A request that is not decoded yet.
@@ -253,8 +257,8 @@ impl Incoming<'_> {
             sender,
             input,
         } = self;
-        // Decoded strings and lists take a small multiple of their encoded size.
-        let held = input.remaining().saturating_mul(4);
+
+        let held = decoded_bytes(input.remaining());
         let request: R = match decode_body(input, sender.version) {
             Ok(request) => request,
             Err(error) => {
@@ -344,7 +348,7 @@ where
     });
     response.await;
     outcome.await.unwrap_or_else(|_| {
-        Err(api_error(
+        Err(ApiError::new(
             ErrorCode::Internal,
             "the request was not answered",
         ))

@@ -135,13 +135,8 @@ impl From<ControllerError> for ChangeError {
 
 impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
-        api_error(error.code(), error.to_string())
+        ApiError::new(error.code(), error.to_string())
     }
-}
-
-fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
-    let message = message.into();
-    ApiError { code, message }
 }
 
 /// This broker's own settings, as far as the controller uses them.

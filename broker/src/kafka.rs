@@ -70,8 +70,9 @@ use uuid::Uuid;
 
 use self::cluster::ClientListener;
 pub(crate) use self::connection::KafkaConnection;
-use self::rules::Guarded;
+use self::rules::KafkaRule;
 use crate::access::Permissions;
+use crate::api::decoded_bytes;
 use crate::api::{
     Client, Handler, Peer, Response, ServedApi, carry_out, carry_out_with, knows_leaders,
     translated,
@@ -87,13 +88,13 @@ use crate::telemetry::metrics::Stalls;
 const NAME_BYTES_MAX: usize = 256;
 
 /// A request of a Kafka client.
-trait HandleKafka: Guarded {
+trait HandleKafka: KafkaRule {
     /// Answers the request.
     fn handle(self, call: KafkaCall<'_>) -> Eventual<Response>;
 }
 
 /// A request that is answered later, from any number of requests to this broker's handlers.
-trait Deferred: Guarded + Send + 'static {
+trait Deferred: KafkaRule + Send + 'static {
     /// Whether the dispatch runs [`Self::respond`] up to its first wait. Appends until then join the connection's
     /// gathering, which lets the journal linger if the connection is paced. Later appends are urgent.
     const BEGINS_AT_DISPATCH: bool = false;
@@ -212,7 +213,7 @@ pub(crate) fn dispatch(
             return CLOSE;
         }
     };
-    let held = body.remaining().saturating_mul(4);
+    let held = decoded_bytes(body.remaining());
     let handle = move |shared: &Arc<Shared>, peer: &mut Peer, connection: &mut KafkaConnection| {
         let call = KafkaCall {
             shared,

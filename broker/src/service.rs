@@ -16,12 +16,3 @@ pub(crate) mod schemas;
 pub(crate) mod time_slice;
 pub(crate) mod topics;
 pub(crate) mod transactions;
-
-use highwater_protocol::error_code::ErrorCode;
-use highwater_replica::api_error::ApiError;
-
-/// The error with this code, and this reason for people.
-pub(crate) fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
-    let message = message.into();
-    ApiError { code, message }
-}

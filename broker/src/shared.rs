@@ -1,7 +1,7 @@
 //! The parts of a running broker, which all of its tasks share.
 //!
-//! Only the code that begins a request or a task holds all of them. A function takes the parts that it uses, and no part imports
-//! [`Shared`].
+//! The code that begins a request or a task holds all of them. A function that uses only one or two takes those, unless it hands
+//! them on. No part imports [`Shared`].
 
 pub(crate) mod cluster;
 pub(crate) mod consumer_sessions;

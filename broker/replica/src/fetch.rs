@@ -6,8 +6,8 @@
 //!                      ▼ │ look_again, when a partition has progressed and when the time is over
 //!                   long poll
 //! ```
-//! The long poll is the caller's: nothing here waits, except for the disk. With [`NEVER_WAITS`], only [`Fetch::locate`] and
-//! [`Fetch::bring_in`] do that.
+//! The long poll is the caller's: nothing here waits, except for the disk. Without [`Fetches::may_block`], only
+//! [`Fetch::locate`] and [`Fetch::bring_in`] do that.
 //!
 //! - `look` reads the partitions of a request once
 //! - `outlook` how much a request in a large session has to read
@@ -56,11 +56,6 @@ pub use tier::{TierRead, TierReads};
 /// A bit of [`Fetches::reader`]: the reader jumps back and forth, as a queue does.
 pub const JUMPS: u64 = 1 << 63;
 
-/// A bit of [`Fetches::reader`]: the thread must not block, so a look gives up where it needs the disk to find batches. The
-/// caller must then call [`Fetch::locate`].
-#[doc(hidden)]
-pub const NEVER_WAITS: u64 = 1 << 62;
-
 /// What a broker does for a consumer that cannot do it itself.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ConsumerNeeds {
@@ -103,6 +98,9 @@ pub struct Fetches<'a> {
     pub tier: Option<&'a dyn TierReads>,
     /// Identifies the connection: readers of the tier take turns.
     pub reader: u64,
+    /// Whether the thread may block. If not, a look gives up where it needs the disk to find batches, and the caller must then
+    /// call [`Fetch::locate`].
+    pub may_block: bool,
 }
 
 /// A fetch that is being answered.
@@ -138,10 +136,6 @@ impl Fetches<'_> {
     const fn verifies_checksums(&self) -> bool {
         let is_queue = self.reader & JUMPS != 0;
         !self.needs.verified_batches && !is_queue
-    }
-
-    const fn may_wait(&self) -> bool {
-        self.reader & NEVER_WAITS == 0
     }
 
     /// Reads what is there for a request.
@@ -286,7 +280,7 @@ impl Fetch {
         };
     }
 
-    /// Whether the last look has given up because of [`NEVER_WAITS`]. Such a fetch is enough, and not resident.
+    /// Whether the last look has given up because it [may not block](Fetches::may_block). Such a fetch is enough, and not resident.
     #[doc(hidden)]
     pub fn is_unlocated(&self) -> bool {
         self.found.is_unlocated
@@ -299,7 +293,7 @@ impl Fetch {
         // A leader announces each high watermark only once.
         let announced = std::mem::take(&mut self.found.announced);
         self.look_again(&Fetches {
-            reader: fetches.reader & !NEVER_WAITS,
+            may_block: true,
             ..*fetches
         });
         self.found.announced.extend(announced);

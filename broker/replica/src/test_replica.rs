@@ -421,6 +421,7 @@ impl Replica {
             needs: ConsumerNeeds::default(),
             tier: None,
             reader: 0,
+            may_block: true,
         }
     }
 

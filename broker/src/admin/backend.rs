@@ -445,23 +445,18 @@ impl AdminBackend for Backend {
     }
 }
 
-fn api_error(code: ErrorCode, message: impl Into<String>) -> ApiError {
-    let message = message.into();
-    ApiError { code, message }
-}
-
 /// Turns the error code of a result into an [`ApiError`].
 fn check(code: ErrorCode, message: Option<String>) -> Result<(), ApiError> {
     match code {
         ErrorCode::None => Ok(()),
-        code => Err(api_error(code, message.unwrap_or_default())),
+        code => Err(ApiError::new(code, message.unwrap_or_default())),
     }
 }
 
 /// The only result of a request about one group or transactional id.
 fn only<T>(results: Vec<T>) -> Result<T, ApiError> {
     let result = results.into_iter().next();
-    result.ok_or_else(|| api_error(ErrorCode::Internal, "the response is empty"))
+    result.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the response is empty"))
 }
 
 /// The reason why a started broker must not answer clients, if there is one. A short lapse of the lease is none: a load

@@ -24,7 +24,6 @@ use super::Response;
 use super::transactions::{self, Leader};
 use super::{Call, Handle, Peer, coordinated};
 use crate::service::acknowledgement::{Wait, acknowledged};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::transactions::api_error_of;
 use crate::shared::Shared;
@@ -50,13 +49,13 @@ async fn abort(
         let message = format!(
             "the transaction belongs to transactional id {id}, whose coordinator will end it: abort it there"
         );
-        return Err(api_error(ErrorCode::PreconditionFailed, message));
+        return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
     }
     // It may have ended in the meantime.
     let open = find(&partition, &request.identity)?;
     if open != found {
         let message = "the producer has written more records, so its coordinator may know the transaction by now: look again";
-        return Err(api_error(ErrorCode::PreconditionFailed, message));
+        return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
     }
     if !shared.cluster.lease.is_valid() {
         return Err(not_leader(&partition));
@@ -70,7 +69,7 @@ async fn abort(
     // As in version 1, the marker has the epoch of the transaction: no coordinator has given the producer another one.
     let appended = partition
         .append_marker(&marker, TransactionVersion::One, shared.clock.stamp())
-        .map_err(|error| api_error(error.code(), error.to_string()))?;
+        .map_err(|error| ApiError::new(error.code(), error.to_string()))?;
     let offset = appended.base_offset.ok_or_else(not_open)?;
     let wait = Wait {
         partition: Arc::clone(&partition),
@@ -88,7 +87,7 @@ async fn abort(
 
 fn not_open() -> ApiError {
     let message = "the producer has no open transaction of this epoch in the partition";
-    api_error(ErrorCode::InvalidTransactionState, message)
+    ApiError::new(ErrorCode::InvalidTransactionState, message)
 }
 
 fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransaction, ApiError> {
@@ -101,7 +100,7 @@ fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransacti
 fn unavailable() -> ApiError {
     let message =
         "not all coordinators of transactions can be asked at the moment; nothing was aborted";
-    api_error(ErrorCode::CoordinatorUnavailable, message)
+    ApiError::new(ErrorCode::CoordinatorUnavailable, message)
 }
 
 /// Whether every coordinator has answered, in its epoch or a later one. An earlier coordinator of the same shard does not

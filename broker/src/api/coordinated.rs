@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use super::Response;
 use super::{Call, Peer};
 use crate::resources::spawn::is_on_worker_pool;
-use crate::service::api_error;
 use crate::service::coordinators::{COMMIT_TIMEOUT, outcomes, until_free};
 use crate::service::decisions::{Now, ask};
 use crate::service::eventual::Eventual;
@@ -210,7 +209,7 @@ async fn in_transaction<R: CoordinatorRequest>(
 /// Refuses a request that asks for too much at once.
 pub(super) fn in_parts(reason: &str) -> ApiError {
     let message = format!("{reason}: send several requests");
-    api_error(ErrorCode::InvalidRequest, message)
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 /// The outcome of a request with one part.

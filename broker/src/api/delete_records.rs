@@ -23,7 +23,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Response;
 use super::{Call, Handle};
-use crate::service::api_error;
 use crate::service::coordinators::check_not_internal;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
@@ -190,7 +189,7 @@ async fn commit(
         // The codes between brokers mean nothing to a client.
         let message =
             format!("the controller has not confirmed the deletion ({reason}); try again");
-        return Err(api_error(ErrorCode::RequestTimedOut, message));
+        return Err(ApiError::new(ErrorCode::RequestTimedOut, message));
     }
     Ok(partition.log_start())
 }
@@ -209,12 +208,15 @@ async fn followed(
             Some(AckState::NotEnoughReplicas) => {
                 let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
                                the records return if one of the others is elected; try again when they are back";
-                return Err(api_error(ErrorCode::NotEnoughReplicasAfterAppend, message));
+                return Err(ApiError::new(
+                    ErrorCode::NotEnoughReplicasAfterAppend,
+                    message,
+                ));
             }
             Some(AckState::Waiting) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
             Some(AckState::Waiting) => {
                 let message = "the leader has deleted the records, but an in-sync replica has not yet; try again";
-                return Err(api_error(ErrorCode::RequestTimedOut, message));
+                return Err(ApiError::new(ErrorCode::RequestTimedOut, message));
             }
             None => return Err(not_leader(&partition)),
         }
@@ -242,7 +244,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
             "topic {topic} is compacted, so the newest record of each key stays: delete keys with tombstones, or \
                  allow the deletion of old records (`highwater topic config {topic} set cleanup.policy=delete,compact`)"
         );
-        return Err(api_error(ErrorCode::PreconditionFailed, message));
+        return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
     }
     // Only committed records may be deleted.
     let high_watermark = partition.high_watermark();
@@ -253,7 +255,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
     let before = wanted.unwrap_or(high_watermark);
     if !partition.high_watermark_is_known() && (wanted.is_none() || before > high_watermark) {
         let message = "the new leader does not know the high watermark yet; try again";
-        return Err(api_error(ErrorCode::OffsetNotAvailable, message));
+        return Err(ApiError::new(ErrorCode::OffsetNotAvailable, message));
     }
     if before > high_watermark {
         let message = format!(
@@ -261,7 +263,7 @@ fn trim(shared: &Shared, &(key, before, may_restore): &Trim) -> Result<Accepted,
             key.1,
             partition.topic()
         );
-        return Err(api_error(ErrorCode::OffsetOutOfRange, message));
+        return Err(ApiError::new(ErrorCode::OffsetOutOfRange, message));
     }
     let accepted = |start| Accepted {
         epoch,

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use highwater_protocol::principal::Principal;
+use highwater_replica::api_error::ApiError;
 
 use super::Response;
 use super::{Call, Handle};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::membership::Membership;
@@ -23,7 +23,7 @@ impl Handle for DiscoverRequest {
             .load(Ordering::Relaxed)
         {
             let message = "it has formed a second cluster, and has stopped";
-            return call.refuse(api_error(ErrorCode::Busy, message));
+            return call.refuse(ApiError::new(ErrorCode::Busy, message));
         }
         let found = discover(
             &call.shared.cluster,

@@ -1,4 +1,4 @@
-//! Fetch in Highwater's own protocol: decodes the request, calls [the service](crate::service::fetch), and encodes its result.
+//! Fetch in Highwater's own protocol: converts the request, calls [the service](crate::service::fetch), and encodes its result.
 
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;

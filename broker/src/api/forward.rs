@@ -17,12 +17,11 @@ use super::{Call, Handle, Peer, dispatch};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::{RECORDS_LINK, is_wrapped};
 use crate::resources::admission::Budget;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Resources;
 
 fn invalid(message: impl Into<String>) -> ApiError {
-    api_error(ErrorCode::InvalidRequest, message)
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 impl Peer {
@@ -73,7 +72,7 @@ impl Handle for ForwardRequest {
         call.later(async move {
             let response = reply.await;
             // A request that has failed on its worker pool may have had its effects. Its empty frame says that this is unknown.
-if response.is_empty() && !response.closes {
+            if response.is_empty() && !response.closes {
                 return Err(invalid("the request has no response"));
             }
             let frame = Bytes::from(response.into_slices().concat());

@@ -13,7 +13,6 @@ use highwater_replica::api_error::ApiError;
 use super::Peer;
 use crate::api::login;
 use crate::resources::clock::Clock;
-use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::readiness::Readiness;
 use crate::shared::security::Security;
@@ -39,7 +38,7 @@ pub(super) fn check_login(
         }
         _ => return Ok(()),
     };
-    Err(api_error(ErrorCode::AuthenticationRequired, message))
+    Err(ApiError::new(ErrorCode::AuthenticationRequired, message))
 }
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
@@ -81,7 +80,7 @@ pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), Ap
 }
 
 fn refused(message: String) -> ApiError {
-    api_error(ErrorCode::InvalidRequest, message)
+    ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ use super::transactions::{first_active, leaders, not_begun};
 use super::{Call, Handle, Peer};
 use crate::access::undescribed::undescribed_group;
 use crate::auth::caller::Caller;
-use crate::service::api_error;
 use crate::service::coordinators::{outcomes, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::service::eventual::Eventual;
@@ -315,7 +314,7 @@ pub(super) fn list<T: Send>(
                 "this broker's list of groups or queues would exceed {bytes_max} bytes: list the groups in some states only, \
                  or delete what is not used"
             );
-            return Err(api_error(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
     }
     let shared = Arc::clone(shared);

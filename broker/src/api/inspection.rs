@@ -18,7 +18,6 @@ use self::scrape::scrape;
 use super::Response;
 use super::{ApiError, Call, Handle, log_level};
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::telemetry::recent_log::RecentLog;
@@ -79,7 +78,7 @@ async fn inspect<T: Send + 'static>(
         look(&shared)
     });
     seen.await
-        .map_err(|error| api_error(ErrorCode::Internal, error.to_string()))
+        .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
 }
 
 /// The settings in force.

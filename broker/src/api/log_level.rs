@@ -8,7 +8,6 @@ use highwater_protocol::messages::{LogLevel, SetLogLevelRequest, SetLogLevelResp
 
 use super::Response;
 use super::{ApiError, Call, Handle};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::telemetry::log_filter::LogFilter;
 use crate::telemetry::log_level;
@@ -35,15 +34,15 @@ impl Handle for SetLogLevelRequest {
 
 fn change(change: &SetLogLevelRequest) -> Result<(), ApiError> {
     let filter = change.filter.as_deref().map(LogFilter::parse).transpose();
-    let filter = filter.map_err(|message| api_error(ErrorCode::InvalidConfig, message))?;
+    let filter = filter.map_err(|message| ApiError::new(ErrorCode::InvalidConfig, message))?;
     let duration = Duration::from_millis(change.duration_ms.into());
     if filter.is_some() && (duration.is_zero() || duration > DURATION_MAX) {
         let message = "a temporary log level lasts from 1ms to 24h; for longer, set log.level";
-        return Err(api_error(ErrorCode::InvalidConfig, message));
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
     let Some(control) = log_level::control() else {
         let message = "the broker is embedded in a program, which sets the log level";
-        return Err(api_error(ErrorCode::PreconditionFailed, message));
+        return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
     };
     match filter {
         Some(filter) => control.set(filter, duration),

@@ -9,7 +9,6 @@ use highwater_protocol::principal::Principal;
 use highwater_replica::api_error::ApiError;
 
 use super::Peer;
-use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 use crate::shared::security::Security;
 use crate::telemetry::metrics::Metrics;
@@ -76,5 +75,5 @@ pub(crate) fn is_removed(cluster: &Cluster, principal: &Principal) -> bool {
 
 fn not_a_broker() -> ApiError {
     let message = "brokers connect to broker.listen, with the certificate of their node; cluster.seeds has to name that port";
-    api_error(ErrorCode::NotAuthorized, message)
+    ApiError::new(ErrorCode::NotAuthorized, message)
 }

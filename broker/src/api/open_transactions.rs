@@ -14,7 +14,6 @@ use highwater_replica::partitions::not_leader;
 
 use super::Response;
 use super::{Call, Handle};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
@@ -53,7 +52,7 @@ fn list(
                     "the request names partition {partition} of topic {} more than once",
                     topic.topic_id
                 );
-                return Err(api_error(ErrorCode::InvalidRequest, message));
+                return Err(ApiError::new(ErrorCode::InvalidRequest, message));
             }
             let found = if left < OF_PARTITION_MAX {
                 Err(full())
@@ -83,7 +82,7 @@ fn list(
 fn full() -> ApiError {
     let message =
         format!("a response has at most {IN_RESPONSE_MAX} transactions: request fewer partitions");
-    api_error(ErrorCode::Busy, message)
+    ApiError::new(ErrorCode::Busy, message)
 }
 
 fn open(

@@ -1,4 +1,4 @@
-//! Produce in Highwater's own protocol: decodes the request, calls [the service](crate::service::produce), and encodes its result.
+//! Produce in Highwater's own protocol: converts the request, calls [the service](crate::service::produce), and encodes its result.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     Acks, ProducePartitionResult, ProduceRequest, ProduceResponse, ProduceTopicResult,
 };
+use highwater_replica::api_error::ApiError;
 
 use super::{Call, Handle, Reply, Response};
 use crate::service::acknowledgement::AckError;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::produce::{
     PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, TransactionParams,
@@ -112,7 +112,7 @@ fn encode(one: &PartitionResult) -> ProducePartitionResult {
 /// The wire has one code, `NotLeader`, for batches that were appended and for those that were not, and only the message tells
 /// them apart. So the messages of these two errors are part of the protocol.
 pub(crate) fn decode_error(result: ProducePartitionResult) -> ProduceError {
-    let error = api_error(result.error, result.message.unwrap_or_default());
+    let error = ApiError::new(result.error, result.message.unwrap_or_default());
     let mut after_append = [AckError::LeaseExpired, AckError::Deposed].into_iter();
     match after_append.find(|known| known.message() == error.message) {
         Some(known) => ProduceError::Unacknowledged(known),

@@ -19,15 +19,11 @@ impl Handle for ReloadCertificatesRequest {
             // One connection occupies one thread at most.
             let _guard = lock.lock().await;
             let reloaded = spawn::blocking(move || reload(certificates.as_deref()));
-            let api_error = |code, error: &dyn std::error::Error| ApiError {
-                code,
-                message: error.to_string(),
-            };
             match reloaded.await {
-                Ok(reloaded) => {
-                    reloaded.map_err(|error| api_error(ErrorCode::PreconditionFailed, &error))
-                }
-                Err(error) => Err(api_error(ErrorCode::Internal, &error)),
+                Ok(reloaded) => reloaded.map_err(|error| {
+                    ApiError::new(ErrorCode::PreconditionFailed, error.to_string())
+                }),
+                Err(error) => Err(ApiError::new(ErrorCode::Internal, error.to_string())),
             }
         })
     }

@@ -23,7 +23,6 @@ use tokio::time::Instant;
 use super::Response;
 use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::produce::preconditions::{
     append_error, check_disk, check_lease, check_storage,
@@ -110,7 +109,7 @@ fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), ApiErro
         None => "is not being restored or mirrored",
     };
     let message = format!("topic {} {problem}", partition.topic());
-    Err(api_error(ErrorCode::PreconditionFailed, message))
+    Err(ApiError::new(ErrorCode::PreconditionFailed, message))
 }
 
 /// Verifies all batches, and returns the first offset if there is one.
@@ -123,7 +122,7 @@ fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, ApiError
         })?;
         if let Some(next) = next.filter(|next| *next != header.base_offset) {
             let message = format!("a batch begins at {}, not at {next}", header.base_offset);
-            return Err(api_error(ErrorCode::InvalidBatch, message));
+            return Err(ApiError::new(ErrorCode::InvalidBatch, message));
         }
         first = first.or(Some(header.base_offset));
         next = Some(header.next_offset());

@@ -16,7 +16,6 @@ use super::Response;
 use super::{Call, Handle};
 use crate::cluster::lease;
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
@@ -31,7 +30,7 @@ impl Handle for DescribeTierRequest {
             let described = spawn::blocking(move || describe(&shared, self.topic_id));
             described
                 .await
-                .map_err(|error| api_error(ErrorCode::Internal, error.to_string()))
+                .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
         })
     }
 }
@@ -116,14 +115,14 @@ impl Handle for CheckTierRequest {
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;
             let checked = spawn::returning(&runtime, check(shared, self)).await;
-            checked.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
+            checked.map_err(|error| ApiError::new(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
 
 async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierCheck, ApiError> {
     let (tier, key) = (&shared.replicas.tier, (request.topic_id, request.partition));
-    let unfit = |message: &str| api_error(ErrorCode::PreconditionFailed, message);
+    let unfit = |message: &str| ApiError::new(ErrorCode::PreconditionFailed, message);
     let partition = shared.replicas.leader(key, None)?;
     if matches!(request.action, TierAction::GiveUp | TierAction::UseStore) {
         record_protection::check(&partition, "a repair that gives up records")?;
@@ -136,7 +135,7 @@ async fn check(shared: Arc<Shared>, request: CheckTierRequest) -> Result<TierChe
     let _guard = tier
         .checks
         .try_acquire()
-        .map_err(|_| api_error(ErrorCode::Busy, "too many checks are running"))?;
+        .map_err(|_| ApiError::new(ErrorCode::Busy, "too many checks are running"))?;
     // A store that has just been emptied or replaced must not pass for lost objects.
     tier.owner
         .look(host)

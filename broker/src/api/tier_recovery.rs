@@ -15,7 +15,6 @@ use highwater_tier::{Host, StoreError};
 use super::Response;
 use super::{Call, Handle};
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::tier::store::NO_STORE;
@@ -26,7 +25,7 @@ impl Handle for RecoverTierRequest {
         call.later(async move {
             let runtime = shared.replicas.tier.runtime()?;
             let answered = spawn::returning(&runtime, take_step(shared, self)).await;
-            answered.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
+            answered.map_err(|error| ApiError::new(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
@@ -43,7 +42,7 @@ fn is_of_tier(name: &str) -> bool {
 }
 
 fn unavailable(error: impl std::fmt::Display) -> ApiError {
-    api_error(ErrorCode::TierUnavailable, error.to_string())
+    ApiError::new(ErrorCode::TierUnavailable, error.to_string())
 }
 
 async fn take_step(
@@ -53,12 +52,12 @@ async fn take_step(
     let (tier, name) = (&shared.replicas.tier, &request.name);
     let host = tier
         .host()
-        .ok_or_else(|| api_error(ErrorCode::PreconditionFailed, NO_STORE))?;
+        .ok_or_else(|| ApiError::new(ErrorCode::PreconditionFailed, NO_STORE))?;
     // A request outlives its connection, so none may queue up.
     let _turn = tier
         .checks
         .try_acquire()
-        .map_err(|_| api_error(ErrorCode::Busy, "too many requests wait for the store"))?;
+        .map_err(|_| ApiError::new(ErrorCode::Busy, "too many requests wait for the store"))?;
     let (mut listed, mut bytes) = (BTreeMap::new(), None);
     match request.step {
         RecoveryStep::List if is_of_tier(name) => {
@@ -75,7 +74,7 @@ async fn take_step(
         }
         RecoveryStep::List | RecoveryStep::Read => {
             let message = "only objects of tiered storage can be read, up to 4 MiB at once";
-            return Err(api_error(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         RecoveryStep::ListTopics => {
             for (name, size) in host.list("").await.map_err(unavailable)? {

@@ -28,7 +28,6 @@ use tokio::time::{Instant, timeout_at};
 use super::Response;
 use super::{Call, Handle};
 use crate::service::acknowledgement::{AckError, Wait, acknowledged};
-use crate::service::api_error;
 use crate::service::coordinators::{check_not_internal, unexpected};
 use crate::service::decisions::{Now, ask};
 use crate::service::eventual::Eventual;
@@ -148,7 +147,7 @@ fn append(
     partition.check_not_mirror()?;
     if !shared.cluster.lease.is_valid() {
         let message = "this broker's lease has expired";
-        return Err(api_error(ErrorCode::NotLeader, message));
+        return Err(ApiError::new(ErrorCode::NotLeader, message));
     }
     match partition.append_marker_in(epoch, marker, version, decided, now) {
         Ok(appended) => Ok(Wait {
@@ -157,7 +156,7 @@ fn append(
             when: appended.ack,
             place,
         }),
-        Err(error) => Err(api_error(error.code(), error.to_string())),
+        Err(error) => Err(ApiError::new(error.code(), error.to_string())),
     }
 }
 
@@ -175,5 +174,5 @@ fn refused(outcome: Outcome<Groups>) -> Option<ApiError> {
 
 fn not_in_time() -> ApiError {
     let message = "the marker was not committed in time";
-    api_error(ErrorCode::RequestTimedOut, message)
+    ApiError::new(ErrorCode::RequestTimedOut, message)
 }

@@ -21,9 +21,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::api_error::ApiError;
 use tracing::{info, warn};
 
-use super::{
-    ChangeError, Controller, api_error, now_ms, or_not_controller, periodic_work, when_free,
-};
+use super::{ChangeError, Controller, now_ms, or_not_controller, periodic_work, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 use crate::controller::first_brokers;
 
@@ -49,7 +47,7 @@ fn check_newcomer(controller: &Controller, node: NodeId) -> Result<(), ApiError>
         let message = format!(
             "node {node} has not stored the metadata of the cluster yet; it will try again"
         );
-        return Err(api_error(ErrorCode::Busy, message));
+        return Err(ApiError::new(ErrorCode::Busy, message));
     }
     Ok(())
 }
@@ -151,7 +149,7 @@ impl ControllerRequest for RegisterBrokerRequest {
                 controller.periodic_work_soon();
                 let message = "other brokers may have failed at the same time, and the controller waits for them for at \
                                most a broker session";
-                return Err(api_error(ErrorCode::Busy, message));
+                return Err(ApiError::new(ErrorCode::Busy, message));
             }
             decide::Registered::Outdated { by } => {
                 info!(node = %self.node_id, start = %self.start, registered = %by, "a registration of an earlier start, or from a copied directory, was refused");

@@ -24,7 +24,7 @@ use crate::auth::caller::{Caller, Origin};
 use crate::cluster::addresses::Addresses;
 use crate::cluster::forwarding::{forward, is_wrapped};
 use crate::cluster::peers::Peers;
-use crate::controller::{Controller, api_error};
+use crate::controller::Controller;
 use crate::resources::spawn::{Erased, erase, restore};
 
 /// Pause between two attempts.
@@ -314,10 +314,10 @@ impl Attempt {
 }
 
 fn nobody(message: &str) -> ApiError {
-    api_error(ErrorCode::NotController, message)
+    ApiError::new(ErrorCode::NotController, message)
 }
 
 fn in_doubt(message: &str) -> ApiError {
     let message = format!("{message}; the change may have been made all the same");
-    api_error(ErrorCode::RequestTimedOut, message)
+    ApiError::new(ErrorCode::RequestTimedOut, message)
 }

@@ -16,10 +16,11 @@ use highwater_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
 };
 use highwater_quorum::ProposeError;
+use highwater_replica::api_error::ApiError;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{ChangeError, Controller, api_error, or_not_controller};
+use super::{ChangeError, Controller, or_not_controller};
 use crate::controller::client::{ControllerRequest, Outcome};
 use crate::controller::move_progress;
 use crate::telemetry::metrics::{AwaitedScrape, ControllerScrape};
@@ -119,13 +120,13 @@ impl ControllerRequest for AlterVotersRequest {
         for node in &self.add {
             if !members.voters.contains(node) && !members.learners.contains(node) {
                 let message = format!("node {node} does not keep the metadata log");
-                return Err(api_error(ErrorCode::UnknownNode, message));
+                return Err(ApiError::new(ErrorCode::UnknownNode, message));
             }
             if !image.broker(*node).is_some_and(BrokerImage::is_active) {
                 let message = format!(
                     "node {node} is not active: a voter that cannot answer makes the quorum weaker"
                 );
-                return Err(api_error(ErrorCode::PreconditionFailed, message));
+                return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
             }
             if voters.insert(*node) {
                 controller.until_it_keeps_up(*node).await;
@@ -135,21 +136,21 @@ impl ControllerRequest for AlterVotersRequest {
             // A node that no longer votes is not an error: the request may be a retry.
             if !voters.remove(node) && !members.learners.contains(node) {
                 let message = format!("node {node} does not keep the metadata log");
-                return Err(api_error(ErrorCode::UnknownNode, message));
+                return Err(ApiError::new(ErrorCode::UnknownNode, message));
             }
         }
         if voters.is_empty() {
             let message = "at least one node has to vote";
-            return Err(api_error(ErrorCode::PreconditionFailed, message));
+            return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
         }
         match controller.quorum.set_voters(&voters).await {
             // A new controller first completes the change that its predecessor has begun.
             Err(ProposeError::Members(reason)) if controller.quorum.is_changing_voters() => {
-                return Err(api_error(ErrorCode::Busy, reason));
+                return Err(ApiError::new(ErrorCode::Busy, reason));
             }
             Err(ProposeError::Unknown(reason)) => return Err(ChangeError::InDoubt(reason).into()),
             Err(ProposeError::Members(reason)) => {
-                return Err(api_error(ErrorCode::PreconditionFailed, reason));
+                return Err(ApiError::new(ErrorCode::PreconditionFailed, reason));
             }
             outcome => or_not_controller(outcome)?,
         }
@@ -188,7 +189,7 @@ impl ControllerRequest for BalanceRequest {
                          cancels the first",
                         left.len()
                     );
-                    return Err(api_error(ErrorCode::PreconditionFailed, message));
+                    return Err(ApiError::new(ErrorCode::PreconditionFailed, message));
                 }
                 Ok(controller.moves_under_way().await?)
             }

@@ -14,10 +14,11 @@ use highwater_protocol::messages::{
     AlterPartitionRequest, ElectLeadersRequest, ElectLeadersResponse, ElectionKind, MoveReason,
     MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsResponse, TopicPartition,
 };
+use highwater_replica::api_error::ApiError;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info};
 
-use super::{ChangeError, Controller, api_error, when_free};
+use super::{ChangeError, Controller, when_free};
 use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 use crate::controller::comparisons;
 
@@ -101,7 +102,7 @@ impl ControllerRequest for ElectLeadersRequest {
         };
         if self.kind == ElectionKind::Node && self.node_id.is_none() {
             let message = "the request does not say which node to elect";
-            return Err(api_error(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         let (request, before) = (self.clone(), controller.image());
         let change = controller.change_image(move |image| {

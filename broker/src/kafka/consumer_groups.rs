@@ -14,6 +14,7 @@ use highwater_kafka::messages::consumer_group_heartbeat::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages as m;
+use highwater_replica::api_error::ApiError;
 use uuid::Uuid;
 
 use super::acls::authorized_operations;
@@ -24,7 +25,6 @@ use super::{Deferred, HandleKafka, Handlers, KafkaCall, epoch_number, known, uui
 use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
 use crate::api::groups::of_caller;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 
@@ -224,7 +224,7 @@ impl Deferred for ConsumerGroupDescribeRequest {
         for ids in all.chunks(PARTS_MAX) {
             let described = if bytes > RESPONSE_BYTES_MAX {
                 let message = "too many groups: send several requests";
-                Err(api_error(ErrorCode::InvalidRequest, message))
+                Err(ApiError::new(ErrorCode::InvalidRequest, message))
             } else {
                 let groups = ids.to_vec();
                 handlers.ask(m::DescribeGroupsRequest { groups }).await

@@ -1,4 +1,4 @@
-//! Fetch in Kafka's protocol: decodes the request, calls [the service](crate::service::fetch), and encodes its result.
+//! Fetch in Kafka's protocol: converts the request, calls [the service](crate::service::fetch), and encodes its result.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use highwater_replica::key::Key;
 
 use super::cluster::{ClientListener, node_number};
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Topic, partition_id, topic_ref};
+use super::partitions::{partition_id, topic_ref};
 use super::{
     HandleKafka, KafkaCall, Recipient, epoch_number, known, offset_number, throttle_time, uuid,
 };
@@ -344,7 +344,7 @@ fn moved(topics: &mut [FetchableTopicResponse]) -> impl Iterator<Item = Moved<'_
         let partitions = of_topic.partitions.iter_mut();
         let moved = partitions.filter(|partition| has_moved(partition.error_code));
         moved.map(move |partition| Moved {
-            topic: Topic::new(name.clone(), id),
+            topic: topic_ref(name.clone(), id),
             partition: partition.partition_index,
             error: partition.error_code,
             leader: &mut partition.current_leader,

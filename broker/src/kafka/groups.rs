@@ -48,7 +48,6 @@ use super::acls::authorized_operations;
 use super::cluster::{endpoints, node_number};
 use super::{Deferred, Handlers, epoch_number, known};
 use crate::api::coordinated::PARTS_MAX;
-use crate::service::api_error;
 use crate::service::coordinators::ask_one;
 use crate::shared::coordinators::Coordinators;
 
@@ -104,7 +103,7 @@ impl Deferred for FindCoordinatorRequest {
         };
         let found = match kind {
             Some(kind) => find_all(handlers, kind, &keys).await,
-            None => Err(api_error(
+            None => Err(ApiError::new(
                 ErrorCode::InvalidRequest,
                 "only groups and transactional ids have coordinators",
             )),
@@ -325,7 +324,7 @@ fn joined_response(joined: ClassicJoined) -> JoinGroupResponse {
 }
 
 pub(super) fn wrong_reply() -> ApiError {
-    api_error(WRONG_REPLY, "unexpected response from the coordinator")
+    ApiError::new(WRONG_REPLY, "unexpected response from the coordinator")
 }
 
 /// A member in a generation. A negative one becomes one that no group has.
@@ -337,7 +336,7 @@ fn sender(
 ) -> Result<ClassicSender, ApiError> {
     if group_id.is_empty() {
         let message = "the group id must not be empty";
-        return Err(api_error(ErrorCode::InvalidGroupId, message));
+        return Err(ApiError::new(ErrorCode::InvalidGroupId, message));
     }
     let generation = known(generation).unwrap_or(u32::MAX);
     Ok(ClassicSender {
@@ -369,7 +368,7 @@ async fn sync(
         && (request.protocol_type.is_none() || request.protocol_name.is_none())
     {
         let message = "the member must name its protocol";
-        return Err(api_error(ErrorCode::InconsistentGroupProtocol, message));
+        return Err(ApiError::new(ErrorCode::InconsistentGroupProtocol, message));
     }
     let group_id = request.group_id;
     let assignments = request.assignments.into_iter();
@@ -710,7 +709,7 @@ async fn list(
     let with_reserved = false;
     let queues = handlers.ask(m::ListQueuesRequest { with_reserved }).await?;
     if groups.loading + queues.loading > 0 {
-        return Err(api_error(
+        return Err(ApiError::new(
             ErrorCode::CoordinatorLoading,
             "groups are missing",
         ));

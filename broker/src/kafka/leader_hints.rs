@@ -9,7 +9,8 @@ use highwater_protocol::ids::NodeId;
 
 use super::cluster::{ClientListener, endpoints, node_number};
 use super::epoch_number;
-use super::partitions::Topic;
+use crate::shared::topic_ref::TopicRef;
+
 use crate::api::knows_leaders;
 use crate::shared::Shared;
 
@@ -20,7 +21,7 @@ pub(super) const fn has_moved(error: i16) -> bool {
 
 /// A partition in a response with such an error, and the place for its new leader.
 pub(super) struct Moved<'a> {
-    pub(super) topic: Topic,
+    pub(super) topic: TopicRef,
     pub(super) partition: i32,
     pub(super) error: i16,
     pub(super) leader: &'a mut LeaderIdAndEpoch,
@@ -60,7 +61,7 @@ pub(super) fn name_leaders<'a>(
 
 /// The leader of a partition, if it is another one than the client thinks.
 fn find(image: &ClusterImage, this: NodeId, moved: &Moved<'_>) -> Option<LeaderIdAndEpoch> {
-    let topic = image.topic_by_id(moved.topic.find(image).ok()?)?;
+    let topic = moved.topic.find(image)?;
     let index = usize::try_from(moved.partition).ok()?;
     let partition = topic.partitions.get(index)?;
     // This broker may have given up a leadership of which the metadata does not know yet. If it leads in a later epoch

@@ -1,4 +1,4 @@
-//! Produce in Kafka's protocol: decodes the request, calls [the service](crate::service::produce), and encodes its result.
+//! Produce in Kafka's protocol: converts the request, calls [the service](crate::service::produce), and encodes its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::BatchHeader;
+use highwater_replica::api_error::ApiError;
 
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Topic, partition_id, topic_ref};
+use super::partitions::{partition_id, topic_ref};
 use super::transactions::transaction_rules;
 use super::{HandleKafka, KafkaCall, Recipient, offset_number, throttle_time, uuid};
 use crate::api::Response;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::produce::{
     Malformed, PartitionBatches, PartitionResult, ProduceError, ProduceParams, Produced, Producer,
@@ -112,7 +112,7 @@ fn params(request: ProduceRequest, acks: Acks, version: i16) -> ProduceParams {
 
 #[cold]
 fn refuse_acks(request: ProduceRequest, call: KafkaCall<'_>) -> Eventual<Response> {
-    let invalid = api_error(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
+    let invalid = ApiError::new(ErrorCode::InvalidRequest, "acks must be -1, 0 or 1");
     let responses = request.topic_data.into_iter().map(|topic| {
         let name = topic_ref(topic.name.clone(), topic.topic_id).to_string();
         let partitions = topic.partition_data.iter().map(|one| {
@@ -221,7 +221,7 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
         let partitions = of_topic.partition_responses.iter_mut();
         let moved = partitions.filter(|partition| has_moved(partition.error_code));
         moved.map(move |partition| Moved {
-            topic: Topic::new(name.clone(), id),
+            topic: topic_ref(name.clone(), id),
             partition: partition.index,
             error: partition.error_code,
             leader: &mut partition.current_leader,

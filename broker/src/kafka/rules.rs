@@ -19,7 +19,7 @@ use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, Transact
 use crate::access::{CLUSTER, Permissions, Resource};
 
 /// An API with its rule.
-pub(super) trait Guarded: Request {
+pub(super) trait KafkaRule: Request {
     /// The response, if the whole request is refused. Not called in the mode `off`.
     fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response>;
 }
@@ -50,7 +50,7 @@ fn as_producer(permissions: &Permissions<'_>, transactional_id: &str) -> Option<
 /// APIs whose responses have an error of the whole request: `module::Request => |request, permissions| code;`
 macro_rules! whole {
     ($( $($module:ident::$name:ident),+ => |$request:pat_param, $permissions:pat_param| $code:expr; )*) => {$($(
-        impl Guarded for k::$module::$name {
+        impl KafkaRule for k::$module::$name {
             fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
                 type Response = <k::$module::$name as Request>::Response;
                 let ($request, $permissions) = (self, permissions);
@@ -93,7 +93,7 @@ whole! {
 /// APIs that are never refused as a whole here.
 macro_rules! in_parts {
     ($($module:ident::$name:ident),+ $(,)?) => {$(
-        impl Guarded for k::$module::$name {
+        impl KafkaRule for k::$module::$name {
             fn denial(&self, _: &Permissions<'_>) -> Option<Self::Response> {
                 None
             }
@@ -146,14 +146,14 @@ in_parts! {
     alter_client_quotas::AlterClientQuotasRequest,
 }
 
-impl Guarded for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
+impl KafkaRule for k::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
     fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         let error_code = denied(permissions, Alter, CLUSTER)?;
         Some(super::log_dirs::results(self, |_, _, _| error_code))
     }
 }
 
-impl Guarded for k::offset_commit::OffsetCommitRequest {
+impl KafkaRule for k::offset_commit::OffsetCommitRequest {
     fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::offset_commit::{
             OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -178,7 +178,7 @@ impl Guarded for k::offset_commit::OffsetCommitRequest {
     }
 }
 
-impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
+impl KafkaRule for k::txn_offset_commit::TxnOffsetCommitRequest {
     fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::txn_offset_commit::{
             TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -203,7 +203,7 @@ impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
     }
 }
 
-impl Guarded for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
+impl KafkaRule for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
     fn denial(&self, permissions: &Permissions<'_>) -> Option<Self::Response> {
         use k::add_partitions_to_txn::{
             AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse,

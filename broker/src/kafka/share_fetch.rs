@@ -29,7 +29,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::Topic;
+use crate::shared::topic_ref::TopicRef;
+
 use super::topics::Refused;
 use super::{HandleKafka, Handlers, KafkaCall, known, offset_number, throttle_time, uuid};
 use crate::api::Response;
@@ -318,7 +319,7 @@ impl Exchange {
             let mut errors = [one.error_code, one.acknowledge_error_code].into_iter();
             Some(Moved {
                 error: errors.find(|error| has_moved(*error))?,
-                topic: Topic::new(String::new(), uuid(at.topic_id)),
+                topic: TopicRef::Id(at.topic_id),
                 partition: at.partition.get().cast_signed(),
                 leader: &mut one.current_leader,
             })

@@ -15,7 +15,6 @@ use super::acls::authorized_operations;
 use super::consumer_groups::{JOIN, LEAVE, assignment, described_assignment, valid_names};
 use super::groups::{RESPONSE_BYTES_MAX, distinct, state_of_queue};
 use super::{Deferred, Handlers, epoch_number, known};
-use crate::service::api_error;
 use crate::shared::cluster::Cluster;
 
 impl Handlers {
@@ -27,7 +26,7 @@ impl Handlers {
     ) -> Result<m::DescribeQueueResponse, ApiError> {
         *bytes += 500;
         if *bytes > RESPONSE_BYTES_MAX {
-            return Err(api_error(ErrorCode::InvalidRequest, "too many groups"));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, "too many groups"));
         }
         let (queue, pages_of) = (name.to_owned(), Vec::new());
         let queue = self
@@ -47,9 +46,10 @@ impl Handlers {
             *bytes += 500 * (1 + member.topics.len()) + 4 * assigned.sum::<usize>();
         }
         match queue.definition.kind {
-            m::QueueKind::Reserved => {
-                Err(api_error(ErrorCode::GroupNotFound, "it has only settings"))
-            }
+            m::QueueKind::Reserved => Err(ApiError::new(
+                ErrorCode::GroupNotFound,
+                "it has only settings",
+            )),
             _ => Ok(queue),
         }
     }
@@ -66,7 +66,7 @@ impl Deferred for ShareGroupHeartbeatRequest {
             topics: self.subscribed_topic_names.as_deref().map(valid_names),
             rack: self.rack_id.filter(|rack| !rack.is_empty()),
         };
-        let invalid = |message| Err(api_error(ErrorCode::InvalidRequest, message));
+        let invalid = |message| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         let result = match self.member_epoch {
             _ if request.queue.is_empty() => invalid("the group id must not be empty"),
             epoch if epoch < LEAVE => invalid("the member epoch must be -1 or more"),

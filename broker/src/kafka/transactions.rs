@@ -52,7 +52,6 @@ use super::partitions::{Topic, Use};
 use super::{Deferred, HandleKafka, Handlers, KafkaCall, known};
 use crate::api::Response;
 use crate::api::coordinated::PARTS_MAX;
-use crate::service::api_error;
 use crate::service::coordinators::ask_one;
 use crate::service::eventual::Eventual;
 use crate::service::transactions::{self, TransactionRules, done};
@@ -65,7 +64,7 @@ const HELD_MAX: Duration = Duration::from_secs(3);
 async fn in_time<T>(work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     timeout(HELD_MAX, work).await.unwrap_or_else(|_| {
         let message = "the last transaction of the producer has not ended yet";
-        Err(api_error(ErrorCode::ConcurrentTransactions, message))
+        Err(ApiError::new(ErrorCode::ConcurrentTransactions, message))
     })
 }
 
@@ -74,13 +73,14 @@ const VERSION_TWO_FROM: i16 = 5;
 
 fn identity(producer_id: i64, producer_epoch: i16) -> Result<m::ProducerIdentity, ApiError> {
     let producer_id = known(producer_id).ok_or_else(|| {
-        api_error(
+        ApiError::new(
             ErrorCode::TransactionNotFound,
             "the producer id is negative",
         )
     })?;
-    let producer_epoch = known(producer_epoch)
-        .ok_or_else(|| api_error(ErrorCode::ProducerFenced, "the producer epoch is negative"))?;
+    let producer_epoch = known(producer_epoch).ok_or_else(|| {
+        ApiError::new(ErrorCode::ProducerFenced, "the producer epoch is negative")
+    })?;
     Ok(m::ProducerIdentity {
         producer_id: ProducerId::new(producer_id),
         producer_epoch: ProducerEpoch::new(producer_epoch),
@@ -133,7 +133,7 @@ impl Handlers {
     ) -> Result<Reply, ApiError> {
         if transactional_id.is_empty() {
             let message = "the transactional id must not be empty";
-            return Err(api_error(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         let request = match version {
             TransactionVersion::One => Request::OnConnection {
@@ -162,7 +162,7 @@ impl Deferred for InitProducerIdRequest {
         let initialized = match self.transactional_id {
             _ if (self.producer_id == -1) != (self.producer_epoch == -1) => {
                 let message = "a producer id and its epoch go together";
-                Err(api_error(ErrorCode::InvalidRequest, message))
+                Err(ApiError::new(ErrorCode::InvalidRequest, message))
             }
             None => {
                 let request = m::InitProducerIdRequest { reserved: false };
@@ -572,7 +572,7 @@ where
         if page.unavailable > 0 {
             let message =
                 "the list would lack the transactions of coordinators that are offline or loading";
-            return Err(api_error(ErrorCode::CoordinatorLoading, message));
+            return Err(ApiError::new(ErrorCode::CoordinatorLoading, message));
         }
         after = page
             .transactions
@@ -595,7 +595,7 @@ where
             let message = format!(
                 "this broker's list of transactional ids would exceed {bytes_max} bytes: list those in some states only"
             );
-            return Err(api_error(ErrorCode::InvalidRequest, message));
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
         }
         if !page.has_more || after.is_none() {
             return Ok(states);

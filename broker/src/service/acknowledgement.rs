@@ -12,7 +12,6 @@ use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::partition::{Acknowledgement, Partition};
 use tokio::time::{Instant, timeout_at};
 
-use super::api_error;
 use crate::cluster::lease::Lease;
 use crate::shared::cluster::Cluster;
 
@@ -63,7 +62,7 @@ impl AckError {
 
 impl From<AckError> for ApiError {
     fn from(error: AckError) -> Self {
-        api_error(error.code(), error.message())
+        ApiError::new(error.code(), error.message())
     }
 }
 

@@ -17,7 +17,6 @@ use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_protocol::principal::Principal;
 use highwater_replica::api_error::ApiError;
 
-use super::api_error;
 use crate::access::{Guarded, Permissions};
 use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
@@ -109,7 +108,7 @@ fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Ap
             since,
             in_force,
         };
-        return Err(api_error(refused.code(), refused.to_string()));
+        return Err(ApiError::new(refused.code(), refused.to_string()));
     }
     Ok(())
 }

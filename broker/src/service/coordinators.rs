@@ -18,7 +18,6 @@ use highwater_protocol::messages::{BrokerEndpoint, CoordinatorKind};
 use highwater_replica::api_error::ApiError;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::api_error;
 use super::decisions::{Now, ask};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -97,7 +96,7 @@ pub(crate) fn check_not_internal(topic: &TopicName) -> Result<(), ApiError> {
         let message = format!(
             "topic {topic} is internal: only coordinators write to it and delete its records"
         );
-        return Err(api_error(ErrorCode::InvalidTopic, message));
+        return Err(ApiError::new(ErrorCode::InvalidTopic, message));
     }
     Ok(())
 }
@@ -105,7 +104,7 @@ pub(crate) fn check_not_internal(topic: &TopicName) -> Result<(), ApiError> {
 /// A coordinator's reply does not belong to the kind of the request.
 pub(crate) fn unexpected(reply: &dyn fmt::Debug) -> ApiError {
     let message = format!("unexpected response from the coordinator: {reply:?}");
-    api_error(ErrorCode::Internal, message)
+    ApiError::new(ErrorCode::Internal, message)
 }
 
 /// The coordinator of an id, according to the metadata.

@@ -16,7 +16,6 @@ use highwater_replica::api_error::ApiError;
 use highwater_replica::fetch::Outlook;
 use tokio::sync::oneshot;
 
-use super::api_error;
 use crate::resources::spawn::{RequestClass, is_on_worker_pool};
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -256,7 +255,7 @@ impl<T: Send + 'static> Eventual<T> {
             Self::Ready(result) => Ok(result),
             Self::Pending(pending) => {
                 let failed = || {
-                    Err(api_error(
+                    Err(ApiError::new(
                         ErrorCode::Internal,
                         "the request has failed on its worker pool",
                     ))

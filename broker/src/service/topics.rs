@@ -8,7 +8,6 @@ use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{AclOperation, ResourceKind};
 use highwater_replica::api_error::ApiError;
 
-use super::api_error;
 use crate::access::{MESSAGES_MAX, Permissions};
 use crate::shared::cluster::Cluster;
 use crate::shared::topic_ref::TopicRef;
@@ -38,7 +37,7 @@ pub(super) fn authorize(
                 .topic(name)
                 .map(|topic| topic.id);
             found.ok_or_else(|| {
-                api_error(
+                ApiError::new(
                     ErrorCode::UnknownTopicOrPartition,
                     "the topic does not exist",
                 )

@@ -1,4 +1,4 @@
-//! This broker's view of its cluster, and its connections to the other brokers.
+//! The part of a running broker that holds what the layers `cluster` and `controller` provide.
 
 use std::sync::{Arc, OnceLock};
 

@@ -94,6 +94,7 @@ impl Replicas {
             needs: ConsumerNeeds::default(),
             tier: Some(&self.tier),
             reader: 0,
+            may_block: true,
         }
     }
 

@@ -97,6 +97,7 @@ impl Replicas {
                 .as_ref()
                 .map(|tiering| &*tiering.shared as &dyn TierReads),
             reader: 0,
+            may_block: true,
         }
     }
 

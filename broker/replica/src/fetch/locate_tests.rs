@@ -7,8 +7,8 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::Acks;
 use highwater_storage::{Durability, EngineOptions};
 
+use super::Fetches;
 use super::tail_tests::request;
-use super::{Fetches, NEVER_WAITS};
 use crate::test_replica::{Replica, batch, wait_for};
 
 #[test]
@@ -30,7 +30,7 @@ fn a_fetch_that_never_waits_leaves_a_closed_segment_to_a_second_look() {
 
     let request = request(None, Offset::ZERO);
     let fetches = Fetches {
-        reader: NEVER_WAITS,
+        may_block: false,
         ..leader.fetches()
     };
     let mut fetch = fetches.begin(request, Moment::from_millis(1)).unwrap();

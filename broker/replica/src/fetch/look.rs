@@ -56,7 +56,7 @@ pub(super) struct Found {
     pub(super) is_loading: bool,
     /// See [`super::Fetch::is_unlocated`].
     pub(super) is_unlocated: bool,
-    /// See [`super::Response::files`].
+    /// See [`super::FetchOutput::files`].
     pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
@@ -64,7 +64,7 @@ pub(super) struct Found {
     forfeited: usize,
     /// Partitions whose next batch did not fit.
     misses: u32,
-    /// See [`super::Response::follower_bytes`].
+    /// See [`super::FetchOutput::follower_bytes`].
     pub(super) follower_bytes: usize,
     pub(super) redirects: Vec<FetchRedirect>,
     /// The partitions whose high watermarks a follower needs at once, for its consumers.
@@ -271,7 +271,7 @@ impl Found {
             },
             is_at_follower,
             work: Work::History,
-            may_wait: fetches.may_wait(),
+            may_wait: fetches.may_block,
             skips: if fetches.needs.skipped_empty_batches {
                 SKIPS_MAX
             } else {
@@ -591,7 +591,7 @@ impl Found {
                         recheck: Recheck::WithinAllowance,
                         is_at_follower: false,
                         work: Work::CatchUp,
-                        may_wait: fetches.may_wait(),
+                        may_wait: fetches.may_block,
                         skips: 0,
                         left,
                         bytes_max: requested.bytes_max,

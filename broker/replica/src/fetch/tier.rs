@@ -9,8 +9,8 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{AbortedBatches, FetchPartitionResult};
 use highwater_protocol::record_batch::Batches;
 
+use super::Fetches;
 use super::look::{Bounds, Found, without_records};
-use super::{Fetches, NEVER_WAITS};
 use crate::partition::Partition;
 use crate::storage_error::read_error;
 
@@ -72,7 +72,7 @@ impl Found {
         if bounds.offset >= bounds.end {
             return None;
         }
-        let reader = fetches.reader & !NEVER_WAITS;
+        let reader = fetches.reader;
         let read = match fetches.tier {
             Some(tier) => tier.read(partition, bounds.offset, bounds.capacity(), reader),
             None => TierRead::Unavailable(

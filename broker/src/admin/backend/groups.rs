@@ -13,7 +13,7 @@ use highwater_protocol::views::{
 use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 
-use super::{api_error, check, only};
+use super::{check, only};
 use crate::admin::{GroupReset, GroupsView, ResetTo, ResetView};
 use crate::api::coordinated::PARTS_MAX;
 use crate::service::cluster_client::ClusterClient;
@@ -190,7 +190,7 @@ pub(crate) async fn plan(
     for ((at, key), found) in selected.iter().zip(found.chunks(3)) {
         let [Some(start), Some(end), Some(time)] = found else {
             let message = format!("the leader of {at} does not respond");
-            return Err(api_error(ErrorCode::PartitionOffline, message));
+            return Err(ApiError::new(ErrorCode::PartitionOffline, message));
         };
         let start = start.offset.unwrap_or_default();
         let end = end.offset.unwrap_or_default().max(start);
@@ -203,7 +203,7 @@ pub(crate) async fn plan(
         let before = before.get(key).copied();
         let plan = Reset::plan(at.clone(), Bounds { start, end }, before, to);
         let plan =
-            plan.map_err(|error| api_error(ErrorCode::OffsetOutOfRange, error.to_string()))?;
+            plan.map_err(|error| ApiError::new(ErrorCode::OffsetOutOfRange, error.to_string()))?;
         offsets.push(ResetOffset::new(&plan, !reset.dry_run));
     }
     Ok(offsets)
@@ -219,7 +219,7 @@ pub(crate) fn select(
     let names: BTreeSet<&str> = reset.topics.iter().map(String::as_str).collect();
     let some: BTreeSet<u32> = reset.partitions.iter().copied().collect();
     for name in names {
-        let unknown = |what: String| api_error(ErrorCode::UnknownTopicOrPartition, what);
+        let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
         let topic = image.topic(name).filter(|_| !is_internal(name));
         let topic = topic.ok_or_else(|| unknown(format!("topic {name} does not exist")))?;
         let there = topic.partitions.len();
@@ -275,7 +275,7 @@ async fn commit(
         refused.map_or(Ok(()), |result| {
             let message = result.message;
             let message = message.unwrap_or_else(|| "refused by the coordinator".to_owned());
-            Err(api_error(result.error, message))
+            Err(ApiError::new(result.error, message))
         })
     };
     client.ask_coordinator(KIND, name, &request, all).await

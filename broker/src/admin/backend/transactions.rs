@@ -15,7 +15,7 @@ use highwater_protocol::views::{
 use highwater_replica::api_error::ApiError;
 use highwater_replica::key::Key;
 
-use super::{api_error, check, only};
+use super::{check, only};
 use crate::admin::{HangingAbort, HangingView, TransactionsView};
 use crate::service::cluster_client::ClusterClient;
 
@@ -119,7 +119,7 @@ async fn find_hanging(
     let listed = list_open(client, 0).await?;
     if listed.loading > 0 {
         let message = "some coordinators are offline or reading their log: try again";
-        return Err(api_error(ErrorCode::CoordinatorLoading, message));
+        return Err(ApiError::new(ErrorCode::CoordinatorLoading, message));
     }
     for (id, one) in listed.transactions {
         if producers.contains(&one.producer_id) {
@@ -162,7 +162,7 @@ pub(super) async fn abort_hanging(
     let image = client.image();
     let topic = image.topic(&abort.topic).ok_or_else(|| {
         let message = format!("topic {} does not exist", abort.topic);
-        api_error(ErrorCode::UnknownTopicOrPartition, message)
+        ApiError::new(ErrorCode::UnknownTopicOrPartition, message)
     })?;
     let partition = PartitionId::new(abort.partition);
     let (open, _) = find_hanging(client, &image).await?;
@@ -175,7 +175,7 @@ pub(super) async fn abort_hanging(
             "no transaction of producer {} hangs in {}/{partition}",
             abort.producer_id, abort.topic
         );
-        return Err(api_error(ErrorCode::TransactionNotFound, message));
+        return Err(ApiError::new(ErrorCode::TransactionNotFound, message));
     };
     let request = m::AbortHangingTransactionRequest {
         topic_id: topic.id,

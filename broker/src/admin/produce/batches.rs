@@ -18,7 +18,6 @@ use highwater_schemas::rest::Failure;
 
 use super::codes;
 use super::delivery::{Failed, Outcome};
-use crate::service::api_error;
 use crate::shared::Shared;
 
 /// Memory for the place of a record, and for its entry in the response.
@@ -148,7 +147,7 @@ impl Batcher {
             partitions: BTreeMap::new(),
             places: Vec::new(),
             unwritten: Failed {
-                error: Arc::new(api_error(ErrorCode::Busy, late)),
+                error: Arc::new(ApiError::new(ErrorCode::Busy, late)),
                 is_at_fault: false,
             },
             errors: Vec::new(),

@@ -6,8 +6,6 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_replica::api_error::ApiError;
 use highwater_schemas::rest::Failure;
 
-use crate::service::api_error;
-
 pub(super) const BAD_REQUEST: u32 = 400;
 const NOT_LOGGED_IN: u32 = 40101;
 const NOT_AUTHORIZED: u32 = 40301;
@@ -50,10 +48,10 @@ pub(super) fn as_error(failure: &Failure) -> ApiError {
         _ => {
             // Its own message can quote a record.
             let message = "a request over HTTP is invalid; its response names the cause";
-            return api_error(ErrorCode::InvalidBatch, message);
+            return ApiError::new(ErrorCode::InvalidBatch, message);
         }
     };
-    api_error(code, failure.message.as_str())
+    ApiError::new(code, failure.message.as_str())
 }
 
 fn of_request(code: ErrorCode) -> u32 {

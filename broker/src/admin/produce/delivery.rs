@@ -25,7 +25,6 @@ use crate::api::produce::decode_error;
 use crate::auth::caller::Origin;
 use crate::cluster::forwarding::{RECORDS_LINK, forward};
 use crate::cluster::peers::{self, Peers};
-use crate::service::api_error;
 use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
 use crate::service::time_slice::TimeSlice;
 use crate::service::topics::TopicPartitions;
@@ -146,16 +145,16 @@ impl Delivery<'_> {
                 self.produce_here(partitions).await
             }
             Some(leader) => self.forward(leader, partitions).await,
-            None if self.is_topic_deleted() => Err(api_error(
+            None if self.is_topic_deleted() => Err(ApiError::new(
                 ErrorCode::UnknownTopicId,
                 "the topic was deleted",
             )),
-            None => Err(api_error(
+            None => Err(ApiError::new(
                 ErrorCode::NotLeader,
                 "the partition has no leader; `highwater doctor` says why",
             )),
         };
-        let missing = api_error(
+        let missing = ApiError::new(
             ErrorCode::Internal,
             "the leader's response lacks the partition",
         );
@@ -288,13 +287,13 @@ fn api_error_of(leader: NodeId, error: RequestError) -> ApiError {
     match error {
         RequestError::Refused { code, message } => ApiError { code, message },
         error @ RequestError::TooLarge { .. } => {
-            api_error(ErrorCode::FrameTooLarge, error.to_string())
+            ApiError::new(ErrorCode::FrameTooLarge, error.to_string())
         }
-        error if error.may_have_committed() => api_error(
+        error if error.may_have_committed() => ApiError::new(
             ErrorCode::RequestTimedOut,
             format!("broker {leader} has not answered, and may have written the records: {error}"),
         ),
-        error => api_error(
+        error => ApiError::new(
             ErrorCode::NotLeader,
             format!("broker {leader}, which leads the partition, cannot be reached: {error}"),
         ),
@@ -316,7 +315,7 @@ mod tests {
             };
             ProduceError::Other(api_error_of(NodeId::new(2), error))
         };
-        let other = |code| ProduceError::Other(api_error(code, ""));
+        let other = |code| ProduceError::Other(ApiError::new(code, ""));
         for (refused, expected) in [
             (lost(false), true),
             (other(ErrorCode::NotLeader), true),

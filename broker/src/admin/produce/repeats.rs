@@ -74,15 +74,15 @@ impl Repeats {
 #[cfg(test)]
 mod tests {
     use highwater_protocol::error_code::ErrorCode;
+    use highwater_replica::api_error::ApiError;
 
     use super::super::delivery::Failed;
     use super::*;
-    use crate::service::api_error;
 
     #[test]
     fn only_a_bounded_number_of_failed_chunks_and_lines_is_remembered() {
         let failed = Failed {
-            error: Arc::new(api_error(ErrorCode::Busy, "a test")),
+            error: Arc::new(ApiError::new(ErrorCode::Busy, "a test")),
             is_at_fault: false,
         };
         for (lines, kept) in [(2, REQUESTS_MAX), (LINES_MAX / 2, 2)] {

@@ -23,7 +23,6 @@ use tracing::{debug, warn};
 use super::{Progress, Proof, Session};
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
-use crate::service::api_error;
 use crate::shared::Shared;
 
 /// An error response waits for this time, and for up to twice as long in addition.
@@ -272,7 +271,7 @@ impl Attempt {
             }
             Denial::NotNow(message) => {
                 counters.deferred.inc();
-                api_error(ErrorCode::Busy, message)
+                ApiError::new(ErrorCode::Busy, message)
             }
         };
         let [share] = random::bytes();

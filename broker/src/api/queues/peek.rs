@@ -17,7 +17,6 @@ use super::work::no_lease;
 use crate::api::Response;
 use crate::api::{Call, Handle};
 use crate::cluster::lease;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::draining::Draining;
@@ -70,7 +69,7 @@ async fn look(
             return check_lease().map(|()| peeked);
         }
         if Instant::now() >= deadline || draining.is_cancelled() {
-            return Err(api_error(
+            return Err(ApiError::new(
                 ErrorCode::Busy,
                 "the leader has not loaded the queue from its coordinator yet",
             ));

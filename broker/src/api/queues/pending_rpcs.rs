@@ -27,7 +27,6 @@ use crate::api::{Call, Handle, Peer, Reply, Response, ServedApi};
 use crate::cluster::lease;
 use crate::resources::clock::Clock;
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::service::produce::{PartitionBatches, ProduceError, ProduceParams, Producer, produce};
 use crate::service::time_slice::TimeSlice;
@@ -61,13 +60,13 @@ pub(super) async fn read<T: Send + 'static>(
         work()
     });
     done.await
-        .map_err(|error| api_error(ErrorCode::Internal, error.to_string()))
+        .map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
 }
 
 /// The queue with this name. If it is new on this broker, its task starts on the current thread.
 pub(super) fn open(shared: &Arc<Shared>, name: &str) -> Result<Arc<LedQueue>, ApiError> {
     if !(1..=ID_BYTES_MAX).contains(&name.len()) {
-        return Err(api_error(
+        return Err(ApiError::new(
             ErrorCode::InvalidRequest,
             format!("the name of a queue must have 1 to {ID_BYTES_MAX} bytes"),
         ));
@@ -198,7 +197,7 @@ async fn append(
         .topic(name.as_str())
         .cloned();
     let topic = topic.ok_or_else(|| {
-        api_error(
+        ApiError::new(
             ErrorCode::UnknownTopicOrPartition,
             format!("there is no topic {name}"),
         )
@@ -317,7 +316,7 @@ impl Handle for m::AppendDeadLettersRequest {
 fn check(error: ErrorCode, message: Option<&str>) -> Result<(), ApiError> {
     match error {
         ErrorCode::None => Ok(()),
-        code => Err(api_error(code, message.unwrap_or_default())),
+        code => Err(ApiError::new(code, message.unwrap_or_default())),
     }
 }
 
@@ -357,7 +356,7 @@ pub(crate) async fn ask_broker<R: Request + Sync>(
 }
 
 fn unavailable(message: &str) -> ApiError {
-    api_error(ErrorCode::CoordinatorUnavailable, message)
+    ApiError::new(ErrorCode::CoordinatorUnavailable, message)
 }
 
 /// Passes a request of this broker's own to its handler. It has no caller, so no rule of access applies.
@@ -378,7 +377,7 @@ async fn ask_here<R: ServedApi + Request<Response: Send>>(
     });
     response.await;
     outcome.await.unwrap_or_else(|_| {
-        Err(api_error(
+        Err(ApiError::new(
             ErrorCode::Internal,
             "the request was not answered",
         ))

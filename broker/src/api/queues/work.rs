@@ -22,7 +22,6 @@ use super::pending_rpcs::{self, time};
 use crate::api::Response;
 use crate::api::{Call, Handle, Peer};
 use crate::cluster::lease;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 
@@ -54,7 +53,7 @@ fn open(
         .iter()
         .all(|id| (1..=ID_BYTES_MAX).contains(&id.len()))
     {
-        return Err(api_error(
+        return Err(ApiError::new(
             ErrorCode::InvalidRequest,
             format!("the names of a queue and its worker must have 1 to {ID_BYTES_MAX} bytes"),
         ));
@@ -68,7 +67,7 @@ fn open(
 }
 
 pub(super) fn no_lease() -> ApiError {
-    api_error(ErrorCode::NotLeader, "this broker's session is over")
+    ApiError::new(ErrorCode::NotLeader, "this broker's session is over")
 }
 
 impl Handle for LeaseRequest {
@@ -216,13 +215,13 @@ fn repeats_too_much(request: &SettleRequest) -> bool {
 impl Handle for SettleRequest {
     fn handle(self, mut call: Call<'_, Self>) -> Eventual<Response> {
         if repeats_too_much(&self) {
-            return call.refuse(api_error(
+            return call.refuse(ApiError::new(
                 ErrorCode::InvalidRequest,
                 "the request repeats partitions with too many offsets",
             ));
         }
         if !matches!(self.leaving, None | Some(Verdict::Retry | Verdict::Return)) {
-            return call.refuse(api_error(
+            return call.refuse(ApiError::new(
                 ErrorCode::InvalidRequest,
                 "a worker leaves with Retry or Return",
             ));
@@ -247,7 +246,7 @@ impl Handle for SettleRequest {
         }
         call.later(async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
-            let late = || api_error(ErrorCode::RequestTimedOut, "the queue's coordinator has not confirmed the verdict; it may count all the same");
+            let late = || ApiError::new(ErrorCode::RequestTimedOut, "the queue's coordinator has not confirmed the verdict; it may count all the same");
             let (mut partitions, mut lease_ms) = (Vec::new(), None);
             for (at, settling) in settling {
                 let settled = async { timeout_at(deadline, settling?).await.ok().and_then(Result::ok).ok_or_else(late)? }.await;

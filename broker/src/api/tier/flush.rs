@@ -18,7 +18,6 @@ use super::store_problem;
 use crate::api::Response;
 use crate::api::{Call, Handle};
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::cluster::Cluster;
 use crate::shared::replicas::Replicas;
@@ -49,7 +48,7 @@ impl Handle for SaveCatalogRequest {
             let runtime = shared.replicas.tier.runtime()?;
             let saving = async move { metadata(&shared.cluster, &shared.replicas, wait).await };
             let saved = spawn::returning(&runtime, saving).await;
-            saved.map_err(|error| api_error(ErrorCode::Busy, error.to_string()))?
+            saved.map_err(|error| ApiError::new(ErrorCode::Busy, error.to_string()))?
         })
     }
 }
@@ -61,7 +60,7 @@ fn check_store(replicas: &Replicas) -> Result<(), ApiError> {
         Some(Standing::Foreign(claim)) => claim.exclusion(),
         _ => return Ok(()),
     };
-    Err(api_error(ErrorCode::PreconditionFailed, problem))
+    Err(ApiError::new(ErrorCode::PreconditionFailed, problem))
 }
 
 /// Hastens the upload of a partition, and reports how far it is.
@@ -76,7 +75,7 @@ fn partition(
     if !cluster.lease.is_valid() {
         // Another leader may have committed more.
         let message = "this broker has lost touch with the controller";
-        return Err(api_error(ErrorCode::NotLeader, message));
+        return Err(ApiError::new(ErrorCode::NotLeader, message));
     }
     let mut progress = match replicas.tier.tier_task(key) {
         Some(tier_task) => tier_task.flush(end)?,
@@ -98,7 +97,7 @@ async fn metadata(
     wait: Duration,
 ) -> Result<SaveCatalogResponse, ApiError> {
     check_store(replicas)?;
-    let busy = |_| api_error(ErrorCode::Busy, "too many requests wait for the store");
+    let busy = |_| ApiError::new(ErrorCode::Busy, "too many requests wait for the store");
     let _turn = replicas.tier.checks.try_acquire().map_err(busy)?;
     let problem = match tokio::time::timeout(wait.min(WAIT_MAX), save(cluster, replicas)).await {
         Ok(Ok(written)) => return Ok(SaveCatalogResponse::new(written)),
@@ -109,7 +108,7 @@ async fn metadata(
         Some(cause) if cause != problem => format!("{problem}; {cause}"),
         _ => problem,
     };
-    Err(api_error(ErrorCode::TierUnavailable, message))
+    Err(ApiError::new(ErrorCode::TierUnavailable, message))
 }
 
 async fn save(cluster: &Cluster, replicas: &Replicas) -> Result<Timestamp, TierError> {

@@ -10,8 +10,9 @@ use std::time::Duration;
 use highwater_cluster::metadata::locality::Locality;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, Isolation};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::{ConsumerNeeds, Fetch, Fetches, NEVER_WAITS};
+use highwater_replica::fetch::{ConsumerNeeds, Fetch, Fetches};
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
 use smallvec::SmallVec;
@@ -22,7 +23,6 @@ use super::completion::Completion;
 use super::{FetchCaller, FetchError, FetchResult, PARTITION_BYTES, WAIT_MS_MAX};
 use crate::cluster::lease;
 use crate::resources::spawn::NETWORK_BLOCKING_THREADS;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::replicas::Replicas;
@@ -70,7 +70,8 @@ pub(super) fn read(
 ) -> Eventual<FetchResult> {
     let mut wait = LongPoll::of(&request, &reader);
     if wait.longest.is_zero() && !wait.is_for_follower {
-        // Only for a load, and only until there is any record.
+        // A request that does not wait would count as answered while the tier still loads its records. With these limits it
+        // waits for that load, and for nothing else.
         request.wait_ms_max = 1;
         request.bytes_min = request.bytes_min.min(1);
     }
@@ -152,7 +153,8 @@ impl LongPoll {
     fn fetches(self, shared: &Shared) -> Fetches<'_> {
         Fetches {
             needs: self.needs,
-            reader: self.connection | NEVER_WAITS,
+            reader: self.connection,
+            may_block: false,
             ..shared.replicas.fetches()
         }
     }
@@ -359,7 +361,10 @@ async fn bring_in(
             Err(error) => {
                 tracing::error!(%error, "reading cold data failed");
                 let message = "the broker's log has the details";
-                return Err(FetchError::Other(api_error(ErrorCode::Internal, message)));
+                return Err(FetchError::Other(ApiError::new(
+                    ErrorCode::Internal,
+                    message,
+                )));
             }
         };
     }

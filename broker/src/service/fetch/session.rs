@@ -12,7 +12,7 @@ use highwater_config::BrokerConfig;
 use highwater_protocol::api::Api;
 
 use highwater_protocol::messages::FetchPartition;
-use highwater_replica::fetch::{Fetches, NEVER_WAITS};
+use highwater_replica::fetch::Fetches;
 use tokio::time::Instant;
 
 use super::long_poll::pause;
@@ -161,7 +161,8 @@ impl InSession {
         let bytes_min = self.limits.bytes_min.min(self.limits.bytes_max);
         // A look that gives up counts as enough, and the read that follows locates the records.
         let fetches = Fetches {
-            reader: self.reader.connection | NEVER_WAITS,
+            reader: self.reader.connection,
+            may_block: false,
             ..shared.replicas.fetches()
         };
         self.session

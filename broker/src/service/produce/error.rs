@@ -10,7 +10,6 @@ use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
 
 use crate::service::acknowledgement::AckError;
-use crate::service::api_error;
 
 /// The most records that the errors of one request name.
 pub(super) const REJECTED_MAX: usize = 1000;
@@ -92,7 +91,7 @@ impl ProduceError {
     }
 
     pub(crate) fn to_api_error(&self) -> ApiError {
-        api_error(self.code(), self.message())
+        ApiError::new(self.code(), self.message())
     }
 
     /// The indexes of the records that have caused the error, if it names any.
@@ -127,7 +126,7 @@ impl ProduceError {
             }
             _ => "",
         };
-        let error = api_error(error.code(), format!("{error}{limit}"));
+        let error = ApiError::new(error.code(), format!("{error}{limit}"));
         Self::Malformed { error, fault }
     }
 }

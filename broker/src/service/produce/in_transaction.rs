@@ -30,7 +30,6 @@ use super::preconditions::{check_disk, check_lease};
 use super::producer_order::{Fingerprint, OrderTicket};
 use super::results::{Position, Results};
 use super::{Producer, TransactionParams};
-use crate::service::api_error;
 use crate::service::transactions::{TransactionRules, check_partitions};
 use crate::shared::Shared;
 
@@ -61,7 +60,7 @@ pub(super) fn check(
     transaction: Option<&mut Transaction>,
     header: &BatchHeader,
 ) -> Result<(), ApiError> {
-    let invalid = |message: &str| Err(api_error(ErrorCode::InvalidBatch, message));
+    let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidBatch, message));
     match transaction {
         None if header.is_transactional => {
             invalid("the batch is part of a transaction, but the request names no transactional id")

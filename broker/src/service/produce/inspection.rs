@@ -22,13 +22,13 @@ use highwater_protocol::record::{RecordError, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{
     BatchHeader, TimestampType, check_producer_times, inspect_producer_batch, set_create_time,
 };
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::Partition;
 
 use super::error::REJECTED_MAX;
 use super::preconditions::batch_bytes_max;
 use super::validation::{Demand, QuickCheck};
 use super::{ProduceError, Producing};
-use crate::service::api_error;
 use crate::service::produce::decompression::{MESSAGE_BYTES_FOR_ANY_BATCH, Opened};
 use crate::shared::Shared;
 
@@ -136,7 +136,7 @@ pub(super) fn inspect<'a, E: From<ProduceError>>(
 ) -> Result<Inspected, E> {
     if records.is_empty() {
         let message = "the request has no records for this partition";
-        return Err(ProduceError::from(api_error(ErrorCode::InvalidBatch, message)).into());
+        return Err(ProduceError::from(ApiError::new(ErrorCode::InvalidBatch, message)).into());
     }
     let malformed = |error| ProduceError::of_batch(error, false).in_topic(partition);
     let (mut keyless, mut untimely) = (AtFault::default(), AtFault::default());
@@ -215,7 +215,7 @@ impl AtFault {
              message.timestamp.{side}.max.ms"
         );
         Err(ProduceError::InvalidRecords {
-            error: api_error(ErrorCode::InvalidTimestamp, message),
+            error: ApiError::new(ErrorCode::InvalidTimestamp, message),
             indexes: self.indexes,
         })
     }
@@ -231,7 +231,7 @@ impl AtFault {
              off (`highwater topic config {topic} set cleanup.policy=delete`)"
         );
         Err(ProduceError::InvalidRecords {
-            error: api_error(ErrorCode::KeyRequired, message),
+            error: ApiError::new(ErrorCode::KeyRequired, message),
             indexes: self.indexes,
         })
     }

@@ -17,7 +17,6 @@ use super::results::Position;
 use super::validation::Validation;
 use super::{Checked, PartitionBatches, ProduceError, Produced, Producing, Size, stored};
 use crate::resources::spawn;
-use crate::service::api_error;
 use crate::service::eventual::Eventual;
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -71,7 +70,7 @@ pub(super) async fn on_own_thread<T: Send + 'static>(
         let _turn = turn;
         work()
     });
-    let stopping = |_| api_error(ErrorCode::Busy, "the broker is stopping");
+    let stopping = |_| ApiError::new(ErrorCode::Busy, "the broker is stopping");
     done.await.map_err(stopping)
 }
 

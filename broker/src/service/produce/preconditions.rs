@@ -11,7 +11,6 @@ use highwater_replica::partition::{Partition, PartitionAppendError};
 
 use crate::access::Permissions;
 use crate::auth::caller::Origin;
-use crate::service::api_error;
 use crate::service::coordinators::check_not_internal;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -36,7 +35,7 @@ pub(crate) fn check_lease(cluster: &Cluster) -> Result<(), ApiError> {
         return Ok(());
     }
     let message = "this broker's lease has expired; nothing was appended";
-    Err(api_error(ErrorCode::NotLeader, message))
+    Err(ApiError::new(ErrorCode::NotLeader, message))
 }
 
 pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(), ApiError> {
@@ -48,7 +47,7 @@ pub(crate) fn check_disk(config: &BrokerConfig, replicas: &Replicas) -> Result<(
              free space on it; appends resume automatically",
         config.data_dir.display()
     );
-    Err(api_error(ErrorCode::DiskFull, message))
+    Err(ApiError::new(ErrorCode::DiskFull, message))
 }
 
 pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<(), ApiError> {
@@ -64,7 +63,7 @@ pub(crate) fn check_storage(cluster: &Cluster, partition: &Partition) -> Result<
         "the topics that begin with {prefix:?} have used up their storage quota; delete records or topics, or raise \
              it with `highwater quota set`"
     );
-    Err(api_error(ErrorCode::QuotaExceeded, message))
+    Err(ApiError::new(ErrorCode::QuotaExceeded, message))
 }
 
 /// A batch that does not fit into a response could never be fetched, whatever the topic allows.
@@ -97,5 +96,5 @@ pub(crate) fn append_error(partition: &Partition, error: &PartitionAppendError) 
         partition.topic(),
         partition.partition()
     );
-    api_error(error.code(), message)
+    ApiError::new(error.code(), message)
 }

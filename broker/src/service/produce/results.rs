@@ -9,6 +9,7 @@ use highwater_cluster::replication::leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, TimestampType};
+use highwater_replica::api_error::ApiError;
 use highwater_replica::partition::{Appended, Partition, PartitionAppendError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -18,7 +19,6 @@ use super::gaps::Gaps;
 use super::preconditions::append_error;
 use super::{PartitionBatches, ProduceError, Producer, Size};
 use crate::service::acknowledgement::{Wait, acknowledged};
-use crate::service::api_error;
 use crate::service::topics::TopicPartitions;
 use crate::shared::Shared;
 use crate::shared::cluster::Cluster;
@@ -97,7 +97,7 @@ impl Results {
         let partitions = &mut self.produced.topics[topic].partitions;
         partitions.push(PartitionResult {
             partition: batches.partition,
-            result: Err(api_error(ErrorCode::Internal, String::new()).into()),
+            result: Err(ApiError::new(ErrorCode::Internal, String::new()).into()),
             stamp: self.gaps.as_ref().and_then(stamp),
         });
         (topic, partitions.len() - 1)

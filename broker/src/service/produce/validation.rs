@@ -36,7 +36,6 @@ use super::ProduceError;
 use super::error::REJECTED_MAX;
 use super::postponed::on_own_thread;
 use super::preconditions::batch_bytes_max;
-use crate::service::api_error;
 use crate::service::produce::decompression::Decompression;
 use crate::shared::Resources;
 use crate::shared::Shared;
@@ -163,7 +162,7 @@ impl Validation {
         // One bad record decides, even if others could not be validated.
         if let Some(reason) = findings.reason.take() {
             return Err(ProduceError::InvalidRecords {
-                error: api_error(ErrorCode::SchemaMismatch, reason),
+                error: ApiError::new(ErrorCode::SchemaMismatch, reason),
                 indexes: findings.refused,
             });
         }
@@ -178,7 +177,7 @@ impl Validation {
             "topic {} cannot check the schema of a batch, so nothing was appended: {obstacle}",
             topic.name
         );
-        Err(api_error(ErrorCode::Busy, message).into())
+        Err(ApiError::new(ErrorCode::Busy, message).into())
     }
 
     fn deadline(&mut self) -> Instant {
@@ -220,7 +219,7 @@ impl Validation {
         let (findings, decompression) = done.await?;
         self.decompression = decompression;
         findings.map_err(|_| {
-            api_error(
+            ApiError::new(
                 ErrorCode::InvalidBatch,
                 "the validator has failed on a record of the batch",
             )
@@ -268,7 +267,7 @@ impl Pass {
                     let message = format!(
                         "validating the batch takes more than {PASS_TIME_MAX:?}; send smaller batches"
                     );
-                    return Err(api_error(ErrorCode::BatchTooLarge, message));
+                    return Err(ApiError::new(ErrorCode::BatchTooLarge, message));
                 }
                 validator.look_at(&record);
                 if validator.findings.refused.len() == REJECTED_MAX {

@@ -209,10 +209,7 @@ mod tests {
 
     #[test]
     fn invalid_format_strings_are_refused() {
-        assert_eq!(
-            Format::parse("%q"),
-            Err(FormatError::UnknownVerb('q'))
-        );
+        assert_eq!(Format::parse("%q"), Err(FormatError::UnknownVerb('q')));
         assert_eq!(Format::parse("100%"), Err(FormatError::LonePercent));
         assert_eq!(
             Format::parse("\\"),

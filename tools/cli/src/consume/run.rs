@@ -89,10 +89,10 @@ async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Inte
 
 /// Says that so many offsets before the start of a partition are skipped.
 pub(super) fn note_gone(partition: &PartitionName, records: u64, start: Offset) {
-    let subcommand = if records == 1 { "is" } else { "are" };
+    let verb = if records == 1 { "is" } else { "are" };
     let records = output::count(records, "record");
     output::note(format_args!(
-        "note: {partition}: {records} before offset {start} {subcommand} gone"
+        "note: {partition}: {records} before offset {start} {verb} gone"
     ));
 }
 

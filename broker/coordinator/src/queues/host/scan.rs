@@ -28,7 +28,7 @@ use highwater_protocol::queue_settings::{
 use highwater_protocol::record::{RecordLimits, RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{BatchHeader, Batches, verify_batch};
 use highwater_replica::api_error::ApiError;
-use highwater_replica::fetch::{Fetches, JUMPS, NEVER_WAITS};
+use highwater_replica::fetch::{Fetches, JUMPS};
 use highwater_replica::partitions::not_leader;
 use highwater_storage::compaction::cleaned;
 use highwater_storage::log::read_damage;
@@ -524,11 +524,13 @@ pub(super) fn read(
         ..FetchRequest::default()
     };
     // For the tier, all workers of a queue are one reader.
-    let mut reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());
-    if !may_block {
-        reader |= NEVER_WAITS;
-    }
-    let mut fetch = Fetches { reader, ..*fetches }.begin(request, Moment::default())?;
+    let reader = JUMPS | u64::from(hash(served.queue.as_bytes()).get());
+    let fetches = Fetches {
+        reader,
+        may_block,
+        ..*fetches
+    };
+    let mut fetch = fetches.begin(request, Moment::default())?;
     match (fetch.is_loading(), fetch.is_resident()) {
         (true, _) => return Err(Stop::Loading),
         (_, false) if !may_block => return Err(Stop::Blocks),

@@ -306,11 +306,8 @@ impl Plan {
             format_timestamp(as_of.unwrap_or(catalog.written)),
         );
         if schemas > 0 {
-            let subcommand = if args.topic.is_some() { "gains" } else { "has" };
-            text += &format!(
-                "The registry {subcommand} {}.\n",
-                count(schemas as u64, "schema")
-            );
+            let verb = if args.topic.is_some() { "gains" } else { "has" };
+            text += &format!("The registry {verb} {}.\n", count(schemas as u64, "schema"));
         }
         for warning in &self.warnings {
             text += &format!("warning: {}\n", printable(warning));
