@@ -237,11 +237,11 @@ mod tests {
         let shared = world.shared();
         let client = ClusterClient::new(shared, &Handle::current());
         let mut rounds = Rounds::default();
-        let rests = async || !rounds.go_on(&shared, &client).await;
+        let rests = async || !rounds.go_on(shared, &client).await;
         eventually("a round looks at no queue", rests).await;
         let trim = delete_records(topic_id, Some(Offset::new(1)));
         world.insist(&trim).await;
-        assert!(rounds.go_on(&shared, &client).await);
+        assert!(rounds.go_on(shared, &client).await);
         world.broker.shutdown().await.unwrap();
     }
 }

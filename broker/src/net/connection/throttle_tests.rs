@@ -304,7 +304,7 @@ async fn with_security_on_the_default_user_quota_is_a_quarter_of_the_request_mem
     let fifth = shared.resources.limits.in_flight_bytes_max / 5;
     // Each from an address of its own.
     let fifths_of = |caller: Caller| {
-        let shares = super::super::memory_quotas::shares(&shared, &peer(caller, None));
+        let shares = super::super::memory_quotas::shares(shared, &peer(caller, None));
         let mut held = [(); 4].map(|()| Reservation::empty(&budget.share()));
         let reserved = held.iter_mut().filter_map(|reservation| {
             reservation.limit_by(&shares);
