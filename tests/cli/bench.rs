@@ -32,6 +32,11 @@ pub(crate) fn bench(line: &str) -> Value {
     args.extend(["--data-dir", data_dir, "-o", "json"]);
     let ran = run_args(&args);
     assert_eq!(ran.stderr.matches("Measuring a").count(), 1, "{ran:?}");
+    if std::env::var_os("TESTED_BINARY").is_none() {
+        let profile = binary().parent().unwrap().file_name().unwrap();
+        let named = format!("Measuring a `{}` build", profile.display());
+        assert!(ran.stderr.contains(&named), "{ran:?}");
+    }
     let report = ran.json();
     let left = std::fs::read_dir(dir.path()).unwrap();
     assert_eq!(left.count(), 0, "{report}");
