@@ -464,7 +464,7 @@ impl Control {
         let secured = for_brokers.as_ref().map(ports::Bound::open).transpose()?;
         let for_clients = advertised(&config, address);
         others.extend(broker_address.map(|at| advertised_to_brokers(&config, at, &for_clients)));
-        let requested = NewcomerListeners {
+        let listeners = NewcomerListeners {
             plain: plain.as_deref().filter(|_| takes_plain_text),
             secured: secured.as_deref().zip(certificates.as_ref()),
         };
@@ -484,7 +484,7 @@ impl Control {
             metrics,
             metadata_versions: launch.known,
         };
-        let joined = match node.join(requested, damage).await {
+        let joined = match node.join(listeners, damage).await {
             Ok(joined) => joined,
             Err(error) => {
                 http::stop(admin, services).await;

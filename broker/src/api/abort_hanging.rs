@@ -146,8 +146,8 @@ async fn known_as(
         let listed = if broker == shared.cluster.node_id {
             transactions::list(Arc::clone(shared), list).await?
         } else {
-            let response = shared.coordinators.peers()?;
-            let response = response.call(broker, &list, within).await;
+            let peers = shared.coordinators.peers()?;
+            let response = peers.call(broker, &list, within).await;
             response.map_err(api_error_of)?
         };
         let coordinators = listed.coordinators.iter();
@@ -159,8 +159,8 @@ async fn known_as(
         let described = if broker == shared.cluster.node_id {
             coordinated::carry_out(shared, &Peer::default(), describe)?.await?
         } else {
-            let response = shared.coordinators.peers()?;
-            let response = response.call(broker, &describe, within).await;
+            let peers = shared.coordinators.peers()?;
+            let response = peers.call(broker, &describe, within).await;
             response.map_err(api_error_of)?
         };
         for one in described.transactions {

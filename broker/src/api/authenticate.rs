@@ -27,12 +27,12 @@ impl Handle for AuthenticateRequest {
             Ok(mechanism) => login::step(&shared, call.peer, mechanism, self.bytes),
             Err(error) => return Eventual::Ready(reply.refuse(&shared, error).and_close()),
         };
-        let received = async move {
+        let eventual = async move {
             match step.await {
                 Ok(response) => reply.ok(&shared, response),
                 Err(error) => reply.refuse(&shared, error).and_close(),
             }
         };
-        Eventual::pending(received, call.held)
+        Eventual::pending(eventual, call.held)
     }
 }

@@ -38,12 +38,12 @@ pub(crate) async fn describe(
     if requester == Requester::Broker {
         return shared.cluster.controller_client.here(request).await;
     }
-    let requested = shared
+    let outcome = shared
         .cluster
         .controller_client
         .call(request.clone(), CONTROLLER_TIMEOUT)
         .await;
-    let mut response = match requested {
+    let mut response = match outcome {
         Ok(response) => response,
         Err(_) => {
             let applied = shared.cluster.quorum.applied();

@@ -159,16 +159,16 @@ fn decide<R: CoordinatorRequest>(
     let (mut ids, mut accepted) = (Vec::new(), Vec::new());
     let mut reply_bytes = 0;
     for (id, part) in parts {
-        let requested = if reply_bytes > REPLY_BYTES_MAX {
+        let submitted = if reply_bytes > REPLY_BYTES_MAX {
             Err(in_parts("the response would be too large"))
         } else {
             let shard = shards.of_id(&id, now.image());
             shard.and_then(|shard| ask(shared, &shard, part, &now))
         };
-        if let Ok(requested) = &requested {
-            reply_bytes += requested.reply_bytes;
+        if let Ok(submitted) = &submitted {
+            reply_bytes += submitted.reply_bytes;
         }
-        accepted.push(requested);
+        accepted.push(submitted);
         ids.push(id);
     }
     (ids, accepted)

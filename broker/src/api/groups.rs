@@ -302,11 +302,11 @@ pub(super) fn list<T: Send>(
     for shard in shards {
         match ask(shared, &shard, request.clone(), &now) {
             Err(error) if error.code == ErrorCode::CoordinatorLoading => loading += 1,
-            requested => {
-                reply_bytes += requested
+            submitted => {
+                reply_bytes += submitted
                     .as_ref()
-                    .map_or(0, |requested| requested.reply_bytes);
-                accepted.push(requested);
+                    .map_or(0, |submitted| submitted.reply_bytes);
+                accepted.push(submitted);
             }
         }
         if reply_bytes > bytes_max {

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_request_of_a_client_waits_until_its_offloaded_is_handled() {
+    async fn the_next_request_of_a_client_waits_until_its_offloaded_request_is_handled() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let mut client = peer(Caller::default(), None);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_forwarded_offloaded_runs_on_another_thread_without_the_permissions_of_the_broker() {
+    async fn a_forwarded_request_is_offloaded_without_the_permissions_of_the_broker() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let mut link = peer(Caller::default(), Some(NodeId::new(77)));
         link.is_forwarded = true;

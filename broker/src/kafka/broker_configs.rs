@@ -432,14 +432,14 @@ async fn alter<R: Request>(
         Ok(request) => request,
         Err((code, message)) => return (code, Some(message)),
     };
-    let Err(denial) = handlers.ask(request).await else {
+    let Err(error) = handlers.ask(request).await else {
         return (NONE, None);
     };
-    let code = match denial.code {
+    let code = match error.code {
         ErrorCode::NotAuthorized => CLUSTER_AUTHORIZATION_FAILED,
         error => handlers.to.code::<R>(error),
     };
-    (code, Some(denial.message))
+    (code, Some(error.message))
 }
 
 #[cfg(test)]

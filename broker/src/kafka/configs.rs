@@ -285,7 +285,7 @@ async fn topic_configs(
         with_name_checked(topic, (code, message))
     };
     let found = handlers.ask(request).await;
-    let found = found.map_err(|denial| refused(denial.code, denial.message))?;
+    let found = found.map_err(|error| refused(error.code, error.message))?;
     match found.topics.into_iter().next() {
         Some(mut topic) if topic.error == ErrorCode::None => {
             topic
@@ -552,7 +552,7 @@ async fn alter<R: highwater_kafka::api::Request>(
             Some(topic) => (topic.error, topic.message),
             None => (ErrorCode::None, None),
         },
-        Err(denial) => (denial.code, Some(denial.message)),
+        Err(error) => (error.code, Some(error.message)),
     };
     if error == ErrorCode::None {
         return (NONE, message);

@@ -184,7 +184,7 @@ impl HandleKafka for ConsumerGroupHeartbeatRequest {
             let response = match reply.await {
                 Ok(GroupReply::Heartbeat(response)) => response,
                 Ok(_) => return refused(WRONG_REPLY, None),
-                Err(denial) => return refused(denial.code, Some(denial.message)),
+                Err(error) => return refused(error.code, Some(error.message)),
             };
             let interval = response.heartbeat_interval_ms.min(HEARTBEAT_INTERVAL_MS);
             ConsumerGroupHeartbeatResponse {
@@ -232,8 +232,8 @@ impl Deferred for ConsumerGroupDescribeRequest {
             let before = groups.len();
             match described {
                 Ok(described) => groups.extend(described.groups.into_iter().map(describe)),
-                Err(denial) => {
-                    let (code, mut message) = (to.code::<Self>(denial.code), Some(denial.message));
+                Err(error) => {
+                    let (code, mut message) = (to.code::<Self>(error.code), Some(error.message));
                     groups.extend(
                         ids.iter()
                             .map(|id| failed(id.clone(), code, message.take())),

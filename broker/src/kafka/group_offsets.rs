@@ -134,9 +134,9 @@ pub(super) async fn commit(
         }
         None => handlers.ask_group(&group_id, request, Duration::ZERO).await,
     };
-    let mut response = match committed.map_err(|denial| denial.code)? {
+    let mut response = match committed.map_err(|error| error.code)? {
         GroupReply::Commit(response) => response,
-        GroupReply::Refused(denial) => return Err(denial.code),
+        GroupReply::Refused(error) => return Err(error.code),
         _ => return Err(WRONG_REPLY),
     };
     // All offsets are stored, or none. A client that hears of success for some of them would not send these again.
@@ -332,7 +332,7 @@ async fn fetch(
     };
     let found = match handlers.ask_with(fetch_offsets_classic, request).await {
         Ok(mut found) => found.groups.pop().ok_or(ErrorCode::Internal),
-        Err(denial) => Err(denial.code),
+        Err(error) => Err(error.code),
     };
     let found = found.and_then(|group| match group.error {
         // A group without offsets need not exist.

@@ -151,11 +151,11 @@ impl Deferred for FindCoordinatorRequest {
                 });
                 found.collect()
             }
-            Err(denial) => {
+            Err(error) => {
                 // A message for each key would make the response fifty times as large as the request.
-                let mut message = Some(denial.message);
+                let mut message = Some(error.message);
                 let keys = keys.into_iter();
-                keys.map(|key| coordinator(key, Err((code(denial.code), message.take()))))
+                keys.map(|key| coordinator(key, Err((code(error.code), message.take()))))
                     .collect()
             }
         };
@@ -416,9 +416,9 @@ impl Deferred for HeartbeatRequest {
                     .ask_group(&self.group_id, heartbeat, Duration::ZERO)
                     .await
             }
-            Err(denial) => Err(denial),
+            Err(error) => Err(error),
         };
-        let error = done.map_or_else(|denial| denial.code, |_| ErrorCode::None);
+        let error = done.map_or_else(|error| error.code, |_| ErrorCode::None);
         HeartbeatResponse {
             error_code: handlers.to.code::<Self>(error),
             ..HeartbeatResponse::default()
@@ -455,16 +455,16 @@ impl Deferred for LeaveGroupRequest {
         let left = handlers.ask_group(&self.group_id, leaving, Duration::ZERO);
         let results = match left.await {
             // The group does not exist. Kafka reports that for each member.
-            Err(denial) if denial.code == ErrorCode::UnknownMember => {
-                Ok(vec![denial.code; members.len()])
+            Err(error) if error.code == ErrorCode::UnknownMember => {
+                Ok(vec![error.code; members.len()])
             }
             Ok(GroupReply::LeaveClassic(results)) => Ok(results),
             Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
-            Err(denial) => Err(denial),
+            Err(error) => Err(error),
         };
         let results = match results {
             Ok(results) => results,
-            Err(denial) => return without_members(denial.code),
+            Err(error) => return without_members(error.code),
         };
         if is_single {
             return without_members(results.first().copied().unwrap_or(ErrorCode::None));
@@ -750,7 +750,7 @@ impl Deferred for DeleteGroupsRequest {
                     let groups = deleted.groups.into_iter();
                     results.extend(groups.map(|one| of(one.group_id, one.error)));
                 }
-                Err(denial) => results.extend(ids.iter().map(|id| of(id.clone(), denial.code))),
+                Err(error) => results.extend(ids.iter().map(|id| of(id.clone(), error.code))),
             }
         }
         DeleteGroupsResponse {

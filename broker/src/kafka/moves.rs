@@ -189,7 +189,7 @@ impl HandleKafka for AlterPartitionReassignmentsRequest {
         call.translated::<Self, _>(m::MoveReplicasRequest { moves }, move |result| {
             let (mut results, error) = match result {
                 Ok(response) => (response.results.into_iter(), ErrorCode::None),
-                Err(denial) => (Vec::new().into_iter(), denial.code),
+                Err(error) => (Vec::new().into_iter(), error.code),
             };
             let mut forbidden = forbidden.into_iter();
             let responses = self.topics.into_iter().map(|topic| {

@@ -61,7 +61,7 @@ impl HandleKafka for DescribeProducersRequest {
         };
         let shared = Arc::clone(call.shared);
         call.translated::<Self, _>(request, move |result| {
-            let message = result.as_ref().err().map(|denial| denial.message.clone());
+            let message = result.as_ref().err().map(|error| error.message.clone());
             let results = by_topic(result.map(|found| found.topics), |topic| {
                 std::iter::repeat(topic.topic_id).zip(topic.partitions)
             });

@@ -235,9 +235,9 @@ impl Exchange {
                     self.settled(one.at, error, one.message);
                 }
             }
-            Err(denial) => {
+            Err(error) => {
                 for at in requested {
-                    self.settled(at, denial.code, Some(denial.message.clone()));
+                    self.settled(at, error.code, Some(error.message.clone()));
                 }
             }
         }

@@ -216,7 +216,7 @@ async fn a_shared_fetch_is_authorized_and_audited_for_each_reader() {
 }
 
 #[tokio::test]
-async fn the_error_of_a_host_does_not_reach_its_guests() {
+async fn the_denial_of_a_host_does_not_reach_its_guests() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     world.add(vec![may_read("alice")]).await;
     let request = at_tail(&world);

@@ -231,9 +231,9 @@ impl HandleKafka for AddPartitionsToTxnRequest {
             let added = match identity(self.producer_id, self.producer_epoch) {
                 Ok(_) if partitions.is_empty() || is_refused => Ok(()),
                 Ok(identity) => add(&handlers, &self.transactional_id, identity, partitions).await,
-                Err(denial) => Err(denial),
+                Err(error) => Err(error),
             };
-            let error = added.map_or_else(|denial| denial.code, |()| ErrorCode::None);
+            let error = added.map_or_else(|error| error.code, |()| ErrorCode::None);
             let mut results_by_topic = plan.respond(
                 Err::<Vec<Vec<()>>, _>(client_error(error)),
                 |partition_index, (), result| AddPartitionsToTxnPartitionResult {
@@ -269,7 +269,7 @@ impl HandleKafka for AddOffsetsToTxnRequest {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let added = add_offsets(&handlers, &self).await;
-            let error = added.map_or_else(|denial| denial.code, |()| ErrorCode::None);
+            let error = added.map_or_else(|error| error.code, |()| ErrorCode::None);
             let response = AddOffsetsToTxnResponse {
                 error_code: handlers.to.code::<Self>(client_error(error)),
                 ..AddOffsetsToTxnResponse::default()
@@ -317,7 +317,7 @@ impl HandleKafka for EndTxnRequest {
                     response.producer_epoch = epoch_of_producer(next.epoch);
                     ErrorCode::None
                 }
-                Err(denial) => denial.code,
+                Err(error) => error.code,
             };
             response.error_code = handlers.to.code::<Self>(client_error(error));
             (response, error)
@@ -458,7 +458,7 @@ impl Deferred for DescribeTransactionsRequest {
             } else {
                 let transactional_ids = ids.to_vec();
                 let request = m::DescribeTransactionsRequest { transactional_ids };
-                handlers.ask(request).await.map_err(|denial| denial.code)
+                handlers.ask(request).await.map_err(|error| error.code)
             };
             let before = states.len();
             match described {
@@ -536,7 +536,7 @@ impl Deferred for ListTransactionsRequest {
         let listed = list(&self, bytes_max, |page| handlers.ask(page)).await;
         let (error, transaction_states) = match listed {
             Ok(states) => (ErrorCode::None, states),
-            Err(denial) => (denial.code, Vec::new()),
+            Err(error) => (error.code, Vec::new()),
         };
         let mut unknown_state_filters = self.state_filters;
         unknown_state_filters.retain(|name| !KAFKAS_STATES.contains(&name.as_str()));

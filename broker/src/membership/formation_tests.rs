@@ -224,12 +224,12 @@ async fn brokers_with_partly_overlapping_dns_results_form_only_one_cluster() {
         };
         let formed = formed.clone();
         spawn::here(async move {
-            let requested = NewcomerListeners {
+            let listeners = NewcomerListeners {
                 plain: Some(&listener),
                 secured: None,
             };
             let (_, brokers) = broker
-                .settle_with(requested, &resolver, &Readiness::default())
+                .settle_with(listeners, &resolver, &Readiness::default())
                 .await
                 .unwrap();
             formed.send(brokers).unwrap();

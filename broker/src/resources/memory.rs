@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_set_are_kept_and_the_other_budgets_free_capacity() {
+    fn values_that_are_set_are_kept_and_the_other_budgets_shrink() {
         let mut config = BrokerConfig::default();
         config.network.in_flight_bytes_max = Some(100 * MIB + 1);
         config.network.connections_max = 2000;

@@ -160,8 +160,8 @@ async fn ask_coordinator(
         };
     }
     let left = deadline.saturating_duration_since(Instant::now());
-    let response = shared.coordinators.peers()?;
-    let response = response.call(coordinator.node_id, request, left).await;
+    let peers = shared.coordinators.peers()?;
+    let response = peers.call(coordinator.node_id, request, left).await;
     response.map(|_| ()).map_err(api_error_of)
 }
 

@@ -227,9 +227,9 @@ mod tests {
     #[tokio::test]
     async fn waiting_for_current_metadata_ends_only_after_a_new_heartbeat_confirms_it_is_current() {
         let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());
-        let response = |index| heartbeats.note_response(BootTime::now(), index);
+        let respond = |index| heartbeats.note_response(BootTime::now(), index);
         let publish = |index| metadata.publish(index, Arc::default());
-        response(3);
+        respond(3);
         publish(3);
         let mut catching_up = pin!(heartbeats.catch_up(&metadata));
         let mut is_pending = async || {
@@ -238,7 +238,7 @@ mod tests {
             waited.is_err()
         };
         assert!(is_pending().await, "no heartbeat was sent since");
-        response(5);
+        respond(5);
         publish(4);
         assert!(is_pending().await, "a change is missing");
         publish(5);

@@ -9,7 +9,7 @@ use super::native::joining;
 use super::*;
 use crate::telemetry::metrics::Scrape;
 
-fn of_healthy_set(name: &str) -> Caller {
+fn of_team(name: &str) -> Caller {
     Caller {
         groups: vec!["team".into()],
         ..user(name)
@@ -67,7 +67,7 @@ async fn list_and_describe_responses_omit_resources_the_caller_may_not_describe(
         lists(administrator()).await.iter().all(has_others)
     })
     .await;
-    let seen = lists(of_healthy_set("alice")).await;
+    let seen = lists(of_team("alice")).await;
     for list in &seen {
         assert!(!has_others(list) && list.contains("own-"), "{list}");
     }
@@ -84,7 +84,7 @@ async fn list_and_describe_responses_omit_resources_the_caller_may_not_describe(
     };
     let all = format!("{:?}", ask(shared, administrator(), &load).await);
     assert!(has_others(&all), "{all}");
-    let watcher = of_healthy_set("watcher");
+    let watcher = of_team("watcher");
     let seen = format!("{:?}", ask(shared, watcher, &load).await);
     assert!(!has_others(&seen) && seen.contains(own.topic), "{seen}");
     world.broker.shutdown().await.unwrap();
@@ -189,9 +189,9 @@ async fn authorization_errors_in_a_pending_response_count_toward_the_connections
         panic!("the fetch does not wait");
     };
     // The decoded request counts as four times its size.
-    let for_errors = pending.held_bytes - 4 * (request.len() - 8);
+    let for_denials = pending.held_bytes - 4 * (request.len() - 8);
     let bytes = awaited(response).await.len();
-    assert!(for_errors > bytes, "{for_errors} for {bytes}");
+    assert!(for_denials > bytes, "{for_denials} for {bytes}");
     world.broker.shutdown().await.unwrap();
 }
 
@@ -251,7 +251,7 @@ async fn the_controller_audits_a_forwarded_request_under_its_original_caller() {
     ask(relay, administrator(), &m::CreateAclsRequest { acls })
         .await
         .unwrap();
-    let alice = of_healthy_set("alice");
+    let alice = of_team("alice");
     let created = ask(relay, alice, &new_topics(&["orders"])).await;
     assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
     let acls = vec![Acl::allow("nobody", Read, Topic, "orders")];

@@ -227,7 +227,7 @@ async fn authorized_operations_lists_everything_with_security_off_or_permissive(
 }
 
 #[tokio::test]
-async fn authorized_operations_follow_the_acls_and_do_not_count_as_errors() {
+async fn authorized_operations_follow_the_acls_and_do_not_count_as_denials() {
     let world = with_member(SecurityMode::On).await;
     world
         .add(vec![
@@ -283,7 +283,7 @@ async fn acl_apis_return_security_disabled_when_security_is_off() {
 
 /// Version 1 of OffsetFetch has no error of the whole group.
 #[tokio::test]
-async fn the_error_of_a_group_has_no_state_and_from_version_2_on_no_offsets() {
+async fn the_denial_of_a_group_has_no_state_and_from_version_2_on_no_offsets() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     let offsets = k::offset_fetch::OffsetFetchRequest {
         group_id: PRESENT.group.to_owned(),

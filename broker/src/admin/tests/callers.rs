@@ -405,8 +405,8 @@ async fn acls_and_quotas_can_be_listed_set_and_deleted_over_http() {
 async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal() {
     let (_certificates, pki) = authority();
     let (cluster, controller) = closed_pair(&pki).await;
-    let tls_listener = cluster.broker(1 - controller);
-    let token = local_token(tls_listener);
+    let entry_broker = cluster.broker(1 - controller);
+    let token = local_token(entry_broker);
     let reset = json!({"topics": ["t"], "to": "start"});
     for (method, path, body) in [
         ("post", "/v1/topics", json!({"name": "t"})),
@@ -417,7 +417,7 @@ async fn forwarded_admin_requests_are_audited_under_the_http_callers_principal()
     ] {
         let deadline = Instant::now() + 6 * DEADLINE;
         loop {
-            let response = send(tls_listener, Some(&token), method, path, &body).await;
+            let response = send(entry_broker, Some(&token), method, path, &body).await;
             if response.status < 300 {
                 break;
             }

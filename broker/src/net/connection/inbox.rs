@@ -90,12 +90,12 @@ impl Inbox {
             Some(_) => self.frames.needed(),
             None => READ_BYTES,
         };
-        let available = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
+        let additional = missing.clamp(READ_BYTES, (self.buffer.len() * 4).max(READ_BYTES));
         // Space for the whole frame first, while few bytes have to move for it.
-        if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(available.min(missing)) {
+        if self.buffer.try_reclaim(missing) || self.buffer.try_reclaim(additional.min(missing)) {
             return;
         }
-        let capacity = self.buffer.len() + available;
+        let capacity = self.buffer.len() + additional;
         if capacity > FREE_BYTES {
             let frame = capacity.max(self.buffer.len() + missing);
             if !budget.try_reserve(&mut self.reservation, frame) {
@@ -103,7 +103,7 @@ impl Inbox {
                 budget.reserve(&mut self.reservation, frame).await;
             }
         }
-        self.buffer.reserve(available);
+        self.buffer.reserve(additional);
         self.capacity = self.capacity.max(capacity);
     }
 
@@ -128,8 +128,8 @@ impl Inbox {
         reader: &mut SocketReader<'_>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        THREAD_BUFFER.with_borrow_mut(|capacity| {
-            let mut read = ReadBuf::new(capacity);
+        THREAD_BUFFER.with_borrow_mut(|scratch| {
+            let mut read = ReadBuf::new(scratch);
             ready!(Pin::new(reader).poll_read(context, &mut read))?;
             self.buffer.extend_from_slice(read.filled());
             Poll::Ready(Ok(read.filled().len()))
@@ -139,7 +139,7 @@ impl Inbox {
     /// Reads the available bytes, but not beyond the end of a large frame, so that its buffer never
     /// contains the start of the next one. A small buffer takes as many frames as fit, which saves system calls.
     async fn read(&mut self, reader: &mut SocketReader<'_>) -> io::Result<usize> {
-        let capacity = match self.frames.announced() {
+        let bytes_max = match self.frames.announced() {
             _ if self.capacity <= FREE_BYTES && self.buffer.len() < FREE_BYTES => {
                 FREE_BYTES - self.buffer.len()
             }
@@ -147,7 +147,7 @@ impl Inbox {
             None => READ_BYTES,
         };
         reader
-            .read_buf(&mut (&mut self.buffer).limit(capacity))
+            .read_buf(&mut (&mut self.buffer).limit(bytes_max))
             .await
     }
 

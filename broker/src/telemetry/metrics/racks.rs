@@ -57,7 +57,7 @@ impl RackCounters {
     }
 }
 
-/// What is counted of an [`FetchOutput`] to a consumer.
+/// What is counted of a [`FetchOutput`] for a consumer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Delivery {
     pub(super) bytes: usize,
