@@ -482,18 +482,18 @@ mod tests {
     #[test]
     fn metadata_refresh_tries_other_brokers_before_retrying_one_that_returned_nothing_new() {
         let [a, b, c] = [1, 2, 3].map(NodeId::new);
-        let mut requested = WithoutNews::default();
-        requested.note(a, false);
-        requested.note(b, false);
-        assert_eq!(requested.nodes, [a, b]);
-        requested.note(c, true);
-        assert_eq!(requested.nodes, []);
-        requested.note(c, false);
-        requested.note(b, false);
-        requested.note(a, false);
+        let mut queried = WithoutNews::default();
+        queried.note(a, false);
+        queried.note(b, false);
+        assert_eq!(queried.nodes, [a, b]);
+        queried.note(c, true);
+        assert_eq!(queried.nodes, []);
+        queried.note(c, false);
+        queried.note(b, false);
+        queried.note(a, false);
         // No other broker was reachable.
-        requested.note(c, false);
-        assert_eq!(requested.nodes, [c]);
+        queried.note(c, false);
+        assert_eq!(queried.nodes, [c]);
     }
 
     /// The only connection was open when `any` listed the addresses, so it listed none.

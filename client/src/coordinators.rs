@@ -169,12 +169,12 @@ impl ClientCore {
             let mut found = response.coordinators.iter();
             found.any(|found| found.error.is_retriable())
         };
-        let (requested, response) = self.ask_until(&request, is_refused, last).await?;
+        let (queried, response) = self.ask_until(&request, is_refused, last).await?;
         let found = response.coordinators.into_iter().next();
         let (node, epoch) = self.take_over_coordinator(subject, found)?;
         let is_news = self.coordinators.learn(subject, node, epoch);
         if known.is_some() {
-            self.brokers.note_response(requested, is_news);
+            self.brokers.note_response(queried, is_news);
         }
         Ok(self.coordinators.node(subject).unwrap_or(node))
     }
@@ -305,11 +305,11 @@ impl ClientCore {
     pub(crate) async fn ask_for_successor(
         &self,
         subject: &Coordinated,
-        requested: &Connection,
+        connection: &Connection,
         within: Duration,
     ) {
         let request = subject.find_request();
-        if let Ok(response) = requested.call(&request, within).await
+        if let Ok(response) = connection.call(&request, within).await
             && let Some(found) = response.coordinators.into_iter().next()
             && let Ok((node, epoch)) = self.take_over_coordinator(subject, Some(found))
         {

@@ -57,14 +57,14 @@ impl ClientCore {
         request: &MetadataRequest,
         first: NodeId,
     ) -> Option<(NodeId, MetadataResponse)> {
-        let mut requested = vec![first];
+        let mut tried = vec![first];
         loop {
-            let other = self.brokers.any(&requested).await.ok()?;
+            let other = self.brokers.any(&tried).await.ok()?;
             let node = other.node_id();
-            if requested.contains(&node) {
+            if tried.contains(&node) {
                 return None;
             }
-            requested.push(node);
+            tried.push(node);
             if let Ok(response) = other.call(request, RESPONSE_WITHIN).await
                 && !is_in_doubt(&response)
             {

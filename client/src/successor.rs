@@ -40,7 +40,7 @@ async fn leave(core: Weak<ClientCore>, silent: NodeId) {
 }
 
 impl ClientCore {
-    /// Asks one more broker; returns `false` when the search is over. Brokers in `requested` are the
+    /// Asks one more broker; returns `false` when the search is over. Brokers in `tried` are the
     /// last choice.
     async fn has_to_wait(&self, silent: NodeId, tried: &mut Vec<NodeId>) -> bool {
         let connection = self.brokers.live(silent);

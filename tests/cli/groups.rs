@@ -236,13 +236,13 @@ fn watching_a_group_keeps_printing_until_ctrl_c() {
 fn group_delete_asks_for_confirmation_on_a_terminal() {
     let broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
-    let delete = |response: &str, more: &str| {
+    let delete = |answer: &str, more: &str| {
         let program = env!("CARGO_BIN_EXE_highwater");
         let line = format!("{program} group delete billing {more}");
         let mut command = clean("script");
         command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         command.env("HIGHWATER_BOOTSTRAP", &broker.address);
-        run_command(&mut command, response.as_bytes())
+        run_command(&mut command, answer.as_bytes())
     };
     let refused = delete("n\n", "");
     let question = "Delete billing and all committed offsets permanently? [y/N]";

@@ -126,8 +126,8 @@ pub(crate) fn produce_in_rotation(addresses: &[String], compares_epochs: bool) {
         while !is_success(&brokers[known.1].call(&request).unwrap()) {
             std::thread::sleep(Duration::from_millis(50));
             let topics = Some(vec!["numbers".to_owned()]);
-            let requested = &mut brokers[turns.next().unwrap()];
-            let metadata = requested.call(&m::MetadataRequest { topics }).unwrap();
+            let broker = &mut brokers[turns.next().unwrap()];
+            let metadata = broker.call(&m::MetadataRequest { topics }).unwrap();
             let partition = &metadata.topics[0].partitions[0];
             let leader = partition.leader.unwrap().get() as usize - 1;
             if partition.leader_epoch >= known.0 || !compares_epochs {

@@ -130,8 +130,8 @@ impl Coordinator {
     fn find(&mut self) -> Result<Connection, Failed> {
         let address = &self.addresses[self.turn];
         self.turn = (self.turn + 1) % self.addresses.len();
-        let mut requested = Connection::open(address, COORDINATOR_RESPONSE_MAX)?;
-        let response = requested.call(&m::FindCoordinatorRequest {
+        let mut connection = Connection::open(address, COORDINATOR_RESPONSE_MAX)?;
+        let response = connection.call(&m::FindCoordinatorRequest {
             kind: self.kind,
             ids: vec![self.id.to_owned()],
         })?;

@@ -145,7 +145,7 @@ async fn outlasts_a_stall(
     for follower in followers {
         cluster.pause(follower);
     }
-    let requested = raw.send(request);
+    let correlation = raw.send(request);
     sleep(Duration::from_millis(100)).await;
     cluster.pause(leader);
     sleep(Duration::from_millis(1300)).await;
@@ -153,7 +153,7 @@ async fn outlasts_a_stall(
         cluster.resume(broker);
     }
     let produced = raw
-        .read_response::<ProduceRequest>(requested)
+        .read_response::<ProduceRequest>(correlation)
         .unwrap()
         .unwrap();
     produced.topics[0].partitions[0].error == ErrorCode::None

@@ -191,11 +191,11 @@ async fn a_node_that_abandoned_its_own_quorum_recovery_joins_the_quorum_recovere
     recover(cluster.broker(1).data_dir());
     cluster.restart(1).await.unwrap();
     cluster.restart(0).await.unwrap();
-    for requested in &cluster.addresses()[..2] {
-        let client = client_at(std::slice::from_ref(requested)).await;
+    for address in &cluster.addresses()[..2] {
+        let client = client_at(std::slice::from_ref(address)).await;
         let described = client.admin().describe_cluster().await.unwrap();
         let controller = described.controller_id.map(NodeId::get);
-        assert_eq!(controller, Some(2), "{requested}: {described:?}");
+        assert_eq!(controller, Some(2), "{address}: {described:?}");
     }
     assert_two_nodes_have_everything(&cluster).await;
 }

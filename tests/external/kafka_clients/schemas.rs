@@ -68,9 +68,9 @@ async fn schema_registry_serializers_interoperate_while_brokers_are_killed() {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     let mut child = tokio::process::Command::from(command).spawn().unwrap();
-    let mut requested = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut kill_requests = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut kills = 0;
-    while requested.next_line().await.unwrap().is_some() {
+    while kill_requests.next_line().await.unwrap().is_some() {
         cluster.restart_all().await.unwrap();
         for index in 0..BROKERS {
             let at = cluster.broker(index).admin_address();

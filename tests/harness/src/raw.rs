@@ -525,10 +525,10 @@ impl RawClient {
     /// When it is not answered.
     pub fn assert_answered_after(&mut self, others: usize) {
         self.next = u32::MAX / 2;
-        let requested = self.send(&NO_TOPICS);
+        let sent_id = self.send(&NO_TOPICS);
         for _ in 0..=others {
             let ((correlation, _), _) = self.receive().expect("the broker answers");
-            if correlation == requested {
+            if correlation == sent_id {
                 return;
             }
         }

@@ -39,8 +39,8 @@ impl Cluster {
             self.enqueue(node, ControllerCall::Compare(responses, open));
         }
         for question in questions {
-            let (requested, call) = (number_of(question.node), self.next_call());
-            self.ask_again(node, requested, call, Message::AskForLogs(question));
+            let (target, call) = (number_of(question.node), self.next_call());
+            self.ask_again(node, target, call, Message::AskForLogs(question));
         }
     }
 

@@ -199,7 +199,7 @@ impl Cluster {
                 let failed = link.tasks[fetcher_kind as usize].failed.clone();
                 self.oracle
                     .on_fetch(node, leader, &request, &followed, &failed, has_reported);
-                self.oracle.on_fetcher_kind(node, leader, &in_fetcher);
+                self.oracle.on_fetcher_keys(node, leader, &in_fetcher);
             }
             FetcherKind::CatchUp => self.oracle.on_catch_up_fetch(node, leader, &request),
         }

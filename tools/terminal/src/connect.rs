@@ -201,10 +201,10 @@ pub fn confirm(question: &str, yes: bool) -> Result<(), Failure> {
     let mut stderr = std::io::stderr().lock();
     let profile = PROFILE.get().map(|name| format!("Profile {name}: "));
     let profile = profile.unwrap_or_default();
-    let requested = write!(stderr, "{profile}{question} [y/N] ").and_then(|()| stderr.flush());
-    let mut response = String::new();
-    let answered = requested.and_then(|()| std::io::stdin().lock().read_line(&mut response));
-    if answered.is_ok() && matches!(response.trim(), "y" | "Y" | "yes") {
+    let prompted = write!(stderr, "{profile}{question} [y/N] ").and_then(|()| stderr.flush());
+    let mut answer = String::new();
+    let answered = prompted.and_then(|()| std::io::stdin().lock().read_line(&mut answer));
+    if answered.is_ok() && matches!(answer.trim(), "y" | "Y" | "yes") {
         Ok(())
     } else {
         Err(Failure::new(

@@ -25,8 +25,8 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let (responses, requested) = mpsc::channel::<Vec<SocketAddr>>();
-        let requested = Mutex::new(requested);
+        let (responses, receiver) = mpsc::channel::<Vec<SocketAddr>>();
+        let receiver = Mutex::new(receiver);
         let bound = (0..100).find_map(|_| {
             let first = TcpListener::bind(host(1, 0)).unwrap();
             let port = first.local_addr().unwrap().port();
@@ -34,7 +34,7 @@ impl Scene {
         });
         let (port, listeners) = bound.unwrap();
         Self {
-            names: Names::new(move |_| requested.lock().recv().map_err(io::Error::other)),
+            names: Names::new(move |_| receiver.lock().recv().map_err(io::Error::other)),
             responses,
             port,
             _listeners: listeners,

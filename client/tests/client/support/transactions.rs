@@ -5,7 +5,7 @@ use highwater_client::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
 use highwater_conformance::log::Log;
 use highwater_coordinator::groups::{GroupRequest, TransactionEnd};
 use highwater_coordinator::transactions::{
-    Identity, Markers, MarkersWritten, ProducerRequest, Reply as Respond, Request, TopicPartition,
+    Identity, Markers, MarkersWritten, ProducerRequest, Reply as Outcome, Request, TopicPartition,
 };
 use highwater_protocol::api::Api;
 use highwater_protocol::codec::Decoder;
@@ -54,7 +54,7 @@ pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, i
         return;
     }
     match response.expect("all markers are written, so nothing is held") {
-        Respond::Identity(next) => {
+        Outcome::Identity(next) => {
             let identity = m::ProducerIdentity {
                 producer_id: next.producer_id,
                 producer_epoch: next.epoch,
@@ -65,7 +65,7 @@ pub(super) fn handle(shared: &Shared, api: Api, frame: Decoder, reply: &Reply, i
                 reply.send(&m::EndTransactionResponse { identity });
             }
         }
-        Respond::Refused(error) => reply.refuse(error.code, &error.message),
+        Outcome::Refused(error) => reply.refuse(error.code, &error.message),
         other => panic!("{other:?}"),
     }
 }
@@ -102,8 +102,8 @@ pub(super) fn add(
     // The transaction has a deadline from now on.
     shard.tick(world.now_ms());
     match shard.respond(ticket) {
-        Some(Respond::Done) => Ok(()),
-        Some(Respond::Refused(error)) => Err(error.code),
+        Some(Outcome::Done) => Ok(()),
+        Some(Outcome::Refused(error)) => Err(error.code),
         None => Err(ErrorCode::ConcurrentTransactions),
         other => panic!("{other:?}"),
     }
@@ -137,7 +137,7 @@ pub(super) fn write_markers(world: &World) {
             // The request of the last time may have been answered meanwhile.
             let ticket = shard.ask(Request::Markers { again: true }, world.now_ms());
             match shard.respond(ticket) {
-                Some(Respond::Markers(markers)) => markers,
+                Some(Outcome::Markers(markers)) => markers,
                 _ => break,
             }
         };

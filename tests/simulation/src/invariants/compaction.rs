@@ -150,8 +150,8 @@ impl Oracle {
         });
         for (offset, value) in values {
             let mut newer = records.range(offset + 1..shadow.high_watermark.max(offset + 1));
-            if let Some((peer_leases, _)) = newer.find(|(_, record)| record.key == value.key) {
-                shadow.evidence_end = shadow.evidence_end.max(peer_leases + 1);
+            if let Some((newer_offset, _)) = newer.find(|(_, record)| record.key == value.key) {
+                shadow.evidence_end = shadow.evidence_end.max(newer_offset + 1);
             }
         }
         let is_replaced = |offset: u64, tombstone: &Keyed| {

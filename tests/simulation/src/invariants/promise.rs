@@ -95,7 +95,7 @@ impl Promise {
         }
         self.check_changes(cluster)?;
         if self.plan.trial.is_harmless() {
-            check_no_condition(cluster)?;
+            check_no_trouble(cluster)?;
         }
         let Some(since) = self.holds_since else {
             return Ok(());
@@ -225,7 +225,7 @@ impl Promise {
     }
 }
 
-fn check_no_condition(cluster: &Cluster) -> Result<(), Breach> {
+fn check_no_trouble(cluster: &Cluster) -> Result<(), Breach> {
     match views(cluster).find(|(_, view)| view.troubled_nodes().next().is_some()) {
         Some((node, _)) => Err((
             "R36",

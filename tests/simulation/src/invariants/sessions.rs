@@ -85,17 +85,17 @@ impl Oracle {
         }
     }
 
-    /// After [`Self::on_fetch`]. `fetcher_kind` has all partitions of the in-sync fetcher, also those whose replicas are
+    /// After [`Self::on_fetch`]. `fetcher_keys` has all partitions of the in-sync fetcher, also those whose replicas are
     /// offline.
-    pub(crate) fn on_fetcher_kind(
+    pub(crate) fn on_fetcher_keys(
         &mut self,
         node: usize,
         leader: usize,
-        fetcher_kind: &BTreeSet<Key>,
+        fetcher_keys: &BTreeSet<Key>,
     ) {
         let session = self.sessions.get(&(node, leader));
         let mut keys = session.iter().flat_map(|session| session.reported.keys());
-        if let Some(key) = keys.find(|key| !fetcher_kind.contains(key)).copied() {
+        if let Some(key) = keys.find(|key| !fetcher_keys.contains(key)).copied() {
             let what = format!(
                 "broker {node} leaves {} in its session with {leader}, and does not follow it there",
                 Name(key)

@@ -112,8 +112,8 @@ impl Server {
     /// A client has one request in flight, and that fits into the buffer. So one read empties the socket.
     fn receive(&mut self, client: usize, buffer: &mut [u8]) -> Result<()> {
         let unfinished = &mut self.unfinished[client];
-        let (earlier, capacity) = buffer.split_at_mut(unfinished.len());
-        let length = match recv(&self.sockets[client], capacity, RecvFlags::DONTWAIT) {
+        let (earlier, unfilled) = buffer.split_at_mut(unfinished.len());
+        let length = match recv(&self.sockets[client], unfilled, RecvFlags::DONTWAIT) {
             Ok((length, _)) => earlier.len() + length,
             Err(Errno::AGAIN | Errno::CONNRESET | Errno::PIPE) => return Ok(()),
             Err(error) => return Err(error.into()),

@@ -209,16 +209,16 @@ async fn confirm_discard(
     session: &Session,
 ) -> Result<(), Failure> {
     let admin = session.admin();
-    let requested = admin.dead_letters(name, selection.clone(), 0).await?.total;
-    let letters = count(requested, "dead letter");
+    let announced = admin.dead_letters(name, selection.clone(), 0).await?.total;
+    let letters = count(announced, "dead letter");
     let question = format!("Discard {letters} of {name} permanently?");
-    confirm(&question, requested == 0)?;
+    confirm(&question, announced == 0)?;
     let present = admin.dead_letters(name, selection.clone(), 0).await?.total;
-    if present <= requested {
+    if present <= announced {
         return Ok(());
     }
     let message =
-        format!("the selection has grown from {requested} to {present}; nothing was changed");
+        format!("the selection has grown from {announced} to {present}; nothing was changed");
     Err(Failure::new(Exit::Error, "not_confirmed", message)
         .hint("--until -1m leaves out jobs that die meanwhile, and -y includes them"))
 }

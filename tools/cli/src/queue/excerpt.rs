@@ -14,7 +14,7 @@ const CELL_CHARS: usize = 40;
 /// The same for a key. A binary UUID fits even if all of its bytes are escaped.
 const KEY_CHARS: usize = 64;
 
-/// Shows parts with a schema as JSON. Unless that `is_requested` for, keys stay as `--key` takes them, and scripts get the bytes.
+/// Shows parts with a schema as JSON. Unless that `is_requested`, keys stay as `--key` takes them, and scripts get the bytes.
 pub(super) async fn decode(rows: Vec<Listed<'_>>, is_requested: bool, session: &Session) {
     if session.json && !is_requested {
         return;

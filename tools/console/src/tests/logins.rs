@@ -107,12 +107,12 @@ async fn a_console_session_has_only_the_permissions_of_the_logged_in_user() {
     let check = |user: &str, operation: &str| {
         format!("/access/check?user={user}&operation={operation}&name=orders")
     };
-    for (user, operation, response) in [
+    for (user, operation, expected) in [
         ("alice", "describe", "Yes. A rule allows"),
         ("alice", "delete", "No. No rule"),
         ("admin", "delete", "is an administrator"),
     ] {
-        admin.sees(&check(user, operation), response).await;
+        admin.sees(&check(user, operation), expected).await;
     }
 
     let alice = logged_in(&console, "alice", &password).await;

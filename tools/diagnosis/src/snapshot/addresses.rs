@@ -159,9 +159,9 @@ impl Prober {
         let is_loopback = found.iter().flatten().any(|at| at.ip().is_loopback());
         let outcome = match found {
             Ok(found) => {
-                let response = describe_resolution(target.host, &found);
+                let resolution = describe_resolution(target.host, &found);
                 let outcome = self.visit(&target, found).await;
-                outcome.map_err(|(step, why)| (step, why + &response))
+                outcome.map_err(|(step, why)| (step, why + &resolution))
             }
             Err(why) => Err((
                 Step::LookUp,

@@ -11,7 +11,7 @@ use highwater_protocol::messages::PartCondition;
 
 use super::{ClusterSnapshot, Gap};
 
-/// A link takes at least this long to count as down, in ms. So an assessment of a younger process is about its predecessor.
+/// A link takes at least this long to count as down, in ms. So such a report about a younger process concerns its predecessor.
 const LINK_DOWN_MIN_MS: u64 = 2000;
 
 /// The links and disks that are not sound.

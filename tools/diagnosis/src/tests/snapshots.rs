@@ -20,7 +20,7 @@ async fn a_new_broker_passes_every_check() {
     patient.write("orders", 10).await;
     let mut scope = Scope::EVERYTHING;
     scope.deadline = WITHIN;
-    // The console runs snapshots in tasks.
+    // The console takes snapshots in tasks.
     let snapshot = tokio::spawn(async move { patient.snapshot_taker.snapshot(&scope).await });
     let snapshot = snapshot.await.unwrap();
     let report = Report::of(&snapshot);

@@ -86,14 +86,14 @@ impl Cache {
 
     /// Whether all subjects of a schema describe values.
     pub(super) fn is_only_for_values(&self, id: SchemaId) -> Result<bool, Question> {
-        let response = self.is_only_for_values.get(&id).copied();
-        response.ok_or(Question::IsOnlyForValues(id))
+        let cached = self.is_only_for_values.get(&id).copied();
+        cached.ok_or(Question::IsOnlyForValues(id))
     }
 
     /// Whether the topic has a subject for this part, even a soft-deleted one.
     pub(super) fn has_subject(&self, part: Part) -> Result<bool, Question> {
-        let response = self.has_subject.get(&part).copied();
-        response.ok_or(Question::HasSubject(part))
+        let cached = self.has_subject.get(&part).copied();
+        cached.ok_or(Question::HasSubject(part))
     }
 
     /// Stores a result even if the request fails, so that the caller makes progress. A failed request never makes a record
