@@ -2,7 +2,7 @@
 //!
 //! There are two reasons, and both hold only if the other voters alone are a majority:
 //!
-//! - It *stands aside* because it is unfit. That check may be wrong, so this has a time limit, after which the leader
+//! - It *stands aside* because it is unfit. The health check may be wrong, so this has a time limit, after which the leader
 //!   serves for as long again.
 //! - It is *cut off*: no majority answers, not even a probe. A probe needs no disk, so slow disks cut nobody off. Probes go
 //!   on during the silence, so the leader notices when the majority is back.

@@ -142,7 +142,7 @@ impl Silencer {
         let mut check_quorum = CheckQuorum::new(me, self.timeout, last_resort, Instant::now());
         let mut before = Conduct::Leads;
         let mut probes = FuturesUnordered::new();
-        let mut requested: BTreeSet<u64> = BTreeSet::new();
+        let mut probing: BTreeSet<u64> = BTreeSet::new();
         let mut moved_on: BTreeSet<u64> = BTreeSet::new();
         let mut next_round = Instant::now();
         while let Some(metrics) = self.leading().filter(|metrics| metrics.vote == vote) {
@@ -164,7 +164,7 @@ impl Silencer {
             if now >= next_round {
                 next_round = now + timers::review_pause(self.timeout);
                 for voter in others {
-                    if conduct != Conduct::Leads && requested.insert(voter) {
+                    if conduct != Conduct::Leads && probing.insert(voter) {
                         probes.push(self.probe(voter));
                     }
                 }
@@ -175,7 +175,7 @@ impl Silencer {
                 // The sender exists as long as this task.
                 _ = fitness_updates.changed() => {}
                 Some((voter, response)) = probes.next() => {
-                    requested.remove(&voter);
+                    probing.remove(&voter);
                     moved_on.remove(&voter);
                     if let Some(response) = response {
                         check_quorum.note_response(voter, Instant::now());

@@ -92,7 +92,7 @@ async fn import(api: &impl Api, entry: &Entry, is_dry_run: bool) -> Result<Entry
 }
 
 /// The failure to import a version, with a message that names it.
-fn api_error_of(entry: &Entry, cause: Failure) -> Failure {
+fn failure_of(entry: &Entry, cause: Failure) -> Failure {
     let (subject, version) = key(entry);
     LeftBehind::new(&subject, Item::Version { version }, cause).failure()
 }
@@ -103,7 +103,7 @@ pub async fn load(api: &impl Api, dump: &Dump, is_dry_run: bool) -> Result<Loade
     let mut loaded = Loaded::default();
     for entry in &dump.versions {
         let checked = import(api, entry, true).await;
-        match checked.map_err(|cause| api_error_of(entry, cause))?.version {
+        match checked.map_err(|cause| failure_of(entry, cause))?.version {
             Some(_) => loaded.present += 1,
             None => loaded.added += 1,
         }
@@ -131,7 +131,7 @@ pub async fn load(api: &impl Api, dump: &Dump, is_dry_run: bool) -> Result<Loade
         for entry in &dump.versions {
             import(api, entry, false)
                 .await
-                .map_err(|cause| api_error_of(entry, cause))?;
+                .map_err(|cause| failure_of(entry, cause))?;
         }
         for setting in &late {
             setting

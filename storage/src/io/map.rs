@@ -436,7 +436,7 @@ impl AsRef<[u8]> for MapSlice {
     }
 }
 
-/// The exclusive permission to write to a map.
+/// The exclusive right to write to a map.
 pub struct MapWriter {
     map: Arc<Map>,
     /// No write may be larger than a piece of the scheduler. The disk gets whole folios, which are as large as the writes.
@@ -444,7 +444,7 @@ pub struct MapWriter {
 }
 
 impl MapWriter {
-    /// Takes the permission to write, unless it is taken or the map is read-only.
+    /// Takes the right to write, unless it is taken or the map is read-only.
     #[must_use]
     pub fn claim(map: &Arc<Map>) -> Option<Self> {
         (!map.has_writer.swap(true, Ordering::AcqRel)).then(|| Self {

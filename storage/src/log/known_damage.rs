@@ -6,7 +6,7 @@
 //!
 //! Recovery reads nothing before the recovery point. Without the file `damaged`, a broker that is restarted before the
 //! replica is rebuilt would use the damaged log again, and could lead with it. With the file, the log opens as a suspect one
-//! (`suspect_marks`): it is rebuilt if another replica leads, and can still be elected if the others are lost.
+//! (`suspicion`): it is rebuilt if another replica leads, and can still be elected if the others are lost.
 
 use std::fmt::Display;
 use std::path::Path;

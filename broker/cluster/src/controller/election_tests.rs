@@ -109,7 +109,7 @@ fn an_unclean_election_is_refused_unless_the_partition_is_leaderless_and_has_a_l
     assert_eq!(cluster.partition("a"), &partition);
 }
 
-fn respond(
+fn logs_of(
     cluster: &TestCluster,
     id: u32,
     topic: TopicId,
@@ -144,8 +144,8 @@ fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log()
             .copied()
     };
     let of = |id| Some(LongestLog::Of(node(id)));
-    let log = |node, epoch, end| (node, respond(&cluster, node, id, Some(epoch), end));
-    let empty = (3, respond(&cluster, 3, id, None, 0));
+    let log = |node, epoch, end| (node, logs_of(&cluster, node, id, Some(epoch), end));
+    let empty = (3, logs_of(&cluster, 3, id, None, 0));
     let by_epoch = [log(1, 2, 10), log(2, 1, 99), empty];
     assert_eq!(winner(&by_epoch), of(1));
     let by_end = [log(1, 2, 10), log(2, 2, 11), log(3, 1, 99)];
@@ -182,10 +182,10 @@ fn an_unclean_election_picks_the_highest_leader_epoch_and_then_the_longest_log()
 fn an_unclean_election_picks_a_suspect_log_only_if_it_is_longer_than_the_intact_ones() {
     let mut cluster = TestCluster::of(2);
     let id = cluster.topic("a", &[1, 2], 1);
-    let mut intact = respond(&cluster, 2, id, Some(2), 10);
+    let mut intact = logs_of(&cluster, 2, id, Some(2), 10);
     intact.logs[0].high_watermark = Offset::new(7);
     for (end, winner) in [(10, 2), (11, 1)] {
-        let suspect = respond(&cluster, 1, id, Some(2), end);
+        let suspect = logs_of(&cluster, 1, id, Some(2), end);
         let responses = BTreeMap::from([(node(1), suspect), (node(2), intact.clone())]);
         let winners = choose_winners(&cluster.image, &[named("a")], &responses);
         let expected = LongestLog::Of(node(winner));
@@ -202,7 +202,7 @@ fn electing_the_replica_with_the_longest_log_does_not_wait_for_fenced_brokers() 
         let winners = choose_winners(&cluster.image, &[named("a")], responses);
         winners.get(&(id, PartitionId::ZERO)).copied()
     };
-    let empty = BTreeMap::from([(node(1), respond(&cluster, 1, id, None, 0))]);
+    let empty = BTreeMap::from([(node(1), logs_of(&cluster, 1, id, None, 0))]);
     let found = winner(&cluster, &empty);
     assert_eq!(found, Some(LongestLog::Of(node(1))), "an empty log is one");
     cluster.fence(1);

@@ -31,7 +31,7 @@ pub const HEARTBEATS_PER_SESSION_MIN: u32 = 6;
 pub(crate) const LEADERSHIPS_RETURN_MS: u64 = 60_000;
 
 /// A shorter probe timeout would take the stalls of an ordinary busy machine for faults.
-const TIME_LIMIT_MIN_MS: u64 = 2000;
+const PROBE_TIMEOUT_MIN_MS: u64 = 2000;
 
 /// Rounds of probes within the probe timeout. A broker counts its own rounds, so one that has stood still accuses nobody.
 pub const ROUNDS_PER_PROBE_TIMEOUT: u64 = 4;
@@ -85,7 +85,7 @@ impl Timers {
     /// The time without a response after which a link or a disk is down.
     #[must_use]
     pub fn probe_timeout_ms(self) -> u64 {
-        (self.session_ms / 3).max(TIME_LIMIT_MIN_MS)
+        (self.session_ms / 3).max(PROBE_TIMEOUT_MIN_MS)
     }
 
     /// The pause between two rounds of probes.

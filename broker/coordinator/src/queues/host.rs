@@ -171,7 +171,7 @@ struct PendingRpcs {
     unstored: BTreeSet<Key>,
     turn: Option<Key>,
     retry_at: Moment,
-    /// Other pending RPCs in flight.
+    /// Other RPCs in flight.
     others: usize,
     /// Partitions that may have one, once there is capacity.
     deferred: BTreeSet<Key>,
@@ -200,7 +200,7 @@ impl LedQueue {
         &self.name
     }
 
-    /// Marked whenever a pending RPC may be due.
+    /// Marked whenever an RPC may be due.
     pub fn marks(&self) -> &DirtyKeys {
         &self.marks
     }
@@ -300,7 +300,7 @@ impl LedQueue {
         self.all().iter().any(|one| one.has_leases_on(connection))
     }
 
-    /// The pending RPCs to begin now. To be called after a mark or a result, and as a tick about ten times a second.
+    /// The RPCs to begin now. To be called after a mark or a result, and as a tick about ten times a second.
     pub fn due(&self, is_tick: bool, time: Time) -> Vec<PendingRpc> {
         let mut pending_rpcs = self.pending_rpcs.lock();
         let get = |key: &Key| self.partitions.lock().get(key).cloned();

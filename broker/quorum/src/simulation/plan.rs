@@ -329,10 +329,10 @@ impl Plan {
         }
         self.world.note(format_args!("the core is {core:?}"));
         self.mend_all(&core)?;
-        // A running broker's checks give this result for a slow link or disk, and the quorum relies on it.
-        let is_evaluated = self.is_anything_slow() || self.world.random.bool();
+        // A running broker finds itself unfit if its link or disk is slow, and the quorum relies on it.
+        let marks_unfit = self.is_anything_slow() || self.world.random.bool();
         for (id, process) in self.world.processes() {
-            if is_evaluated && !core.contains(&id) {
+            if marks_unfit && !core.contains(&id) {
                 process.quorum.set_fitness(Fitness::Unfit);
             }
         }
@@ -345,8 +345,8 @@ impl Plan {
                 let (at, by) = world.acknowledged;
                 at == world.now
                     && at > settled
-                    && world.check_quorum() >= STEADY
-                    && (!is_evaluated || core.contains(&by))
+                    && world.steady_for() >= STEADY
+                    && (!marks_unfit || core.contains(&by))
             },
         )
     }

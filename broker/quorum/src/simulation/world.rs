@@ -34,7 +34,7 @@ pub(super) struct World {
     /// When the last change was acknowledged, and by which node.
     pub(super) acknowledged: (Duration, u32),
     /// The leader with its term, and since when.
-    check_quorum: (Option<(u32, u64)>, Duration),
+    leader_since: (Option<(u32, u64)>, Duration),
     topics: u32,
     seen: BTreeMap<u32, Seen>,
 }
@@ -61,7 +61,7 @@ impl World {
             is_beyond_promise: false,
             acknowledged: (Duration::ZERO, 0),
             lost_up_to: None,
-            check_quorum: (None, Duration::ZERO),
+            leader_since: (None, Duration::ZERO),
             topics: 0,
             seen: BTreeMap::new(),
         }
@@ -143,15 +143,15 @@ impl World {
         let leader = self
             .leader()
             .and_then(|(id, process)| Some((id, process.quorum.deciding_term()?)));
-        if leader.is_none() || self.check_quorum.0 != leader {
-            self.check_quorum = (leader, self.now);
+        if leader.is_none() || self.leader_since.0 != leader {
+            self.leader_since = (leader, self.now);
         }
         self.ids().into_iter().try_for_each(|id| self.check(id))
     }
 
     /// For how long the same node has been deciding without a break.
-    pub(super) fn check_quorum(&self) -> Duration {
-        self.now - self.check_quorum.1
+    pub(super) fn steady_for(&self) -> Duration {
+        self.now - self.leader_since.1
     }
 
     /// The wrong disk has lost entries. A node that rejoins is no such case, because its floor has no time limit.

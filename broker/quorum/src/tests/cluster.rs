@@ -321,7 +321,7 @@ impl Cluster {
     }
 
     /// Interrupts only the connections that these nodes open.
-    pub(super) fn step_down(&self, ids: &[u32]) {
+    pub(super) fn cut_outgoing(&self, ids: &[u32]) {
         let all = |id: &u32| {
             let id = node(*id);
             self.dirs.keys().map(move |other| (id, *other))

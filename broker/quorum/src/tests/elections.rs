@@ -136,7 +136,7 @@ async fn candidates_are_given_time() -> bool {
     let (leader, term) = cluster.leader().await;
     let [voter, candidate] = followers(leader);
     // Without responses to its probes, no voter stands.
-    cluster.step_down(&[voter, candidate]);
+    cluster.cut_outgoing(&[voter, candidate]);
     cluster.stop(leader).await;
     let leaders = || [voter, candidate].map(|id| cluster.quorum(id).leader());
     until("the voters miss their leader", || leaders() == [None, None]).await;
@@ -147,7 +147,7 @@ async fn candidates_are_given_time() -> bool {
         let since = last_vote;
         last_vote = Instant::now();
         let response = cluster.quorum(voter).on_vote(request).await.unwrap();
-        cluster.step_down(&[candidate]);
+        cluster.cut_outgoing(&[candidate]);
         tokio::time::sleep(ELECTION_TIMEOUT / 25).await;
         let vote = cluster.quorum(voter).metrics(|metrics| metrics.vote);
         if !response.granted || vote.leader_id.node_id != u64::from(candidate) {

@@ -1,4 +1,4 @@
-//! Voters that can call each other only in part, and the results of checks of their fitness.
+//! Voters that can call each other only in part, and their fitness to lead.
 //!
 //! A busy machine may cause an election at any time, so these tests demand only what must come about in the end. `check_quorum`
 //! and `election_backoff` test the times.
@@ -186,7 +186,7 @@ async fn an_unhealthy_raft_leader_resumes_leading_if_no_other_voter_takes_over()
     let cluster = Cluster::with_timeout(3, TIMEOUT).await;
     let leader = settle(&cluster, 3).await;
     let quorum = cluster.quorum(leader);
-    cluster.step_down(&followers(leader));
+    cluster.cut_outgoing(&followers(leader));
     quorum.set_fitness(Fitness::Unfit);
     until("the leader stands aside, and the others miss it", || {
         let knows_none = |id| cluster.quorum(id).leader().is_none();

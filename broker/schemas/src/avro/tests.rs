@@ -105,9 +105,9 @@ fn a_schema_is_stored_as_minified_json() {
 #[test]
 fn schemas_are_accepted_or_refused_as_in_confluents_registry() {
     let cases = include_str!("validity_tests.txt").lines().skip(1);
-    for (result, text) in cases.map(|line| line.split_once(" | ").unwrap()) {
+    for (expected, text) in cases.map(|line| line.split_once(" | ").unwrap()) {
         let json = serde_json::from_str(text).unwrap();
-        match result {
+        match expected {
             "ok" => assert_eq!(parse(&json).can_read(&parse(&json)), [""; 0]),
             part => refused(try_parse(&json), part),
         }

@@ -10,9 +10,9 @@ use crate::moment::Moment;
 use crate::mutant::{Mutant, mutate};
 
 /// The high watermark always waits for a follower outside the ISR that lags by at most this.
-const TIME_LIMIT_MS_MIN: u64 = 20;
+const TOLERATED_LAG_MS_MIN: u64 = 20;
 /// It waits for one that lags by more, once that one has not come closer for this many times as long.
-const TIME_LIMIT_PART: u64 = 4;
+const TOLERATED_LAG_PART: u64 = 4;
 /// A follower has come closer if its lag has fallen by this part.
 const CLOSER_PART: u64 = 8;
 /// A follower whose lag has doubled, and grown by this, begins its approach anew.
@@ -119,11 +119,11 @@ impl Follower {
     /// The lag up to which the high watermark waits for this follower while it is not in the ISR, in ms.
     ///
     /// Under steady writes a follower reaches the high watermark only if that waits for it, and producers then wait for as long as
-    /// it lags. So the leader lets it come as close as it can by itself. The time limit grows while it comes no closer, up to
+    /// it lags. So the leader lets it come as close as it can by itself. The tolerated lag grows while it comes no closer, up to
     /// `replica.lag.time.max`. So a follower that keeps pace at less than half of that joins in the end.
     pub(super) fn tolerated_lag_ms(&self, now: Moment) -> u64 {
         let stuck_ms = self.closest.map_or(0, |(_, at)| now.millis_since(at));
-        TIME_LIMIT_MS_MIN + stuck_ms / TIME_LIMIT_PART
+        TOLERATED_LAG_MS_MIN + stuck_ms / TOLERATED_LAG_PART
     }
 
     fn on_caught_up(&mut self, as_of: Moment, now: Moment) {

@@ -11,7 +11,7 @@ const WRITTEN: u64 = 10;
 /// The default of `replica.lag.time.max`.
 const LAG_MS_MAX: u64 = 10_000;
 /// The high watermark waits for this long for any follower that is so close.
-const TIME_LIMIT_MS_MIN: u64 = 20;
+const TOLERATED_LAG_MS_MIN: u64 = 20;
 const DEADLINE_MS: u64 = 200_000;
 
 /// A follower outside the ISR.
@@ -79,7 +79,7 @@ fn a_follower_that_gains_on_the_producers_joins_the_isr_and_stalls_them_only_for
                     round_ms,
                 };
                 let stall_ms = longest_stall_ms(joiner);
-                let most_ms = TIME_LIMIT_MS_MIN + 2 * round_ms;
+                let most_ms = TOLERATED_LAG_MS_MIN + 2 * round_ms;
                 assert!(stall_ms <= most_ms, "{joiner:?}: {stall_ms} ms");
             }
         }

@@ -173,9 +173,9 @@ impl Scene {
             if !others.contains(&id(other)) || self.cut.contains(&(number, other)) {
                 continue;
             }
-            let requested = self.broker(other);
-            let (epoch, may_grant) = (requested.epoch, requested.lease.may_grant(false, now));
-            let peer_leases = &mut requested.peer_leases;
+            let grantor = self.broker(other);
+            let (epoch, may_grant) = (grantor.epoch, grantor.lease.may_grant(false, now));
+            let peer_leases = &mut grantor.peer_leases;
             peer_leases.on_position(from, index);
             let agrees = peer_leases.on_ping(from, TIMEOUT_MS, SESSION_MS, may_grant, now);
             let broker = self.broker(number);
@@ -236,16 +236,16 @@ impl Scene {
         Some((suspicion, agreed))
     }
 
-    fn decide(&mut self, requested: &Inquired) -> bool {
-        let responses = std::slice::from_ref(requested);
+    fn decide(&mut self, inquired: &Inquired) -> bool {
+        let responses = std::slice::from_ref(inquired);
         let fenced = self.turn(|policy, now| policy.decide_silence(now, responses));
         !fenced.is_empty()
     }
 
     /// Whether a broker is fenced early now.
     fn try_to_fence(&mut self, number: u8) -> bool {
-        let requested = self.inquire(number);
-        requested.is_some_and(|requested| self.decide(&requested))
+        let inquired = self.inquire(number);
+        inquired.is_some_and(|inquired| self.decide(&inquired))
     }
 
     /// Brokers 2 and 3 are cut off from brokers 1, 4 and 5, and a process of broker 5 starts. Returns whether broker 2 is then
@@ -274,9 +274,9 @@ impl Scene {
 fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
-    let requested = scene.inquire(2).unwrap();
+    let inquired = scene.inquire(2).unwrap();
     scene.beat(2);
-    scene.decide(&requested);
+    scene.decide(&inquired);
     assert!(scene.is_safe());
 }
 
@@ -285,11 +285,11 @@ fn no_fenced_broker_has_a_lease_if_a_heartbeat_comes_before_the_turn() {
 fn no_fenced_broker_has_a_lease_if_a_grantor_restarts_before_the_turn() {
     let mut scene = Scene::new(Some(TIMEOUT_MS));
     scene.isolate(2, &[]);
-    let requested = scene.inquire(2).unwrap();
+    let inquired = scene.inquire(2).unwrap();
     scene.start(3);
     scene.beat(3);
     scene.isolate(2, &[3]);
-    scene.decide(&requested);
+    scene.decide(&inquired);
     assert!(scene.is_safe());
 }
 

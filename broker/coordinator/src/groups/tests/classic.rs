@@ -97,14 +97,14 @@ impl Host {
     }
 
     pub(super) fn joined(&mut self, ticket: Ticket) -> ClassicJoined {
-        match self.respond(ticket) {
+        match self.take_reply(ticket) {
             Some(GroupReply::JoinClassic(joined)) => joined,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn synced(&mut self, ticket: Ticket) -> Bytes {
-        match self.respond(ticket) {
+        match self.take_reply(ticket) {
             Some(GroupReply::SyncClassic(synced)) => synced.assignment,
             other => panic!("{other:?}"),
         }
@@ -139,7 +139,7 @@ fn two_members() -> Host {
     let y = host.join(join("y"));
     host.pass(300);
     assert!(
-        host.respond(x).is_none(),
+        host.take_reply(x).is_none(),
         "the first members wait for others"
     );
     host.pass(300);
@@ -154,7 +154,7 @@ fn two_members() -> Host {
     assert!(host.joined(y).members.is_empty());
 
     let y = host.ask(sync("y", 1, &[]));
-    assert!(host.respond(y).is_none());
+    assert!(host.take_reply(y).is_none());
     assert_eq!(host.commit_as("x", 1), ErrorCode::RebalanceInProgress);
     assert_eq!(host.state(GROUP), GroupState::Assigning);
     let x = host.ask(sync("x", 1, &[("x", "0 1"), ("y", "2 3")]));
@@ -249,7 +249,7 @@ fn a_new_generation_begins_when_all_members_have_rejoined() {
         "the next owner goes on there"
     );
     assert_eq!(host.commit_as("y", 2), ErrorCode::IllegalGeneration);
-    assert!(host.respond(x).is_none());
+    assert!(host.take_reply(x).is_none());
     let y = host.join(again("y"));
     assert_eq!((host.generation(x), host.generation(y)), (2, 2));
     assert_eq!(host.alive("y", 1), ErrorCode::IllegalGeneration);
@@ -278,7 +278,7 @@ fn after_a_coordinator_failover_sync_group_still_waits_for_the_leaders_assignmen
     host.fail_over(&mut Random::new(7));
     assert_eq!(host.state(GROUP), GroupState::Assigning);
     let z = host.ask(sync("z", 2, &[]));
-    assert!(host.respond(z).is_none());
+    assert!(host.take_reply(z).is_none());
     host.ask(sync("x", 2, &[("z", "3")]));
     assert_eq!(host.synced(z), "3");
 }
@@ -289,7 +289,7 @@ fn the_rebalance_timeout_removes_only_members_that_have_not_rejoined() {
     // x waits for longer than its session, and cannot send heartbeats meanwhile. y is alive, but does not join.
     let x = host.join(again("x"));
     for _ in 0..2 * REBALANCE_MS / SESSION_MS {
-        assert!(host.respond(x).is_none());
+        assert!(host.take_reply(x).is_none());
         assert_eq!(host.alive("y", 1), ErrorCode::RebalanceInProgress);
         host.pass(u64::from(SESSION_MS) / 2);
     }
@@ -326,7 +326,7 @@ fn a_rejoined_member_stays_in_the_group_if_writing_the_generation_fails() {
     let mut host = two_members();
     let x = host.join(again("x"));
     host.refuses = true;
-    while host.respond(x).is_none() {
+    while host.take_reply(x).is_none() {
         host.alive("y", 1);
         host.pass(1000);
     }
@@ -421,7 +421,7 @@ fn a_static_member_takes_over_the_assignment_of_its_predecessor() {
         // It stays over a rebalance that it misses, until its session ends.
         let mut z = host.join(join("z"));
         host.join(again("y"));
-        while host.respond(z).is_none() {
+        while host.take_reply(z).is_none() {
             host.alive("x2", 1);
             host.pass(1000);
         }
@@ -524,7 +524,7 @@ impl World {
     fn act(&mut self, chosen: usize) {
         let client = &mut self.clients[chosen];
         if let Some(ticket) = client.waiting {
-            let Some(reply) = self.host.respond(ticket) else {
+            let Some(reply) = self.host.take_reply(ticket) else {
                 return;
             };
             client.waiting = None;

@@ -103,20 +103,20 @@ fn two_members() -> Host {
     assert_eq!(host.beat_now(join("x")), (1, Some(vec![0, 1, 2, 3])));
     let y = host.beat(join("y"));
     assert!(
-        host.respond(y).is_none(),
+        host.take_reply(y).is_none(),
         "the join waits for the assignment"
     );
     let x = host.beat(owns("x", 1, &[0, 1, 2, 3]));
     host.pass(100);
-    assert_eq!(told(host.respond(x)), (1, Some(vec![0, 1])));
-    assert_eq!(told(host.respond(y)), (2, Some(vec![])));
+    assert_eq!(told(host.take_reply(x)), (1, Some(vec![0, 1])));
+    assert_eq!(told(host.take_reply(y)), (2, Some(vec![])));
     assert_eq!(host.state(GROUP), GroupState::Reconciling);
     let y = host.beat(owns("y", 2, &[]));
     host.pass(1000);
-    assert!(host.respond(y).is_none(), "x still owns everything");
+    assert!(host.take_reply(y).is_none(), "x still owns everything");
     assert_eq!(host.beat_now(owns("x", 1, &[0, 1])), (2, Some(vec![0, 1])));
     assert_eq!(
-        told(host.respond(y)),
+        told(host.take_reply(y)),
         (2, Some(vec![2, 3])),
         "without waiting for a tick"
     );
@@ -183,7 +183,7 @@ fn the_partitions_of_a_leaving_member_go_to_the_remaining_member() {
         "harmless when repeated"
     );
     host.pass(100);
-    assert_eq!(told(host.respond(x)), (3, Some(vec![0, 1, 2, 3])));
+    assert_eq!(told(host.take_reply(x)), (3, Some(vec![0, 1, 2, 3])));
     host.check(&mut Random::new(1));
 }
 
@@ -198,14 +198,14 @@ fn a_pending_long_poll_heartbeat_does_not_release_partitions_assigned_after_it_a
     // Before x has heard of its new assignment, it says that it owns nothing yet: nothing has to be revoked then.
     let told_x = host.beat_now(owns("x", 1, &[]));
     assert_eq!(told_x, (2, Some(vec![0])));
-    assert_eq!(told(host.respond(y)), (2, Some(vec![])));
+    assert_eq!(told(host.take_reply(y)), (2, Some(vec![])));
     // x owns partition 0 from now on. Its report is held while the partition is revoked.
     let x = host.beat(owns("x", 2, &[0]));
     let z = host.beat(join("y2"));
     host.beat(leave("x"));
     host.pass(100);
-    assert_eq!(response(host.respond(x)).member_epoch.get(), 0);
-    assert!(host.respond(z).is_some());
+    assert_eq!(response(host.take_reply(x)).member_epoch.get(), 0);
+    assert!(host.take_reply(z).is_some());
     host.check(&mut Random::new(1));
 }
 
@@ -298,14 +298,14 @@ fn revoked_partitions_are_reassigned_after_the_rebalance_timeout() {
     host.beat_now(join("x"));
     let mut y = host.beat(join("y"));
     host.pass(100);
-    assert_eq!(told(host.respond(y)), (2, Some(vec![])));
+    assert_eq!(told(host.take_reply(y)), (2, Some(vec![])));
     assert_eq!(host.beat_now(owns("x", 1, &[0, 1])), (1, Some(vec![0])));
     let start = host.now;
     y = host.beat(stay("y", 2));
     let assigned = loop {
         host.beat(stay("x", 1));
         host.pass(1000);
-        if let Some(response) = host.respond(y) {
+        if let Some(response) = host.take_reply(y) {
             if let (2, Some(assigned)) = told(Some(response)) {
                 break assigned;
             }
@@ -396,7 +396,7 @@ fn a_member_that_takes_over_an_instance_id_leaves_no_partition_unassigned() {
     host.beat_now(heartbeat("y", GroupIntent::LeaveForNow, 2));
     let x = host.beat(fixed(join("x")));
     host.pass(200);
-    let (epoch, assigned) = told(host.respond(x));
+    let (epoch, assigned) = told(host.take_reply(x));
     assert_eq!((epoch, assigned), (3, Some(vec![0, 1, 2, 3])));
 }
 
@@ -453,7 +453,7 @@ fn a_regex_subscription_picks_up_newly_created_topics() {
             ..with_pattern(&format!("x{number}"))
         };
         let ticket = host.beat(member);
-        refused += usize::from(host.respond(ticket).is_some());
+        refused += usize::from(host.take_reply(ticket).is_some());
     }
     assert_eq!(refused, limits::PATTERNS_MAX + 1);
 }
@@ -519,9 +519,9 @@ fn a_long_poll_heartbeat_ends_on_timeout_disconnect_or_a_newer_heartbeat() {
     let second = host.beat(stay("x", 2));
     assert_eq!(host.code_of(first), ErrorCode::RequestTimedOut);
     host.pass(u64::from(SESSION_MS) / 3 - 100);
-    assert_eq!(host.respond(second), None);
+    assert_eq!(host.take_reply(second), None);
     host.pass(200);
-    assert_eq!(told(host.respond(second)), (2, None));
+    assert_eq!(told(host.take_reply(second)), (2, None));
     let third = host.beat(stay("x", 2));
     host.forget(third);
     assert!(host.groups.held.is_empty());

@@ -149,11 +149,11 @@ impl Host {
     /// Sends a request that is answered at once.
     pub(super) fn ask_now(&mut self, request: GroupRequest) -> GroupReply {
         let ticket = self.ask(request);
-        self.respond(ticket)
+        self.take_reply(ticket)
             .expect("the request is answered at once")
     }
 
-    pub(super) fn respond(&mut self, ticket: Ticket) -> Option<GroupReply> {
+    pub(super) fn take_reply(&mut self, ticket: Ticket) -> Option<GroupReply> {
         self.responses.remove(&ticket)
     }
 
@@ -164,7 +164,7 @@ impl Host {
 
     /// The code of a response that has come.
     pub(super) fn code_of(&mut self, ticket: Ticket) -> ErrorCode {
-        code(&self.respond(ticket).unwrap())
+        code(&self.take_reply(ticket).unwrap())
     }
 
     pub(super) fn forget(&mut self, ticket: Ticket) {

@@ -392,7 +392,7 @@ impl Consumer {
             self.waiting = Some(host.ask(self.next_request()));
             return;
         };
-        match host.respond(ticket) {
+        match host.take_reply(ticket) {
             None => {}
             Some(_) if loses => self.disconnect(),
             Some(reply) => {

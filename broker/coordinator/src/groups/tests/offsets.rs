@@ -686,10 +686,10 @@ fn large_groups_are_deleted_in_steps() {
         size_of::<TopicPartition>() + size_of::<highwater_protocol::group_record::OffsetValue>();
     assert!(2 * entry + 16 <= 200, "{entry} bytes");
     let ticket = host.ask(GroupRequest::Delete(GROUP.to_owned()));
-    assert!(host.respond(ticket).is_none());
+    assert!(host.take_reply(ticket).is_none());
     host.pass(1000);
     assert!(
-        matches!(host.respond(ticket), Some(GroupReply::Delete(deleted)) if deleted.error == ErrorCode::None)
+        matches!(host.take_reply(ticket), Some(GroupReply::Delete(deleted)) if deleted.error == ErrorCode::None)
     );
     assert!(host.groups.groups.is_empty());
 }

@@ -180,7 +180,7 @@ impl World {
         }
         // G5: an acknowledged commit is never undone.
         for (ticket, at, offset) in std::mem::take(&mut self.committing) {
-            match self.host.respond(ticket) {
+            match self.host.take_reply(ticket) {
                 None => self.committing.push((ticket, at, offset)),
                 Some(GroupReply::Commit(response)) => {
                     if response.topics[0].partitions[0].error == ErrorCode::None {

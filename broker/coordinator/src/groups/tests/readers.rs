@@ -223,7 +223,7 @@ impl Reader {
         let Some((ticket, sent)) = self.waiting else {
             return;
         };
-        let Some(reply) = host.respond(ticket) else {
+        let Some(reply) = host.take_reply(ticket) else {
             return;
         };
         self.waiting = None;
@@ -231,7 +231,7 @@ impl Reader {
             GroupReply::Heartbeat(response) => {
                 self.epoch = response.member_epoch.get();
                 self.sends_subscription = false;
-                // The coordinator may have revoked partitions in response to any heartbeat without a response.
+                // The coordinator may have revoked partitions in response to any heartbeat that is unanswered.
                 let since = self.unanswered_since.take().unwrap_or(sent);
                 self.heard_at = sent;
                 self.reported = Some(self.owned.clone());

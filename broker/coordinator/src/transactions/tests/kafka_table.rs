@@ -114,8 +114,8 @@ fn identity_named(name: &str, own: Identity, epoch_max: ProducerEpoch) -> Identi
     }
 }
 
-/// The error of a request, which must have changed nothing. A request that is held counts as one to be repeated.
-fn api_error_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option<ErrorCode> {
+/// The code that refuses a request, which must then have changed nothing. A request that is held counts as one to be repeated.
+fn rejection_of(coordinator: &mut Coordinator, request: ProducerRequest) -> Option<ErrorCode> {
     let before = coordinator.machine.state("t").cloned();
     match coordinator.request(request) {
         None => Some(ErrorCode::ConcurrentTransactions),
@@ -134,22 +134,22 @@ fn error_of(
     column: Column,
 ) -> Option<ErrorCode> {
     match column {
-        Column::Init => api_error_of(coordinator, initialize(60_000, Some(requested))),
-        Column::Add => api_error_of(coordinator, add(requested, ONE, 1, 0)),
+        Column::Init => rejection_of(coordinator, initialize(60_000, Some(requested))),
+        Column::Add => rejection_of(coordinator, add(requested, ONE, 1, 0)),
         Column::Write(version, number) => {
             let request = match version {
                 TransactionVersion::One => verify(requested, number),
                 TransactionVersion::Two => add(requested, TWO, number, 0),
             };
-            let refused = api_error_of(coordinator, request)?;
+            let refused = rejection_of(coordinator, request)?;
             let looked_up = match kafka_errors::needs_look_up(version, refused) {
-                true => api_error_of(coordinator, verify(requested, number)),
+                true => rejection_of(coordinator, verify(requested, number)),
                 false => None,
             };
             Some(kafka_errors::of_write(refused, looked_up))
         }
         Column::End(version, result) => {
-            let Some(refused) = api_error_of(coordinator, end(requested, version, result)) else {
+            let Some(refused) = rejection_of(coordinator, end(requested, version, result)) else {
                 assert_eq!(coordinator.state().result(), Some(result), "it was told so");
                 return None;
             };
@@ -224,7 +224,7 @@ fn init_producer_id_gets_concurrent_transactions_only_if_a_transaction_is_unfini
         let waits = state.starts_with("open") || state.contains("ing ");
         let expected = waits.then_some(ErrorCode::ConcurrentTransactions);
         assert_eq!(
-            api_error_of(&mut coordinator, start(1)),
+            rejection_of(&mut coordinator, start(1)),
             expected,
             "{state}"
         );

@@ -48,8 +48,8 @@ impl Served<'_> {
     fn loaded<T>(&self, ask: impl Fn() -> Option<T>) -> T {
         let it = self.fixture;
         for _ in 0..ROUND_TRIPS_MAX {
-            if let Some(response) = ask() {
-                return response;
+            if let Some(result) = ask() {
+                return result;
             }
             for load in self.cache.take_loads(it.host.moment()) {
                 run(self.cache.load(&*it.host, &it.manifests, load)).unwrap();

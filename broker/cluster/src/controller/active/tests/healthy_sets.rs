@@ -338,7 +338,7 @@ fn a_leader_that_has_just_returned_is_not_replaced_for_its_absence() {
         bed.cluster.alter("synced-orders", &[2, 3]);
         bed.pass(A_WHILE);
         assert_eq!(bed.leader(), Some(2));
-        // Check results that outlast the time limit are about the present.
+        // Check results that outlast the probe timeout are about the present.
         bed.pass(A_WHILE);
         assert_eq!(bed.leader(), Some(3));
     }
