@@ -69,15 +69,32 @@ impl Handle for ForwardRequest {
             // Batches that are in the log no longer take memory.
             call.held = pending.held_bytes;
         }
-        call.later(async move {
-            let response = reply.await;
-            // A request that has failed on its worker pool may have had its effects. Its empty frame says that this is unknown.
-            if response.is_empty() && !response.closes {
-                return Err(invalid("the request has no response"));
-            }
-            let frame = Bytes::from(response.into_slices().concat());
-            let response = frame.slice(size_of::<u32>().min(frame.len())..);
-            Ok(ForwardResponse { response })
-        })
+        call.later(async move { wrap(reply.await) })
+    }
+}
+
+fn wrap(response: Response) -> Result<ForwardResponse, ApiError> {
+    if !response.is_empty() {
+        let frame = Bytes::from(response.into_slices().concat());
+        let response = frame.slice(size_of::<u32>()..);
+        Ok(ForwardResponse { response })
+    } else if response.closes {
+        // It has failed on its worker pool, where it may have had its effects.
+        let message = "the forwarded request failed, and may have been applied";
+        Err(ApiError::new(ErrorCode::Internal, message))
+    } else {
+        Err(invalid("the request has no response"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_fails_on_its_pool_is_not_reported_as_invalid() {
+        let code_of = |response| wrap(response).unwrap_err().code;
+        assert_eq!(code_of(Response::closing()), ErrorCode::Internal);
+        assert_eq!(code_of(Response::none()), ErrorCode::InvalidRequest);
     }
 }
