@@ -80,10 +80,17 @@ impl LogFilter {
         self.0.remove(target);
     }
 
-    /// The level of one of [`CRATES`], or of the empty target. The quorum follows the broker unless it has its own level.
+    /// The level of one of [`CRATES`], or of the empty target. The quorum follows the broker, and the coordinators follow the
+    /// replicas, unless they have their own level.
     pub(crate) fn level_of(&self, name: &str) -> &str {
         if name == "highwater_quorum" && !self.0.contains_key(name) {
             return self.level_of("highwater_broker");
+        }
+        if name == "highwater_coordinator"
+            && !self.0.contains_key(name)
+            && let Some(level) = self.0.get("highwater_replica")
+        {
+            return level;
         }
         // Among the prefixes of a name, the longest sorts last.
         let found = self
@@ -136,6 +143,18 @@ mod tests {
             names.map(|name| filter.level_of(name)),
             ["error", "warn", "debug", "debug"]
         );
+    }
+
+    #[test]
+    fn the_coordinators_have_the_level_of_the_replicas_unless_they_have_their_own() {
+        for (text, level) in [
+            ("info", "info"),
+            ("info,highwater_replica=debug", "debug"),
+            ("highwater_replica=debug,highwater_coordinator=warn", "warn"),
+        ] {
+            let filter = LogFilter::parse(text).unwrap();
+            assert_eq!(filter.level_of("highwater_coordinator"), level, "{text}");
+        }
     }
 
     #[test]
