@@ -88,6 +88,7 @@ mod request;
 mod sight;
 mod stored;
 mod subscription;
+mod totals;
 mod transactions;
 
 use classic::Classic;
@@ -96,7 +97,7 @@ pub use cuts::{Cuts, UncleanElection};
 use deletion::{Deletions, Rounds};
 use departures::Departures;
 pub use describe::{GroupGauges, GroupUse};
-use effects::{Effects, GroupId, rejection};
+use effects::{Effects, GroupId, MemberId, rejection};
 use heartbeat::Client;
 pub use highwater_protocol::group_record::GroupRecord;
 pub use highwater_protocol::queue_record::OffsetsRecord;
@@ -151,8 +152,8 @@ pub struct Groups {
     stored_bytes: usize,
     queues: Queues,
     producers: Producers,
-    /// The group that holds each request.
-    held: BTreeMap<Ticket, GroupId>,
+    /// The group that holds each request, and the member that has sent it.
+    held: BTreeMap<Ticket, (GroupId, MemberId)>,
     /// When groups have to be looked at.
     alarms: BTreeSet<(Moment, GroupId)>,
     topics: TopicsSeen,
@@ -493,11 +494,12 @@ impl Groups {
     /// Notes which requests the decision holds and answers.
     fn conclude(&mut self, effects: Effects<'_>, group_id: Option<&str>) -> Decision<Self> {
         if let Some((id, _)) = group_id.and_then(|id| self.groups.get_key_value(id)) {
-            for ticket in &effects.held {
-                self.held.insert(*ticket, Arc::clone(id));
+            for (ticket, member_id) in &effects.held {
+                self.held
+                    .insert(*ticket, (Arc::clone(id), Arc::clone(member_id)));
             }
         }
-        self.last_held = effects.held;
+        self.last_held = effects.held.iter().map(|(ticket, _)| *ticket).collect();
         self.rebalances.decide(effects.rebalances, effects.at.now);
         for (ticket, _) in &effects.replies {
             self.held.remove(ticket);
@@ -617,6 +619,7 @@ impl Machine for Groups {
             }
             _ => group.stored.apply(record),
         }
+        group.live.rebalance.take_if(|it| it.is_over(&group.stored));
         self.stored_bytes = self.stored_bytes - bytes_before + group.stored.bytes();
         self.drop_if_empty(&group_id);
     }
@@ -716,10 +719,10 @@ impl Machine for Groups {
     fn forget(&mut self, ticket: Ticket) {
         self.deletions.forget(ticket);
         self.failed.retain(|failed| *failed != ticket);
-        if let Some(group_id) = self.held.remove(&ticket)
-            && let Some((_, _, live)) = self.group(&group_id)
+        if let Some((group_id, member_id)) = self.held.remove(&ticket)
+            && let Some((_, stored, live)) = self.group(&group_id)
         {
-            live.forget(ticket);
+            live.forget(stored, &member_id, ticket);
         }
     }
 

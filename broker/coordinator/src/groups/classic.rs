@@ -15,7 +15,7 @@
 //! A static member stays until its session ends, even if it misses a rebalance. After a restart it gets its old assignment, and its
 //! predecessor is fenced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -31,15 +31,17 @@ use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
 use super::offsets::group_not_found;
 use super::stored::StoredGroup;
-use crate::shard::{ShardError, Ticket};
+use crate::shard::ShardError;
 
 pub mod consumer_protocol;
 mod join;
 pub(super) mod migration;
 mod mixed;
+mod next_generation;
 mod rebalance;
 mod sync;
 
+use next_generation::NextGeneration;
 pub(super) use sync::may_commit;
 
 /// A member joins, or joins again.
@@ -212,43 +214,18 @@ pub(super) struct Rebalance {
     ready_until: Moment,
     /// Whoever has not joined by then is removed.
     until: Moment,
-    /// The members that have joined, and new ones.
-    joined: BTreeMap<MemberId, Joining>,
-    /// Members of the ending generation that have left, or were replaced.
-    left: BTreeSet<MemberId>,
-}
-
-/// A member that has joined the next generation.
-#[derive(Debug)]
-struct Joining {
-    /// Its request; `None` if the sender has gone.
-    ticket: Option<Ticket>,
-    member: MemberValue,
-    /// Order of arrival.
-    order: usize,
+    pub(super) next: NextGeneration,
 }
 
 impl Rebalance {
-    /// The sender of a request does not wait any more.
-    pub(super) fn forget(&mut self, ticket: Ticket) {
-        for joining in self.joined.values_mut() {
-            let has_gone = joining.ticket.take_if(|waiting| *waiting == ticket);
-            if has_gone.is_some() {
-                // The member joins again with its protocols.
-                joining.member.protocols = Vec::new();
-            }
-        }
+    /// Whether another generation is stored than the one that it ends.
+    pub(super) fn is_over(&self, stored: &StoredGroup) -> bool {
+        self.of != generation(stored)
     }
 
-    /// Whether this member has joined, and still waits for the response.
-    fn has_joined(&self, id: &str) -> bool {
-        let joining = self.joined.get(id);
-        joining.is_some_and(|joining| joining.ticket.is_some())
-    }
-
-    /// Whether anybody has joined.
-    pub(super) fn has_members(&self) -> bool {
-        self.joined.values().any(|joining| joining.ticket.is_some())
+    /// Whether what it has summed up about the members is right.
+    pub(super) fn is_consistent(&self, stored: &StoredGroup) -> bool {
+        self.next.is_consistent(stored)
     }
 }
 
@@ -266,9 +243,6 @@ impl<'a, 't> Classic<'a, 't> {
         (group_id, stored, live): (&'a GroupId, &'a StoredGroup, &'a mut LiveGroup),
         effects: &'a mut Effects<'t>,
     ) -> Self {
-        let generation = generation(stored);
-        live.rebalance
-            .take_if(|rebalance| rebalance.of != generation);
         let mut group = Self {
             group_id,
             stored,
@@ -415,8 +389,7 @@ pub(super) fn fenced() -> ShardError {
 
 /// The state of a classic group.
 pub(super) fn state(stored: &StoredGroup, live: &LiveGroup) -> ClassicState {
-    let rebalance = live.rebalance.as_ref();
-    if rebalance.is_some_and(|rebalance| rebalance.of == generation(stored)) {
+    if live.rebalance.is_some() {
         return ClassicState::Preparing;
     }
     match &stored.value {
@@ -458,18 +431,8 @@ pub(super) fn holder<'a>(
     live: &'a LiveGroup,
     instance: &str,
 ) -> Option<&'a MemberId> {
-    let has_it = |member: &MemberValue| member.instance_id.as_deref() == Some(instance);
-    let rebalance = live.rebalance.as_ref();
-    let mut joined = rebalance
-        .into_iter()
-        .flat_map(|rebalance| &rebalance.joined);
-    let joining = joined
-        .find(|(_, joining)| has_it(&joining.member))
-        .map(|(id, _)| id);
-    let has_left = |id: &MemberId| rebalance.is_some_and(|rebalance| rebalance.left.contains(id));
-    let mut members = stored.members.iter();
-    joining.or_else(|| {
-        let member = members.find(|(id, member)| has_it(member) && !has_left(id));
-        member.map(|(id, _)| id)
-    })
+    match &live.rebalance {
+        Some(rebalance) => rebalance.next.holder(stored, instance),
+        None => stored.holders(instance).next(),
+    }
 }

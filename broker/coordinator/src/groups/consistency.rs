@@ -15,11 +15,17 @@ impl Groups {
     ///
     /// # Errors
     /// - G1: a partition is owned by one member at most.
-    /// - G2: the owners are those that follow from the members.
+    /// - G2: the owners and the totals are those that follow from the members.
     /// - G3: member epoch ≤ target epoch ≤ group epoch.
     pub fn check(&self) -> Result<(), Inconsistency> {
         let mut groups = self.groups.values();
-        groups.try_for_each(|group| check_one(&group.stored))
+        groups.try_for_each(|group| {
+            let rebalance = group.live.rebalance.as_ref();
+            if rebalance.is_some_and(|rebalance| !rebalance.is_consistent(&group.stored)) {
+                return Err(("G2", format!("wrong totals in {rebalance:?}")));
+            }
+            check_one(&group.stored)
+        })
     }
 
     /// Compares the groups with those of a machine that was loaded from the log, or from a part that compaction has left.

@@ -1,7 +1,7 @@
 //! Changes of a group that a decision is about to make. They lie on top of the stored state, which changes only when the
 //! records have been appended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_protocol::group_record::{
@@ -28,8 +28,6 @@ pub(super) struct Draft<'a> {
     members: BTreeMap<MemberId, Option<Box<MemberValue>>>,
     targets: BTreeMap<MemberId, Option<Vec<TopicPartition>>>,
     owners: BTreeMap<TopicPartition, Option<MemberId>>,
-    /// Partitions have lost their owner, and others may wait for them.
-    pub(super) has_freed: bool,
     /// Why a new assignment is due, if it was not before.
     pub(super) rebalance: Option<RebalanceReason>,
     /// Size of the changes, in bytes; never too low.
@@ -86,7 +84,6 @@ impl<'a> Draft<'a> {
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             owners: BTreeMap::new(),
-            has_freed: false,
             rebalance: None,
             bytes: 0,
         }
@@ -113,12 +110,36 @@ impl<'a> Draft<'a> {
 
     /// Checks that the group may have one more member.
     pub(super) fn check_members(&self) -> Result<(), ShardError> {
-        check_members(self.group_id, self.members().count())
+        let changed = self.members.iter();
+        let replaced = changed.filter(|(id, _)| self.stored.members.contains_key(*id));
+        let unchanged = self.stored.members.len() - replaced.count();
+        let written = self.members.values().flatten().count();
+        check_members(self.group_id, unchanged + written)
+    }
+
+    /// The member other than `id` that has this instance id. A draft gives no member an instance id before it asks this.
+    pub(super) fn other_holder(
+        &self,
+        instance: &str,
+        id: &str,
+    ) -> Option<(MemberId, &MemberValue)> {
+        let mut others = self
+            .stored
+            .holders(instance)
+            .filter(|other| ***other != *id);
+        others.find_map(|other| Some((Arc::clone(other), self.member(other)?)))
+    }
+
+    /// The different patterns that the members other than `id` had before this decision.
+    pub(super) fn patterns_of_others(&self, id: &str) -> BTreeSet<&'a str> {
+        let own = self.stored.members.get(id);
+        let own = own.and_then(|member| member.pattern.as_deref());
+        self.stored.totals().patterns_of_others(own)
     }
 
     /// Size of what the members said about themselves before this decision, in bytes.
     pub(super) const fn profiles_bytes(&self) -> usize {
-        self.stored.profiles_bytes()
+        self.stored.totals().profiles_bytes
     }
 
     /// The partitions that a member shall own.
@@ -146,6 +167,12 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The partitions that lose their owner.
+    pub(super) fn freed(&self) -> impl Iterator<Item = TopicPartition> {
+        let owners = self.owners.iter();
+        owners.filter_map(|(at, owner)| owner.is_none().then_some(*at))
+    }
+
     /// Adds or replaces a member, or removes it, with its target.
     pub(super) fn put_member(&mut self, id: &MemberId, member: Option<MemberValue>) {
         let changed = self.members.remove(id);
@@ -161,8 +188,6 @@ impl<'a> Draft<'a> {
         for owned in member.iter().flat_map(owned_by) {
             self.owners.insert(owned.at, Some(Arc::clone(id)));
         }
-        let mut given_up = old.into_iter().flat_map(owned_by);
-        self.has_freed |= given_up.any(|owned| self.owner(owned.at).is_none());
         self.bytes += excess_bytes(self.group_id);
         match &member {
             Some(member) => self.bytes += member_bytes(id, member),

@@ -39,8 +39,8 @@ pub(super) struct Effects<'a> {
     pub(super) replies: Vec<(Ticket, GroupReply)>,
     pub(super) expired: Vec<Expired>,
     pub(super) uptime: Option<UptimeRecord>,
-    /// Requests that are held from now on.
-    pub(super) held: Vec<Ticket>,
+    /// Requests that are held from now on, and their senders.
+    pub(super) held: Vec<(Ticket, MemberId)>,
     /// The group has to be looked at again at this time.
     pub(super) wake: Option<Moment>,
     /// Groups that need a new assignment, and did not before.

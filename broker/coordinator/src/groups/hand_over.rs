@@ -7,13 +7,16 @@
 //! timeout, those become free. Unlike in Kafka, the member is not removed: it may not have received the revocation, and still reads
 //! its other partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use highwater_protocol::group_record::{OwnedPartition, TopicPartition};
 use highwater_protocol::messages::{GroupHeartbeatResponse, PartitionsOfTopic};
 
 use super::GroupReply;
 use super::draft::Draft;
 use super::effects::{Effects, MemberId};
-use super::live::LiveGroup;
+use super::live::{LiveGroup, Session};
 use super::mutant::{Mutant, mutate};
 
 /// A member that does not wait for changes sends heartbeats at this interval, in ms, or more often if its session is short.
@@ -96,22 +99,61 @@ pub(super) fn advance_waiting(
     live: &mut LiveGroup,
     effects: &mut Effects<'_>,
 ) {
-    draft.has_freed = false;
     for (id, session) in &mut live.sessions {
-        if mutate!(session.held.is_none(), AdvancedUnheard => false) {
-            continue;
+        advance_if_waiting(draft, id, session, effects);
+        if session.held.is_some() {
+            note_awaited(draft, id, &mut live.awaited);
         }
-        mutate!(HeldReportReleases => release(draft, id, &[]));
-        if effects.is_full(draft.bytes) {
-            effects.wake_at(effects.at.now);
-            return;
+    }
+}
+
+/// Gives the partitions that a draft frees to the members that wait for them.
+pub(super) fn pass_on_freed(
+    draft: &mut Draft<'_>,
+    live: &mut LiveGroup,
+    effects: &mut Effects<'_>,
+) {
+    let takers = draft.freed().filter_map(|at| live.awaited.remove(&at));
+    for id in takers.collect::<BTreeSet<_>>() {
+        if let Some(session) = live.sessions.get_mut(&id) {
+            advance_if_waiting(draft, &id, session, effects);
         }
-        if advance(draft, id, None)
-            && let Some(held) = session.held.take()
-        {
-            effects.respond(held.ticket, respond(draft, id, true));
-            session.watch_revocation(draft.member(id), effects);
-        }
+    }
+}
+
+/// Notes which partitions of a waiting member's target others still own, for [`pass_on_freed`].
+pub(super) fn note_awaited(
+    draft: &Draft<'_>,
+    id: &MemberId,
+    awaited: &mut BTreeMap<TopicPartition, MemberId>,
+) {
+    let target = draft.target(id);
+    if draft
+        .member(id)
+        .is_some_and(|member| member.assigned.len() < target.len())
+    {
+        let missing = target.iter().filter(|at| draft.owner(**at) != Some(id));
+        awaited.extend(missing.map(|at| (*at, Arc::clone(id))));
+    }
+}
+
+fn advance_if_waiting(
+    draft: &mut Draft<'_>,
+    id: &MemberId,
+    session: &mut Session,
+    effects: &mut Effects<'_>,
+) {
+    if mutate!(session.held.is_none(), AdvancedUnheard => false) {
+        return;
+    }
+    mutate!(HeldReportReleases => release(draft, id, &[]));
+    if effects.is_full(draft.bytes) {
+        effects.wake_at(effects.at.now);
+    } else if advance(draft, id, None)
+        && let Some(held) = session.held.take()
+    {
+        effects.respond(held.ticket, respond(draft, id, true));
+        session.watch_revocation(draft.member(id), effects);
     }
 }
 

@@ -18,7 +18,7 @@ use highwater_protocol::messages::{
 use super::classic::{self, ClassicState, is_classic, migration};
 use super::draft::{Draft, new_member};
 use super::effects::{Effects, GroupId, MemberId, rejection};
-use super::hand_over::{advance, advance_waiting, flat, release, respond};
+use super::hand_over::{advance, flat, note_awaited, pass_on_freed, release, respond};
 use super::limits::{check_name, check_profiles, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
 use super::rebalances::RebalanceReason;
@@ -162,18 +162,14 @@ fn join(
     // The member's own earlier state, or that of the static member whose place it takes.
     let present = draft.member(&id).cloned();
     let mut predecessor = None;
-    if let Some(instance) = &request.instance_id {
-        let named = |member: &MemberValue| member.instance_id.as_ref() == Some(instance);
-        let holder = draft
-            .members()
-            .find(|(other, member)| **other != id && named(member));
-        if let Some((holder, member)) = holder {
-            // A static classic member sends no LeaveGroup, so a new member with its instance id fences it.
-            if !member.is_away && !is_classic(member) {
-                return Err(instance_in_use(instance));
-            }
-            predecessor = Some((Arc::clone(holder), member.clone()));
+    if let Some(instance) = &request.instance_id
+        && let Some((holder, member)) = draft.other_holder(instance, &id)
+    {
+        // A static classic member sends no LeaveGroup, so a new member with its instance id fences it.
+        if !member.is_away && !is_classic(member) {
+            return Err(instance_in_use(instance));
         }
+        predecessor = Some((holder, member.clone()));
     }
     let before = present
         .as_ref()
@@ -184,8 +180,7 @@ fn join(
         rack: request.rack,
         ..new_member(&client.name, &client.host, session_ms, rebalance_ms)
     };
-    let others = draft.members().filter(|(other, _)| **other != id);
-    subscribe(&mut member, subscription, others.map(|(_, member)| member))?;
+    subscribe(&mut member, subscription, &draft.patterns_of_others(&id))?;
     check_capacity(&draft, &id, before, &member, effects)?;
     if let Some(stored) = upgraded {
         migration::interrupt(stored, live, effects);
@@ -231,7 +226,7 @@ fn join(
     session.renew(draft.member(&id), effects);
     if is_known
         || !session.hold(
-            ticket,
+            (ticket, &id),
             true,
             request.wait_ms_max,
             draft.member(&id),
@@ -290,8 +285,7 @@ fn stay(
 
     if let Some(subscription) = request.subscription {
         let mut next = member.clone();
-        let others = draft.members().filter(|(other, _)| **other != id);
-        subscribe(&mut next, subscription, others.map(|(_, member)| member))?;
+        subscribe(&mut next, subscription, &draft.patterns_of_others(&id))?;
         check_capacity(&draft, &id, Some(member), &next, effects)?;
         if !want_the_same(member, &next) {
             draft.put_member(&id, Some(next));
@@ -316,7 +310,7 @@ fn stay(
     let tell = has_changed || !is_present || is_different;
     if tell
         || !session.hold(
-            ticket,
+            (ticket, &id),
             false,
             request.wait_ms_max,
             draft.member(&id),
@@ -324,6 +318,8 @@ fn stay(
         )
     {
         effects.respond(ticket, respond(&draft, &id, tell));
+    } else {
+        note_awaited(&draft, &id, &mut live.awaited);
     }
     finish(draft, live, effects);
     Ok(())
@@ -381,9 +377,7 @@ fn leave_for_now(
 
 /// Partitions that are free now go to the members that wait for them, and everything is written.
 pub(super) fn finish(mut draft: Draft<'_>, live: &mut LiveGroup, effects: &mut Effects<'_>) {
-    if draft.has_freed {
-        advance_waiting(&mut draft, live, effects);
-    }
+    pass_on_freed(&mut draft, live, effects);
     if let Some(due) = assignment::due(&draft, live, effects) {
         effects.wake_at(due);
     }

@@ -2,9 +2,10 @@
 //! without this state, so the session timeout of every member starts again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use highwater_cluster::moment::Moment;
-use highwater_protocol::group_record::MemberValue;
+use highwater_protocol::group_record::{MemberValue, TopicPartition};
 
 use super::GroupReply;
 use super::classic::Rebalance;
@@ -30,6 +31,8 @@ pub(super) struct LiveGroup {
     pub(super) users: BTreeMap<MemberId, Option<MemberUser>>,
     /// The topics that match each pattern.
     pub(super) matches: Matches,
+    /// For a partition that another member still owns, the member that waits to be told of it. A visit makes this anew.
+    pub(super) awaited: BTreeMap<TopicPartition, MemberId>,
     /// The members of a classic group are joining the next generation.
     pub(super) rebalance: Option<Rebalance>,
     /// Ids that were given to clients which are about to join a classic group, and until when they are good.
@@ -87,7 +90,7 @@ impl Session {
     /// wants to wait.
     pub(super) fn hold(
         &mut self,
-        ticket: Ticket,
+        (ticket, id): (Ticket, &MemberId),
         is_join: bool,
         wait_ms_max: u32,
         member: Option<&MemberValue>,
@@ -104,7 +107,7 @@ impl Session {
             until,
             is_join,
         });
-        effects.held.push(ticket);
+        effects.held.push((ticket, Arc::clone(id)));
         effects.wake_at(until);
         true
     }
@@ -134,17 +137,20 @@ impl LiveGroup {
 
     /// Whether the group has members, or clients that are about to become members.
     pub(super) fn has_members(&self, stored: &StoredGroup) -> bool {
-        let is_joining = self.rebalance.as_ref().is_some_and(Rebalance::has_members);
+        let is_joining = self
+            .rebalance
+            .as_ref()
+            .is_some_and(|rebalance| rebalance.next.has_waiting());
         !stored.members.is_empty() || is_joining
     }
 
     /// The sender of a request does not wait any more.
-    pub(super) fn forget(&mut self, ticket: Ticket) {
-        for session in self.sessions.values_mut() {
+    pub(super) fn forget(&mut self, stored: &StoredGroup, id: &str, ticket: Ticket) {
+        if let Some(session) = self.sessions.get_mut(id) {
             session.held.take_if(|held| held.ticket == ticket);
         }
         if let Some(rebalance) = &mut self.rebalance {
-            rebalance.forget(ticket);
+            rebalance.next.take(stored, ticket);
         }
     }
 

@@ -20,6 +20,7 @@ pub(super) fn visit(
     (group_id, stored, live): (&GroupId, &StoredGroup, &mut LiveGroup),
     effects: &mut Effects<'_>,
 ) {
+    live.awaited.clear();
     live.users.retain(|id, _| stored.members.contains_key(id));
     if stored.engine() != Some(GroupEngine::Consumer) {
         Classic::new((group_id, stored, live), effects).visit();

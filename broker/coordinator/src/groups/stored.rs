@@ -11,8 +11,9 @@ use highwater_protocol::ids::{ProducerId, Timestamp};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::effects::MemberId;
-use super::limits::{profile_bytes, stored_bytes};
+use super::limits::stored_bytes;
 use super::mutant::{Mutant, mutate};
+use super::totals::{Instances, Totals};
 
 /// The durable state of a group. It changes only in [`StoredGroup::apply`].
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,8 +27,9 @@ pub(super) struct StoredGroup {
     pub(super) pending: BTreeMap<(ProducerId, TopicPartition), PendingOffsetValue>,
     /// The owner of every partition that has one. It follows from the members.
     owners: BTreeMap<TopicPartition, MemberId>,
-    /// Size of what all members say about themselves. It follows from the members.
-    profiles_bytes: usize,
+    /// These two follow from the members, too.
+    totals: Totals,
+    instances: Instances,
     /// Size of everything above. It follows from the records.
     bytes: usize,
 }
@@ -88,7 +90,8 @@ impl StoredGroup {
         let id = self.member_id(member_id);
         let before = self.members.remove(&id);
         if let Some(old) = &before {
-            self.profiles_bytes -= profile_bytes(&id, old);
+            self.totals.subtract(&id, old);
+            self.instances.remove(&id, old);
             for owned in owned_by(old) {
                 // The new owner's record may be the earlier one.
                 let is_owner = mutate!(
@@ -101,7 +104,8 @@ impl StoredGroup {
             }
         }
         if let Some(new) = value {
-            self.profiles_bytes += profile_bytes(&id, &new);
+            self.totals.add(&id, &new);
+            self.instances.add(&id, &new);
             for owned in owned_by(&new) {
                 self.owners.insert(owned.at, Arc::clone(&id));
             }
@@ -132,9 +136,14 @@ impl StoredGroup {
         self.owners.len()
     }
 
-    /// Size of what all members say about themselves, in bytes.
-    pub(super) const fn profiles_bytes(&self) -> usize {
-        self.profiles_bytes
+    /// The sums over all members.
+    pub(super) const fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// The members with this instance id.
+    pub(super) fn holders(&self, instance: &str) -> impl Iterator<Item = &MemberId> {
+        self.instances.holders(instance)
     }
 
     /// Size of the group's records, in bytes.

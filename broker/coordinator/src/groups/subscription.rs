@@ -325,10 +325,10 @@ impl SubscriptionChanges {
 ///
 /// # Errors
 /// `InvalidRequest`, `InvalidPattern` or `UnsupportedAssignor`.
-pub(super) fn subscribe<'m>(
+pub(super) fn subscribe(
     member: &mut MemberValue,
     subscription: GroupSubscription,
-    others: impl Iterator<Item = &'m MemberValue>,
+    patterns_of_others: &BTreeSet<&str>,
 ) -> Result<(), ShardError> {
     let GroupSubscription {
         mut topics,
@@ -349,11 +349,7 @@ pub(super) fn subscribe<'m>(
             let message = format!("the pattern {text:?} cannot be used: {why}");
             return Err(rejection(ErrorCode::InvalidPattern, message));
         }
-        let mut patterns: BTreeSet<&str> = others
-            .filter_map(|other| other.pattern.as_deref())
-            .collect();
-        patterns.insert(text);
-        if patterns.len() > PATTERNS_MAX {
+        if patterns_of_others.len() >= PATTERNS_MAX && !patterns_of_others.contains(text.as_str()) {
             let message = format!(
                 "the members of the group have {PATTERNS_MAX} different patterns already; use one of them"
             );

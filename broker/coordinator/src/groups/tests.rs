@@ -3,6 +3,7 @@
 mod capacity;
 mod classic;
 mod cuts;
+mod growth;
 mod heartbeats;
 mod host;
 mod large;

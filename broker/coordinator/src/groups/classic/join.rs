@@ -10,7 +10,7 @@ use highwater_protocol::group_record::MemberValue;
 
 use super::rebalance::{choose, protocol_names, supports};
 use super::{
-    Classic, ClassicJoin, ClassicJoined, ClassicMember, ClassicState, Joining, generation, holder,
+    Classic, ClassicJoin, ClassicJoined, ClassicMember, ClassicState, generation, holder,
     is_classic,
 };
 use crate::groups::GroupReply;
@@ -92,21 +92,8 @@ impl Classic<'_, '_> {
         let Some(rebalance) = &mut self.live.rebalance else {
             return Ok(());
         };
-        if rebalance.joined.len() >= MEMBERS_MAX {
-            rebalance
-                .joined
-                .retain(|_, joining| joining.ticket.is_some());
-        }
-        let order = rebalance.joined.len();
-        let joining = Joining {
-            ticket: Some(ticket),
-            member,
-            order,
-        };
-        self.effects.held.push(ticket);
-        if let Some(earlier) = rebalance.joined.insert(id, joining)
-            && let Some(ticket) = earlier.ticket
-        {
+        self.effects.held.push((ticket, Arc::clone(&id)));
+        if let Some(ticket) = rebalance.next.join(self.stored, &id, member, ticket) {
             self.effects
                 .respond(ticket, GroupReply::Refused(super::rebalance_in_progress()));
         }
@@ -140,10 +127,7 @@ impl Classic<'_, '_> {
     /// Whether the member belongs to the present generation or is joining the next.
     pub(super) fn knows(&self, id: &str) -> bool {
         match &self.live.rebalance {
-            Some(rebalance) => {
-                rebalance.joined.contains_key(id)
-                    || (self.stored.members.contains_key(id) && !rebalance.left.contains(id))
-            }
+            Some(rebalance) => rebalance.next.knows(self.stored, id),
             None => self.stored.members.contains_key(id),
         }
     }
@@ -156,20 +140,20 @@ impl Classic<'_, '_> {
         protocol_type: &str,
         member: &MemberValue,
     ) -> Result<(), ShardError> {
-        let others = self.next_members();
-        let others: Vec<&MemberValue> = others
-            .into_iter()
-            .filter(|(other, _)| *other != id && Some(*other) != replaced)
-            .map(|(_, member)| member)
-            .filter(|member| is_classic(member))
-            .collect();
+        let totals = self.next_totals();
+        let superseded = [Some(id), replaced.filter(|replaced| *replaced != id)];
+        let superseded = superseded.map(|id| self.next_member(id?));
+        let superseded = || superseded.into_iter().flatten();
+        let others = totals.classic_members - superseded().filter(|it| is_classic(it)).count();
         let known_type = self.protocol_type();
-        if !others.is_empty() && known_type != protocol_type {
+        if others > 0 && known_type != protocol_type {
             let message = format!("the group has protocols of type {known_type:?}");
             return Err(rejection(ErrorCode::InconsistentGroupProtocol, message));
         }
-        let mut names = protocol_names(member);
-        match names.any(|name| others.iter().all(|other| supports(other, name))) {
+        let is_common = |name| {
+            totals.supporters(name) - superseded().filter(|it| supports(it, name)).count() == others
+        };
+        match protocol_names(member).any(is_common) {
             true => Ok(()),
             false => Err(rejection(
                 ErrorCode::InconsistentGroupProtocol,
@@ -179,12 +163,14 @@ impl Classic<'_, '_> {
     }
 
     fn check_capacity(&self, id: &MemberId, member: &MemberValue) -> Result<(), ShardError> {
-        let others = self.next_members();
-        let others = || others.iter().filter(|(other, _)| *other != id);
-        check_members(self.group_id, others().count())?;
+        let (totals, before) = (self.next_totals(), self.next_member(id));
+        check_members(
+            self.group_id,
+            totals.members - usize::from(before.is_some()),
+        )?;
         let added = profile_bytes(id, member);
-        let bytes: usize = others().map(|(id, member)| profile_bytes(id, member)).sum();
-        check_profiles(bytes + added)?;
+        let before = before.map_or(0, |before| profile_bytes(id, before));
+        check_profiles(totals.profiles_bytes - before + added)?;
         let present = self.stored.members.get(id);
         let present = present.map_or(0, |present| profile_bytes(id, present));
         self.effects.check_capacity(added.saturating_sub(present))
@@ -209,8 +195,9 @@ impl Classic<'_, '_> {
         next.epoch = old.epoch;
         draft.put_member(replaced, None);
         draft.put_member(id, Some(next));
-        let members = draft.members().map(|(_, member)| member);
-        if choose(members) != draft.value.assignor {
+        let members = || draft.members().map(|(_, member)| member);
+        let has_same_vote = protocol_names(member).eq(protocol_names(old));
+        if !has_same_vote && choose(members()) != draft.value.assignor {
             return false;
         }
         let led = *draft.value.leader == **replaced;
@@ -291,7 +278,7 @@ pub(super) fn as_leader_sees<'a>(
     members.collect()
 }
 
-/// Most protocols of a member. Each is looked for in those of all other members; clients have fewer than ten.
+/// Most protocols of a member. Clients have fewer than ten.
 const PROTOCOLS_MAX: usize = 100;
 
 fn check(request: &ClassicJoin) -> Result<(), ShardError> {

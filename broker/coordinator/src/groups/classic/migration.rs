@@ -35,7 +35,7 @@ use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::consumer_protocol::{self, PROTOCOL_TYPE, Subscription};
 use super::rebalance::choose;
-use super::{generation, is_classic, rebalance_in_progress};
+use super::{is_classic, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
 use crate::groups::effects::{Effects, GroupId, rejection};
@@ -87,7 +87,6 @@ pub(in crate::groups) fn upgrade(
     effects: &Effects<'_>,
 ) -> Result<(), ShardError> {
     let rebalance = live.rebalance.as_ref();
-    let rebalance = rebalance.filter(|next| next.of == generation(stored));
     let protocol_type = rebalance.map_or(&draft.value.protocol_type, |next| &next.protocol_type);
     if protocol_type != PROTOCOL_TYPE {
         return Err(not_upgradable("its members are not consumers"));
@@ -95,7 +94,7 @@ pub(in crate::groups) fn upgrade(
     let mut taken = BTreeSet::new();
     let mut members = Vec::new();
     for (id, member) in stored.all_members() {
-        if rebalance.is_some_and(|next| next.left.contains(id)) {
+        if rebalance.is_some_and(|rebalance| rebalance.next.left().contains(id)) {
             draft.put_member(id, None);
             continue;
         }
@@ -175,12 +174,11 @@ pub(in crate::groups) fn interrupt(
     live: &mut LiveGroup,
     effects: &mut Effects<'_>,
 ) {
-    let joined = live
-        .rebalance
-        .take()
+    let rebalance = live.rebalance.take();
+    let joins = rebalance
         .into_iter()
-        .flat_map(|next| next.joined);
-    let mut waiting: Vec<_> = joined.filter_map(|(_, joining)| joining.ticket).collect();
+        .flat_map(|mut it| it.next.take_all(stored));
+    let mut waiting: Vec<_> = joins.map(|(_, ticket, _)| ticket).collect();
     for (id, member) in stored.all_members() {
         if let Some(session) = live.sessions.get_mut(id) {
             waiting.extend(session.held.take().map(|held| held.ticket));

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::groups::draft::Draft;
 use crate::groups::effects::{MemberId, rejection};
-use crate::groups::hand_over::{advance, by_topic, release};
+use crate::groups::hand_over::{advance, advance_waiting, by_topic, release};
 use crate::groups::heartbeat::{
     check_capacity, finish, instance_in_use, unknown_member, want_the_same,
 };
@@ -108,6 +108,7 @@ impl Classic<'_, '_> {
         // Without the new assignment, the member would have to join a second time.
         if assignment::due(&draft, live, effects).is_some_and(|due| due <= effects.at.now) {
             assignment::assign(&mut draft, live, effects);
+            advance_waiting(&mut draft, live, effects);
         }
         let owned: Vec<TopicPartition> = owned.into_iter().collect();
         release(&mut draft, id, &owned);
@@ -124,7 +125,7 @@ impl Classic<'_, '_> {
             members: Vec::new(),
         };
         effects.respond(ticket, GroupReply::JoinClassic(joined));
-        // Members may wait for the new assignment, or the group may be ready for its downgrade.
+        // The group may be ready for its downgrade.
         effects.wake_at(effects.at.now);
         finish(draft, live, effects);
         Ok(())

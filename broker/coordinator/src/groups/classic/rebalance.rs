@@ -1,6 +1,6 @@
 //! The way from one generation to the next: all members join, or are removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_protocol::group_record::MemberValue;
@@ -8,6 +8,7 @@ use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::GroupEngine;
 
 use super::consumer_protocol::PROTOCOL_TYPE;
+use super::next_generation::NextGeneration;
 use super::{Classic, ClassicJoined, ClassicState, Rebalance, generation, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
@@ -15,6 +16,7 @@ use crate::groups::effects::MemberId;
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::live::Session;
 use crate::groups::rebalances::RebalanceReason;
+use crate::groups::totals::Totals;
 use crate::shard::ShardError;
 
 /// The first members of a group wait this long for others, in ms. Each new one prolongs it.
@@ -33,9 +35,9 @@ impl<'a> Classic<'a, '_> {
             .retain(|id, _| stored.members.contains_key(id));
         let mut gone = Vec::new();
         for (id, member) in &stored.members {
-            let rebalance = self.live.rebalance.as_ref();
+            let next = self.next_generation();
             let is_joining =
-                rebalance.is_some_and(|next| next.left.contains(id) || next.has_joined(id));
+                next.is_some_and(|next| next.left().contains(id) || next.is_waiting(id));
             let is_completing = self.state() == ClassicState::Completing;
             let session = self.live.sessions.entry(Arc::clone(id)).or_insert_with(|| {
                 Session::until(self.effects.after(member.session_timeout_ms.into()))
@@ -70,21 +72,30 @@ impl<'a> Classic<'a, '_> {
         self.complete_if_ready();
     }
 
+    fn next_generation(&self) -> Option<&NextGeneration> {
+        self.live.rebalance.as_ref().map(|it| &it.next)
+    }
+
     /// The members of the next generation, as far as they are known.
-    pub(super) fn next_members(&self) -> Vec<(&MemberId, &MemberValue)> {
-        let stored = self.stored.all_members();
-        let Some(rebalance) = &self.live.rebalance else {
-            return stored.collect();
-        };
-        let mut members: BTreeMap<&MemberId, &MemberValue> = stored
-            .filter(|(id, _)| !rebalance.left.contains(*id))
-            .collect();
-        let joined = rebalance
-            .joined
-            .iter()
-            .filter(|(_, joining)| joining.ticket.is_some());
-        members.extend(joined.map(|(id, joining)| (id, &joining.member)));
-        members.into_iter().collect()
+    pub(super) fn next_members(&self) -> BTreeMap<&MemberId, &MemberValue> {
+        match self.next_generation() {
+            Some(next) => next.members(self.stored),
+            None => self.stored.all_members().collect(),
+        }
+    }
+
+    /// One of [`Self::next_members`].
+    pub(super) fn next_member(&self, id: &str) -> Option<&MemberValue> {
+        match self.next_generation() {
+            Some(next) => next.member(self.stored, id),
+            None => self.stored.members.get(id).map(|member| &**member),
+        }
+    }
+
+    /// The sums over [`Self::next_members`].
+    pub(super) fn next_totals(&self) -> &Totals {
+        let next = self.next_generation();
+        next.map_or(self.stored.totals(), NextGeneration::totals)
     }
 
     pub(super) fn protocol_type(&self) -> &str {
@@ -129,8 +140,7 @@ impl<'a> Classic<'a, '_> {
             },
             ready_until: self.effects.after(FIRST_WAIT_MS_MAX),
             until: self.effects.after(timeout.unwrap_or_default().into()),
-            joined: BTreeMap::new(),
-            left: BTreeSet::new(),
+            next: NextGeneration::after(self.stored),
         });
     }
 
@@ -143,13 +153,9 @@ impl<'a> Classic<'a, '_> {
         let Some(rebalance) = &mut self.live.rebalance else {
             return;
         };
-        let joining = rebalance.joined.remove(id);
-        if let Some(ticket) = joining.and_then(|joining| joining.ticket) {
+        if let Some(ticket) = rebalance.next.leave(self.stored, id) {
             self.effects
                 .respond(ticket, GroupReply::Refused(why.clone()));
-        }
-        if self.stored.members.contains_key(id) {
-            rebalance.left.insert(Arc::clone(id));
         }
     }
 
@@ -159,36 +165,31 @@ impl<'a> Classic<'a, '_> {
         let Some(rebalance) = &mut self.live.rebalance else {
             return;
         };
-        if self.stored.members.is_empty() && !rebalance.has_members() {
+        let next = &rebalance.next;
+        if self.stored.members.is_empty() && !next.has_waiting() {
             self.live.rebalance = None;
             return;
         }
-        let members = self.stored.members.iter();
-        let missing =
-            members.filter(|(id, _)| !rebalance.left.contains(*id) && !rebalance.has_joined(id));
-        let missing: Vec<(&MemberId, bool)> = missing
-            .map(|(id, member)| (id, member.instance_id.is_some()))
-            .collect();
-        let is_ready = missing.is_empty() && now >= rebalance.ready_at;
-        if !is_ready && now < rebalance.until.max(rebalance.ready_at) {
-            let next = if missing.is_empty() {
-                rebalance.ready_at
-            } else {
-                rebalance.until
-            };
-            self.effects.wake_at(next.max(rebalance.ready_at));
+        let due = match next.are_all_waiting() {
+            true => rebalance.ready_at,
+            false => rebalance.until.max(rebalance.ready_at),
+        };
+        if now < due {
+            self.effects.wake_at(due);
             return;
         }
+        let members = self.stored.all_members();
+        let missing = members.filter(|(id, _)| !next.left().contains(*id) && !next.is_waiting(id));
         // Static members stay until their sessions end: they may be restarting.
         let (away, gone): (Vec<_>, Vec<_>) =
-            missing.into_iter().partition(|(_, is_static)| *is_static);
-        if !rebalance.has_members() && !away.is_empty() {
+            missing.partition(|(_, member)| member.instance_id.is_some());
+        if !next.has_waiting() && !away.is_empty() {
             // Nobody could assign anything.
             rebalance.until = self.effects.after(FIRST_WAIT_MS_MAX);
             self.effects.wake_at(rebalance.until);
             return;
         }
-        let mut removed: Vec<MemberId> = rebalance.left.iter().map(Arc::clone).collect();
+        let mut removed: Vec<MemberId> = next.left().iter().map(Arc::clone).collect();
         removed.extend(gone.into_iter().map(|(id, _)| Arc::clone(id)));
         self.complete(&removed);
     }
@@ -203,11 +204,7 @@ impl<'a> Classic<'a, '_> {
             draft.put_member(id, None);
         }
         // The tickets go with the responses. If those are not written, the members join again.
-        let joined = rebalance.joined.iter_mut().filter_map(|(id, joining)| {
-            let ticket = joining.ticket.take()?;
-            Some((joining.order, Arc::clone(id), ticket, &joining.member))
-        });
-        let mut joined: Vec<_> = joined.collect();
+        let joined = rebalance.next.take_all(self.stored);
         // They need time for that, also if the time of the rebalance is over.
         let timeouts = joined
             .iter()
@@ -215,9 +212,8 @@ impl<'a> Classic<'a, '_> {
         rebalance.until = self
             .effects
             .after(timeouts.max().unwrap_or_default().into());
-        joined.sort_by_key(|(order, ..)| *order);
-        for (_, id, _, member) in &joined {
-            let mut member = (*member).clone();
+        for (id, _, member) in &joined {
+            let mut member = member.clone();
             if let Some(present) = self.stored.members.get(id) {
                 member.assignment = present.assignment.clone();
             }
@@ -228,9 +224,9 @@ impl<'a> Classic<'a, '_> {
         value.engine = GroupEngine::Classic;
         value.epoch = GroupEpoch::new(value.epoch.get().saturating_add(1));
         value.protocol_type.clone_from(&rebalance.protocol_type);
-        let leads = |(_, id, ..): &&(usize, MemberId, _, _)| **id == *value.leader;
+        let leads = |(id, ..): &&(MemberId, _, _)| **id == *value.leader;
         let leader = joined.iter().find(leads).or(joined.first());
-        value.leader = leader.map(|(_, id, ..)| id.to_string()).unwrap_or_default();
+        value.leader = leader.map(|(id, ..)| id.to_string()).unwrap_or_default();
         value.empty_since = None;
         if joined.is_empty() {
             value.target_epoch = value.epoch;
@@ -243,10 +239,10 @@ impl<'a> Classic<'a, '_> {
         }
         draft.value.assignor = choose(draft.members().map(|(_, member)| member));
 
-        for (_, id, ticket, member) in joined {
+        for (id, ticket, member) in joined {
             let session = self.live.sessions.entry(Arc::clone(&id));
             let session = session.or_insert_with(|| Session::until(self.effects.at.now));
-            session.renew(Some(member), self.effects);
+            session.renew(Some(&member), self.effects);
             session.overdue_at = None;
             let joined = ClassicJoined::of(&draft, &id);
             self.effects

@@ -119,7 +119,7 @@ impl Classic<'_, '_> {
             let error = GroupReply::Refused(rebalance_in_progress());
             self.effects.respond(earlier.ticket, error);
         }
-        self.effects.held.push(ticket);
+        self.effects.held.push((ticket, Arc::clone(id)));
     }
 
     /// Writes the assignments of all members together, and answers whoever waits for one.

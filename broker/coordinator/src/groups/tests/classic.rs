@@ -63,7 +63,7 @@ pub(super) fn sender(id: &str, generation: u32) -> ClassicSender {
     }
 }
 
-fn sync(id: &str, generation: u32, assignments: &[(&str, &str)]) -> GroupRequest {
+pub(super) fn sync(id: &str, generation: u32, assignments: &[(&str, &str)]) -> GroupRequest {
     let assignments = assignments.iter();
     GroupRequest::SyncClassic(ClassicSync {
         sender: sender(id, generation),

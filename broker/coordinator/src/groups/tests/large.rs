@@ -190,7 +190,7 @@ fn very_different_subscriptions_are_assigned_quickly() {
         }
         let loading = processor_time() - began;
         let stored = &host.groups.groups[GROUP].stored;
-        let profiles = stored.profiles_bytes();
+        let profiles = stored.totals().profiles_bytes;
         assert!(
             (PROFILES_BYTES_MAX * 8 / 10..PROFILES_BYTES_MAX).contains(&profiles),
             "{profiles}"
@@ -212,7 +212,7 @@ fn very_different_subscriptions_are_assigned_quickly() {
 }
 
 /// The processor time of this thread, which does not depend on how busy the machine is.
-fn processor_time() -> Duration {
+pub(super) fn processor_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(stat.split(' ').next().unwrap().parse().unwrap())
 }
