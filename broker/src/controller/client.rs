@@ -34,6 +34,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// this broker knows.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
+/// Each change of a request after the first adds this to the time for the controller's response. It is several times what a commit
+/// takes, so that only the client's own timeout ends a large request which makes progress.
+const TIME_PER_CHANGE: Duration = Duration::from_millis(100);
+
 /// A controller has at least this time for its response, even if it is replaced meanwhile.
 const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
@@ -59,6 +63,11 @@ pub(crate) trait ControllerRequest:
         MetadataVersion::FIRST
     }
 
+    /// The number of changes that the controller commits one after the other.
+    fn changes(&self) -> usize {
+        1
+    }
+
     /// The number of partitions that the request creates, for quotas. `default` is that of a new topic.
     fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
         let _ = (image, default);
@@ -77,6 +86,9 @@ pub(crate) trait ControllerRequest:
 trait ErasedRequest: Sync {
     fn api(&self) -> Api;
 
+    /// What the size of the request adds to each time limit for its response.
+    fn allowance(&self) -> Duration;
+
     fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, ApiError>>;
 
     /// With an origin, the request is wrapped.
@@ -92,6 +104,11 @@ trait ErasedRequest: Sync {
 impl<R: ControllerRequest> ErasedRequest for R {
     fn api(&self) -> Api {
         R::API
+    }
+
+    fn allowance(&self) -> Duration {
+        // Cannot truncate: a request has far fewer elements.
+        TIME_PER_CHANGE * self.changes().saturating_sub(1) as u32
     }
 
     fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, ApiError>> {
@@ -210,7 +227,7 @@ impl ControllerClient {
         };
         if known == Some(me) {
             let work = request.here(&self.controller);
-            return match tokio::time::timeout(left, work).await {
+            return match tokio::time::timeout(left + request.allowance(), work).await {
                 Ok(Err(rejection)) if may_go_elsewhere(api, rejection.code) => {
                     Attempt::Again(rejection)
                 }
@@ -220,7 +237,7 @@ impl ControllerClient {
                 }
             };
         }
-        let timeout = left.min(self.controller.peers.stretched(ATTEMPT_MAX));
+        let timeout = left.min(self.controller.peers.stretched(ATTEMPT_MAX)) + request.allowance();
         let reply = tokio::select! {
             biased;
             reply = self.send(leader, origin, request, timeout) => reply,
@@ -320,4 +337,46 @@ fn nobody(message: &str) -> ApiError {
 fn in_doubt(message: &str) -> ApiError {
     let message = format!("{message}; the change may have been made all the same");
     ApiError::new(ErrorCode::RequestTimedOut, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::messages::DeleteTopicsRequest;
+
+    use super::*;
+    use crate::EmbeddedCluster;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_request_for_many_topics_may_take_longer_than_an_attempt_for_one() {
+        let cluster = EmbeddedCluster::start(2).await.unwrap();
+        let client = |index| {
+            &cluster
+                .broker(index)
+                .running()
+                .shared()
+                .cluster
+                .controller_client
+        };
+        let (mut active, mut other) = (client(0), client(1));
+        if active.controller.quorum.leader() != Some(active.controller.me) {
+            (active, other) = (other, active);
+        }
+        let request = DeleteTopicsRequest {
+            topics: (0..300).map(|number| format!("topic-{number}")).collect(),
+            ids: Vec::new(),
+        };
+        let turn = active.controller.turn.lock().await;
+        let be_slow = async move {
+            tokio::time::sleep(ATTEMPT_MAX + Duration::from_millis(500)).await;
+            drop(turn);
+        };
+        let (response, ()) = tokio::join!(other.call(request, ATTEMPT_MAX), be_slow);
+        let topics = response.unwrap().topics;
+        assert_eq!(topics.len(), 300);
+        assert!(
+            topics
+                .iter()
+                .all(|it| it.error == ErrorCode::UnknownTopicOrPartition)
+        );
+    }
 }

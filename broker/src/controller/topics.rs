@@ -337,6 +337,10 @@ impl ControllerRequest for CreateTopicsRequest {
         Ok(CreateTopicsResponse { topics })
     }
 
+    fn changes(&self) -> usize {
+        self.topics.len()
+    }
+
     fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
         let topics = self.topics.iter();
         let new = topics.filter(|topic| !self.validate_only && image.topic(&topic.name).is_none());
@@ -377,6 +381,10 @@ impl ControllerRequest for DeleteTopicsRequest {
         Ok(DeleteTopicsResponse { topics })
     }
 
+    fn changes(&self) -> usize {
+        self.topics.len()
+    }
+
     fn is_visible(&self, before: &ClusterImage) -> Option<IsVisible<DeleteTopicsResponse>> {
         // Compare ids, not names: a new topic of the same name may exist before this broker applies the
         // deletion.
@@ -399,6 +407,10 @@ impl ControllerRequest for CreatePartitionsRequest {
             topics.push(result(topic.name, outcome));
         }
         Ok(CreatePartitionsResponse { topics })
+    }
+
+    fn changes(&self) -> usize {
+        self.topics.len()
     }
 
     fn new_partitions(&self, image: &ClusterImage, _: u32) -> usize {
@@ -434,6 +446,10 @@ impl ControllerRequest for AlterConfigsRequest {
             topics.push(result(topic.name, outcome));
         }
         Ok(AlterConfigsResponse { topics })
+    }
+
+    fn changes(&self) -> usize {
+        self.topics.len()
     }
 
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<AlterConfigsResponse>> {

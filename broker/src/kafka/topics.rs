@@ -139,7 +139,6 @@ fn more_partitions(topic: &CreatePartitionsTopic) -> Result<m::MorePartitions, R
 impl Deferred for CreateTopicsRequest {
     async fn respond(self, handlers: &Handlers) -> CreateTopicsResponse {
         let mut topics = Vec::new();
-        // Each in a request of its own: a controller on another broker has a few seconds for one.
         for entry in named_once(self.topics, |topic| topic.name.as_str()) {
             topics.push(match entry {
                 Ok(topic) => create_one(handlers, topic, self.validate_only).await,
