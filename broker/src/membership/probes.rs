@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_cluster::liveness::health::{
     Completed, Condition, HealthView, Outlook, ROUNDS_PER_PROBE_TIMEOUT,
 };
-use highwater_cluster::liveness::timers::STUCK_TIME_LIMITS;
+use highwater_cluster::liveness::timers::STUCK_PROBE_TIMEOUTS;
 use highwater_cluster::moment::Moment;
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
@@ -49,7 +49,7 @@ pub(crate) async fn run(
     let pause_ms = shared.cluster.health.monitor().pause_ms();
     let time_limit = Duration::from_millis(pause_ms * ROUNDS_PER_PROBE_TIMEOUT);
     if let Ok(Err(_)) =
-        tokio::time::timeout(time_limit * STUCK_TIME_LIMITS, has_joined.changed()).await
+        tokio::time::timeout(time_limit * STUCK_PROBE_TIMEOUTS, has_joined.changed()).await
     {
         // The start has failed.
         return;

@@ -52,7 +52,7 @@ pub(crate) const HOLD_ROUNDS_MAX: u64 = 80;
 pub(crate) const PROBATION_HOLDS: u64 = 4;
 
 /// A broker whose registration takes this many times the probe timeout begins to probe, because a link may be the cause.
-pub const STUCK_TIME_LIMITS: u32 = 3;
+pub const STUCK_PROBE_TIMEOUTS: u32 = 3;
 
 /// Rounds of pings in one failover timeout. A peer lease lasts for several, so a single lost ping costs no lease.
 pub const ROUNDS_PER_TIMEOUT: u64 = 6;

@@ -269,7 +269,7 @@ async fn the_controller_audits_a_forwarded_request_under_its_original_caller() {
 }
 
 #[tokio::test]
-async fn permissive_mode_refuses_nothing_and_counts_would_be_errors_by_principal() {
+async fn permissive_mode_refuses_nothing_and_counts_would_be_denials_by_principal() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     world.allow("User:alice", Write, Topic, "*").await;
     for caller in [user("alice"), user("b\"ob"), Caller::default()] {
