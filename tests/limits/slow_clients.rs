@@ -154,8 +154,9 @@ fn clients_that_send_byte_by_byte_do_not_starve_others_of_request_memory() {
 /// another client has waited for memory for some seconds, they are answered without records.
 #[test]
 fn long_polls_are_answered_early_when_others_need_their_memory() {
-    /// A poll of so many partitions holds 1 MiB, so 16 polls are the share of an address, and 32 the whole budget.
-    const PARTITIONS: u32 = 2048;
+    /// With its topic, a poll of so many partitions holds just under 1 MiB, so 16 polls are the share of an address, and
+    /// 32 the whole budget.
+    const PARTITIONS: u32 = 2047;
     const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
     let (_dir, broker, mut client) = start_connected(&LITTLE_MEMORY);
     let idle = client.create_topic("idle", PARTITIONS);
