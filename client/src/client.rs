@@ -464,7 +464,7 @@ impl ClientCore {
         loop {
             let result = match attempts.connection().await {
                 Ok(connection) => {
-                    let response = connection.call(request, self.wait_timeout(R::API)).await;
+                    let response = connection.call(request, attempts.time_limit()).await;
                     response.map(|response| (connection.node_id(), response))
                 }
                 Err(error) => Err(error.into()),
@@ -616,6 +616,8 @@ struct Attempts<'a> {
     avoid: Vec<NodeId>,
     deadline: Instant,
     failures: u32,
+    /// The number of attempts that have reached their time limit.
+    timeouts: u32,
     pause: Option<Duration>,
     /// The failure of an attempt that may have made a change.
     doubt: Option<RequestError>,
@@ -629,6 +631,7 @@ impl<'a> Attempts<'a> {
             avoid,
             deadline: Instant::now() + core.request_timeout,
             failures: 0,
+            timeouts: 0,
             pause: None,
             doubt: None,
         }
@@ -664,6 +667,12 @@ impl<'a> Attempts<'a> {
         })
     }
 
+    /// The time for the response to the present attempt.
+    fn time_limit(&self) -> Duration {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        lengthened(self.core.wait_timeout(self.api), self.timeouts, left)
+    }
+
     /// The error of the whole request. It must not say that nothing was changed if an earlier attempt is in doubt.
     fn failure(&mut self, last: RequestError) -> RequestError {
         let doubt = self
@@ -682,6 +691,7 @@ impl<'a> Attempts<'a> {
             self.doubt = Some(error.clone());
         }
         self.failures += 1;
+        self.timeouts += u32::from(outcome.is_err_and(RequestError::is_timed_out));
         let pause = *self.pause.insert(self.core.backoff.wait(self.failures));
         let may_repeat = self.api.repeat() != Repeat::Never;
         Instant::now() + pause < self.deadline
@@ -689,6 +699,13 @@ impl<'a> Attempts<'a> {
                 error.is_retriable() && (may_repeat || !error.may_have_committed())
             })
     }
+}
+
+/// The time limit of an attempt doubles with each one that has timed out, within the time that is `left`. Otherwise a response
+/// that takes every broker a little longer than the `first` limit would never arrive.
+fn lengthened(first: Duration, timeouts: u32, left: Duration) -> Duration {
+    let doubled = first.saturating_mul(2_u32.saturating_pow(timeouts));
+    doubled.min(left).max(first)
 }
 
 /// The address of a broker, to connect to.
@@ -701,5 +718,18 @@ pub(crate) fn address(host: &str, port: u16) -> Arc<str> {
     match host.contains(':') {
         true => format!("[{host}]:{port}").into(),
         false => format!("{host}:{port}").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_limit_of_an_attempt_doubles_within_the_time_that_is_left() {
+        let seconds = Duration::from_secs;
+        let cases = [(0, 30), (1, 27), (2, 21), (3, 9), (4, 1), (99, 30)];
+        let limits = cases.map(|(timeouts, left)| lengthened(seconds(3), timeouts, seconds(left)));
+        assert_eq!(limits, [3, 6, 12, 9, 3, 30].map(seconds));
     }
 }
