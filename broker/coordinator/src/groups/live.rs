@@ -31,7 +31,7 @@ pub(super) struct LiveGroup {
     pub(super) users: BTreeMap<MemberId, Option<MemberUser>>,
     /// The topics that match each pattern.
     pub(super) matches: Matches,
-    /// For a partition that another member still owns, the member that waits to be told of it. A visit makes this anew.
+    /// The member whose long-poll heartbeat waits for each partition that it does not own yet. The periodic work rebuilds this index.
     pub(super) awaited: BTreeMap<TopicPartition, MemberId>,
     /// The members of a classic group are joining the next generation.
     pub(super) rebalance: Option<Rebalance>,
