@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_cluster::liveness::health::{
-    Completed, Condition, HealthView, Outlook, ROUNDS_PER_PROBE_TIMEOUT,
+    Completed, Condition, HealthView, Lateness, Outlook, ROUNDS_PER_PROBE_TIMEOUT,
 };
 use highwater_cluster::liveness::timers::STUCK_PROBE_TIMEOUTS;
 use highwater_cluster::moment::Moment;
@@ -55,6 +55,7 @@ pub(crate) async fn run(
         return;
     }
     let (mut due, mut logged) = (now(), HealthView::default());
+    let mut lateness = Lateness::new(pause_ms);
     loop {
         let image = Arc::clone(&shared.cluster.quorum.applied().image);
         let work = completed(&shared.replicas.engine.disk_stats());
@@ -80,19 +81,17 @@ pub(crate) async fn run(
             act(&shared.cluster, view);
         }
         // No interval, which would catch up: a stall of this broker must count as one round.
-        due = pause(pause_ms).await;
+        due = pause(&mut lateness).await;
     }
 }
 
-/// Waits for the next round, and returns when it was due: as long ago as the later of two timers was late. A single timer would
-/// fall into step with a process that runs in short bursts, and seem punctual.
-async fn pause(pause_ms: u64) -> Moment {
-    let (began, mut late_ms) = (now(), 0);
-    for due in [pause_ms / 4, pause_ms].map(|ms| began.plus_millis(ms)) {
+/// Waits for the next round, and returns when it was due.
+async fn pause(lateness: &mut Lateness) -> Moment {
+    for due in lateness.timers(now()) {
         tokio::time::sleep(Duration::from_millis(due.millis_since(now()))).await;
-        late_ms = late_ms.max(now().millis_since(due));
+        lateness.on_timer(due, now());
     }
-    Moment::from_millis(now().millis() - late_ms)
+    lateness.on_round(now())
 }
 
 /// The work that shows that the disk is alive. The reads of the other kinds may come from the page cache.

@@ -36,6 +36,7 @@
 //! - If both healthy replicas have left the ISR, and the one with the longer log has missed a deletion of records, electing it
 //!   would bring those back. Writes then wait until its own retention has run, or after a trim until the fault ends.
 //! - A part that stays below the thresholds goes on slowing its partitions. So does the only link of a cluster of two.
+//! - A starved broker whose stalls last 225 ms or less can stay below them. That includes the usual period of a CPU quota.
 //! - A link that loses a tenth of its packets usually stays below them. With a fifth, detection can take half a minute. If the
 //!   links are the controller's, it may replace a healthy leader before it finds itself at fault.
 //! - A disk that hangs in a write can hold up the threads that answer probes, so the links to its broker are blamed too.
@@ -43,6 +44,7 @@
 //! - A fault that shows only under the load of a leader returns each time that the broker is trusted again.
 
 mod gauge;
+mod lateness;
 mod monitor;
 mod presence;
 #[cfg(test)]
@@ -55,6 +57,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol::ids::NodeId;
 pub use highwater_protocol::messages::PartCondition as Condition;
 
+pub use self::lateness::Lateness;
 pub use self::monitor::{Monitor, PADDING_BYTES_MAX, Round};
 pub use self::presence::{Facts, Presence, Stance};
 pub use self::throughput::Completed;
