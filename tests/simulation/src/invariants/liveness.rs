@@ -22,7 +22,7 @@ use highwater_storage::Log;
 use super::{Fact, Oracle, read_records};
 use crate::cluster::{Cluster, partitions};
 use crate::message::Name;
-use crate::node::number_of;
+use crate::node::{Operation, number_of};
 
 impl Cluster {
     /// Whether the cluster has converged.
@@ -35,7 +35,7 @@ impl Cluster {
             .all(|process| process.is_some_and(|process| process.index == self.quorum.index()));
         all_active
             && all_know
-            && (self.nodes.len() < 3 || !image.topics().any(|topic| image.grows(topic.id)))
+            && self.has_growth_ended()
             && self.all_batches_ended()
             && self.are_coordinators_serving()
             && self.have_all_readers()
@@ -47,6 +47,21 @@ impl Cluster {
                     && isr == replicas
                     && self.agree(key, &partition.replicas)
             })
+    }
+
+    /// Growth ends at three replicas on brokers that stay. So an operator cancels drains that leave fewer brokers than that.
+    fn has_growth_ended(&mut self) -> bool {
+        let image = self.image();
+        if self.nodes.len() < 3 || !image.topics().any(|topic| image.grows(topic.id)) {
+            return true;
+        }
+        let drained = || image.brokers().filter(|(_, broker)| broker.draining);
+        if self.nodes.len() - drained().count() < 3 {
+            for (node, _) in drained() {
+                self.operate(Operation::Drain { node, drain: false });
+            }
+        }
+        false
     }
 
     fn agree(&self, key: Key, replicas: &[NodeId]) -> bool {
