@@ -2,7 +2,7 @@
 //! Their share is limited, well-behaved clients are served meanwhile, and no record is lost.
 
 use std::io::Write;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use highwater_tests::broker_process::{
 };
 use highwater_tests::bystander::Bystander;
 use highwater_tests::contention::Contention;
-use highwater_tests::raw::{RawClient, batch_of, frame_of, stream_from};
+use highwater_tests::raw::{RawClient, batch_of, frame_of};
 use highwater_tests::requests::{create_request, fetch_all_request, offsets_request, trim_request};
 
 /// The address of the attackers. Every address has its own limits.
@@ -80,7 +80,7 @@ fn incomplete_requests_do_not_delay_health_checks() {
     let mut half = Vec::new();
     for _ in 0..5 {
         for _ in 0..200 {
-            let mut stream = stream_from(ATTACKER, broker.admin_address()).unwrap();
+            let mut stream = TcpStream::connect(broker.admin_address()).unwrap();
             // The broker may have closed it, because there are too many.
             let _ = stream.write_all(b"GET /v1/topics HTTP/1.1\r\nHo");
             half.push(stream);

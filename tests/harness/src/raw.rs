@@ -134,7 +134,9 @@ impl RawClient {
 
     fn connect_over(socket: Socket, source: IpAddr, address: SocketAddr) -> io::Result<Self> {
         socket.set_recv_buffer_size(4 << 10)?;
-        Self::over(connected(socket, source, address)?)
+        socket.bind(&SocketAddr::new(source, 0).into())?;
+        socket.connect_timeout(&address.into(), TIMEOUT)?;
+        Self::over(socket.into())
     }
 
     /// Connects and says Hello.
@@ -575,20 +577,6 @@ pub fn frame_of<R: Request>(request: &R) -> Vec<u8> {
 #[must_use]
 pub fn numbered_frame<R: Request>(request: &R, correlation: u32) -> Vec<u8> {
     encode_request(request, newest::<R>(), CorrelationId::new(correlation)).concat()
-}
-
-/// A plain TCP connection from another address of this machine.
-///
-/// # Errors
-/// Those of the socket.
-pub fn stream_from(source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
-    connected(tcp_socket(address)?, source, address)
-}
-
-fn connected(socket: Socket, source: IpAddr, address: SocketAddr) -> io::Result<TcpStream> {
-    socket.bind(&SocketAddr::new(source, 0).into())?;
-    socket.connect_timeout(&address.into(), TIMEOUT)?;
-    Ok(socket.into())
 }
 
 fn tcp_socket(address: SocketAddr) -> io::Result<Socket> {
