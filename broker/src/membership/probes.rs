@@ -80,7 +80,7 @@ pub(crate) async fn run(
         if *has_joined.borrow() {
             act(&shared.cluster, view);
         }
-        // No interval, which would catch up: a stall of this broker must count as one round.
+        // An interval would catch up after a stall, and its rounds would count against peers that had no time to answer.
         due = pause(&mut lateness).await;
     }
 }

@@ -1,6 +1,6 @@
 //! How long a broker waits for the CPU. Its calls count from when their round was due, so a starved broker finds its own links slow.
 //!
-//! A round is as late as the latest of four evenly spaced timers, so it misses at most a quarter of a pause of any stall. Fewer
+//! The pause between two rounds has four evenly spaced timers, and the longest delay among them is the lateness of the round. Fewer
 //! timers could all fall into the bursts of a process that keeps step with them, and it would seem punctual.
 //!
 //! A stall that outlasts a round counts in the next one too. Otherwise the punctual rounds between long stalls would outvote them,
