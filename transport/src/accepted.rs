@@ -1,10 +1,12 @@
 //! Connections that a server has accepted from strangers, until a request shows whether they may stay.
 //!
-//! Their number is limited. When it is reached, a new connection closes an older one: the oldest of the address
-//! that has the most. A flood from one address therefore closes only its own connections.
+//! Their number is limited. When it is reached, a new connection closes an older one: of the address that has the
+//! most, the oldest at the [`ConnectionStage`] that has the most. A flood therefore closes only connections of its own address.
+//! Where a proxy gives all peers one address, it closes only those that are at the stage where it stalls.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -28,7 +30,21 @@ struct List {
 #[derive(Debug)]
 struct Entry {
     origin: IpAddr,
+    stage: ConnectionStage,
     state: State,
+}
+
+/// How far a pending connection has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ConnectionStage {
+    /// It has sent nothing.
+    Silent,
+    /// It has sent plain text.
+    Plain,
+    /// It has begun a TLS handshake.
+    Handshake,
+    /// It has completed its TLS handshake.
+    Encrypted,
 }
 
 #[derive(Debug)]
@@ -72,8 +88,12 @@ impl PendingConnections {
         }
         let (id, close) = (list.next_id, CancellationToken::new());
         list.next_id += 1;
-        let state = State::Pending(close.clone());
-        list.connections.insert(id, Entry { origin, state });
+        let entry = Entry {
+            origin,
+            stage: ConnectionStage::Silent,
+            state: State::Pending(close.clone()),
+        };
+        list.connections.insert(id, entry);
         drop(list);
         let all = Arc::clone(self);
         Some(Pending { all, id, close })
@@ -83,15 +103,12 @@ impl PendingConnections {
 impl List {
     /// Returns `None` if all connections are kept.
     fn close_one(&mut self) -> Option<()> {
-        let mut by_origin: HashMap<IpAddr, (usize, u64)> = HashMap::new();
-        for (id, connection) in &self.connections {
-            if matches!(connection.state, State::Pending(_)) {
-                by_origin.entry(connection.origin).or_insert((0, *id)).0 += 1;
-            }
-        }
-        let origins = by_origin.into_values();
-        let most = origins.max_by_key(|(count, oldest)| (*count, Reverse(*oldest)));
-        let closed = self.connections.get_mut(&most?.1)?;
+        let all = self.connections.iter();
+        let pending = all.filter(|(_, entry)| matches!(entry.state, State::Pending(_)));
+        let (origin, _) = most_common(pending.clone().map(|(id, entry)| (entry.origin, *id)))?;
+        let of_origin = pending.filter(|(_, entry)| entry.origin == origin);
+        let (_, oldest) = most_common(of_origin.map(|(id, entry)| (entry.stage, *id)))?;
+        let closed = self.connections.get_mut(&oldest)?;
         if let State::Pending(close) = std::mem::replace(&mut closed.state, State::Closing) {
             close.cancel();
         }
@@ -99,7 +116,26 @@ impl List {
     }
 }
 
+/// The key of most connections, which come by age, and the oldest connection with it. The older wins a tie.
+fn most_common<K: Eq + Hash>(connections: impl Iterator<Item = (K, u64)>) -> Option<(K, u64)> {
+    let mut groups: HashMap<K, (usize, u64)> = HashMap::new();
+    for (key, id) in connections {
+        groups.entry(key).or_insert((0, id)).0 += 1;
+    }
+    groups
+        .into_iter()
+        .max_by_key(|(_, (count, oldest))| (*count, Reverse(*oldest)))
+        .map(|(key, (_, oldest))| (key, oldest))
+}
+
 impl Pending {
+    /// The connection has come this far.
+    pub fn reach(&self, stage: ConnectionStage) {
+        if let Some(entry) = self.all.list.lock().connections.get_mut(&self.id) {
+            entry.stage = stage;
+        }
+    }
+
     /// The connection may stay: no other closes it from now on. It still counts towards the maximum.
     pub fn keep(&self) {
         if let Some(entry) = self.all.list.lock().connections.get_mut(&self.id)
@@ -147,6 +183,28 @@ mod tests {
         assert!(!honest.close.is_cancelled());
         let open: Vec<_> = (0..100).map_while(|_| all.register(address(2))).collect();
         assert_eq!(open.len(), 4, "closing connections have sockets");
+    }
+
+    #[test]
+    fn a_flood_from_the_same_address_evicts_only_connections_at_its_own_stage() {
+        use ConnectionStage::{Encrypted, Handshake, Plain, Silent};
+        let stages = [Silent, Plain, Handshake, Encrypted];
+        for stalled in stages {
+            for passing in stages.into_iter().filter(|stage| *stage != stalled) {
+                let all = PendingConnections::new(4);
+                let honest = all.register(address(1)).unwrap();
+                honest.reach(passing);
+                let mut flood = Vec::new();
+                for _ in 0..100 {
+                    let one = all.register(address(1)).unwrap();
+                    one.reach(stalled);
+                    flood.push(one);
+                    flood.retain(|one| !one.close.is_cancelled());
+                }
+                assert!(!honest.close.is_cancelled(), "{passing:?}, {stalled:?}");
+                assert_eq!(flood.len(), 3);
+            }
+        }
     }
 
     #[test]

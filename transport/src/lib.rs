@@ -52,7 +52,7 @@ mod tests;
 mod timed_stream;
 mod write_queue;
 
-pub use accepted::{Pending, PendingConnections};
+pub use accepted::{ConnectionStage, Pending, PendingConnections};
 pub use connection::{Completion, Connection, ResponseBody, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};

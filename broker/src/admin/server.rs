@@ -242,7 +242,8 @@ impl Acceptor {
         let slots = Arc::clone(&self.slots);
         let port = Arc::clone(&self.port);
         let site = self.site.open(address.ip());
-        let opening = TlsListener::open(stream, address, self.certificates.clone());
+        let certificates = self.certificates.clone();
+        let opening = TlsListener::open(stream, address, certificates, Arc::clone(&slot));
         let serve = move |tls_listener: &TlsListener, request: Request<Incoming>| {
             let (slots, slot) = (Arc::clone(&slots), Arc::clone(&slot));
             let has_slot = async move { slots.take(&slot, timeout).await };

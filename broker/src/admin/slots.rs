@@ -2,16 +2,16 @@
 //!
 //! A connection needs a slot as soon as it sends a request other than a health check. If no slot is
 //! free, it waits. Until it has a slot it is pending (`PendingConnections`): it has sent nothing yet, has only
-//! sent health checks, or is waiting. A health check is answered within milliseconds, so a pending
-//! connection that is closed in favour of another has been idle. Clients that occupy all slots, or
-//! that open hundreds of connections with half a request, therefore cannot block the health checks of
-//! an orchestrator.
+//! sent health checks, or is waiting. A health check waits for its peer only before its first byte and in
+//! its TLS handshake, and connections that stall elsewhere do not close it there. Clients that occupy all
+//! slots, or that open hundreds of connections with half a request, therefore cannot block the health
+//! checks of an orchestrator.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_transport::{Pending, PendingConnections};
+use highwater_transport::{ConnectionStage, Pending, PendingConnections};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -31,6 +31,15 @@ pub(super) struct Slots {
 pub(super) struct Slot {
     taken: tokio::sync::Mutex<Option<OwnedSemaphorePermit>>,
     pending: Mutex<Option<Pending>>,
+}
+
+impl Slot {
+    /// The connection has come this far, which matters while it is pending.
+    pub(super) fn reach(&self, stage: ConnectionStage) {
+        if let Some(pending) = &*self.pending.lock() {
+            pending.reach(stage);
+        }
+    }
 }
 
 impl Slots {

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use highwater_transport::ConnectionStage;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -14,6 +15,7 @@ use tokio_util::either::Either;
 use tracing::debug;
 
 use super::AdminError;
+use super::slots::Slot;
 use crate::auth::caller::Caller;
 use crate::auth::certificates::{Certificates, Credential};
 use crate::net::handshake::{self, Failure, Port};
@@ -43,11 +45,17 @@ impl TlsListener {
         stream: TcpStream,
         remote: SocketAddr,
         certificates: Option<Arc<Certificates>>,
+        slot: Arc<Slot>,
     ) -> Option<(Stream, Self)> {
+        let reach = |stage| slot.reach(stage);
+        let is_tls = handshake::begins_with_tls(&stream, reach).await.ok()?;
         let (stream, credential) = match &certificates {
-            Some(certificates) if handshake::begins_with_tls(&stream).await.ok()? => {
+            Some(certificates) if is_tls => {
                 match handshake::accept(certificates, stream, Port::Admin).await {
-                    Ok((stream, credential)) => (Either::Right(Box::new(stream)), credential),
+                    Ok((stream, credential)) => {
+                        reach(ConnectionStage::Encrypted);
+                        (Either::Right(Box::new(stream)), credential)
+                    }
                     Err(Failure::Lost) => return None,
                     Err(Failure::Refused(reason)) => {
                         debug!(%remote, reason, "admin connection refused");

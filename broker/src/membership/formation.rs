@@ -40,7 +40,9 @@ use highwater_protocol::messages::{
     DiscoverRequest, DiscoverResponse, JoinClusterRequest, Listener,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_transport::{ConnectError, PendingConnections, RequestError};
+use highwater_transport::{
+    ConnectError, ConnectionStage, Pending, PendingConnections, RequestError,
+};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -689,7 +691,8 @@ async fn respond_at(
                 let (me, certificates) = (Arc::clone(me), certificates.cloned());
                 spawn::here(async move {
                     // The peer repeats a failed request.
-                    let responding = respond_to_peer(stream, certificates.as_deref(), &me);
+                    let responding =
+                        respond_to_peer(stream, certificates.as_deref(), &me, &pending);
                     let responding = tokio::time::timeout(QUIET_MAX, responding);
                     pending.close().run_until_cancelled(responding).await;
                 });
@@ -706,13 +709,15 @@ async fn respond_to_peer(
     stream: TcpStream,
     certificates: Option<&Certificates>,
     me: &DiscoveryResponder,
+    pending: &Pending,
 ) -> std::io::Result<()> {
     let Some(certificates) = certificates else {
         return respond(stream, me).await;
     };
-    if !handshake::begins_with_tls(&stream).await? {
+    if !handshake::begins_with_tls(&stream, |stage| pending.reach(stage)).await? {
         handshake::refuse_plain_text(stream, Port::Brokers).await;
     } else if let Ok((stream, _)) = handshake::accept(certificates, stream, Port::Brokers).await {
+        pending.reach(ConnectionStage::Encrypted);
         respond(stream, me).await?;
     }
     Ok(())

@@ -12,6 +12,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_security::tls::FIRST_BYTE;
+use highwater_transport::ConnectionStage;
 use highwater_transport::tls_failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -52,13 +53,22 @@ pub(crate) enum Failure {
     Refused(String),
 }
 
-/// Waits for the first byte, and leaves it in the socket.
-pub(crate) async fn begins_with_tls(stream: &TcpStream) -> io::Result<bool> {
+/// Waits for the first byte, and leaves it in the socket. `reach` learns which stage the connection has reached.
+pub(crate) async fn begins_with_tls(
+    stream: &TcpStream,
+    reach: impl Fn(ConnectionStage),
+) -> io::Result<bool> {
     let mut first = [0];
-    match stream.peek(&mut first).await? {
-        0 => Err(io::ErrorKind::UnexpectedEof.into()),
-        _ => Ok(first[0] == FIRST_BYTE),
+    if stream.peek(&mut first).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
     }
+    let is_tls = first[0] == FIRST_BYTE;
+    reach(if is_tls {
+        ConnectionStage::Handshake
+    } else {
+        ConnectionStage::Plain
+    });
+    Ok(is_tls)
 }
 
 /// Completes the handshake. Returns the certificate of the other end too, if it has shown one.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::Body;
 use highwater_security::failures::origin;
 use highwater_security::tls::FIRST_BYTE;
-use highwater_transport::{PendingConnections, TimedStream};
+use highwater_transport::{ConnectionStage, Pending, PendingConnections, TimedStream};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::COOKIE;
@@ -54,20 +54,21 @@ pub(crate) async fn run(listener: TcpListener, state: Arc<State>) {
                 continue;
             }
         };
-        if let Some(place) = open.register(origin(remote.ip())) {
-            let serving = serve(stream, remote, Arc::clone(&state));
-            tokio::spawn(async move { place.close().run_until_cancelled(serving).await });
+        if let Some(pending) = open.register(origin(remote.ip())) {
+            let close = pending.close();
+            let serving = serve(stream, remote, Arc::clone(&state), pending);
+            tokio::spawn(close.run_until_cancelled_owned(serving));
         }
         // Read its request before the next accept. In a burst, connections would otherwise be closed unread.
         tokio::task::yield_now().await;
     }
 }
 
-async fn serve(stream: TcpStream, remote: SocketAddr, state: Arc<State>) {
+async fn serve(stream: TcpStream, remote: SocketAddr, state: Arc<State>, pending: Pending) {
     let Ok(local) = stream.local_addr() else {
         return;
     };
-    let Ok(Some(stream)) = timeout(HEAD_TIMEOUT, open(stream, &state)).await else {
+    let Ok(Some(stream)) = timeout(HEAD_TIMEOUT, open(stream, &state, &pending)).await else {
         return;
     };
     let peer = Peer {
@@ -108,6 +109,7 @@ async fn serve(stream: TcpStream, remote: SocketAddr, state: Arc<State>) {
 async fn open(
     stream: TcpStream,
     state: &State,
+    pending: &Pending,
 ) -> Option<Either<TcpStream, Box<TlsStream<TcpStream>>>> {
     stream.set_nodelay(true).ok()?;
     let mut first = [0];
@@ -117,9 +119,14 @@ async fn open(
             let config = tls.config(|error| {
                 warn!(%error, "the console cannot use its new certificate files, and keeps the earlier ones");
             });
-            let accepting = TlsAcceptor::from(config).accept(stream);
-            Some(Either::Right(Box::new(accepting.await.ok()?)))
+            pending.reach(ConnectionStage::Handshake);
+            let stream = TlsAcceptor::from(config).accept(stream).await.ok()?;
+            pending.reach(ConnectionStage::Encrypted);
+            Some(Either::Right(Box::new(stream)))
         }
-        _ => Some(Either::Left(stream)),
+        _ => {
+            pending.reach(ConnectionStage::Plain);
+            Some(Either::Left(stream))
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 
 use highwater_storage::FileRange;
 use highwater_storage::io::map::load_pages;
+use highwater_transport::ConnectionStage;
 use highwater_transport::{CIPHERTEXT_BYTES_MAX, Encryption};
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, Interest, ReadBuf};
@@ -77,7 +78,12 @@ impl Wire {
             Dialect::Brokers => Port::Brokers,
             Dialect::Native | Dialect::Kafka(_) => Port::Clients,
         };
-        let is_tls = handshake::begins_with_tls(&stream).await;
+        let reach = |stage| {
+            if let Some(pending) = slot.pending() {
+                pending.reach(stage);
+            }
+        };
+        let is_tls = handshake::begins_with_tls(&stream, reach).await;
         if !is_tls.map_err(|_| Failure::Lost)? {
             if certificates.is_permissive && port == Port::Clients {
                 // Others are counted at their Hello: brokers that ask their seeds are no clients.
@@ -105,6 +111,7 @@ impl Wire {
         }
         let _turn = slot.handshake_permit().await;
         let (stream, credential) = handshake::accept(certificates, stream, port).await?;
+        reach(ConnectionStage::Encrypted);
         if let Some(shown) = &credential {
             let checked = shown.check_user(&shared.cluster.quorum.applied().image);
             if let Err(reason) = checked {
