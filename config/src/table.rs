@@ -405,7 +405,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Number of threads that serve connections. With auto one per core, or one less (but at least one) with several `cluster.seeds`."
 
     "network.spin" => Broker network.spin, Harmless, Kind::Choice(SWITCH), "on";
-    "Whether a network thread waits awake for the next request, which saves the time to wake its core: up to 50 microseconds, or 1 ms for a single producer that sends small synced requests one right after another. It does so only while requests follow that quickly, and never with a single core, or with two in a cluster. Turn it off where CPU time matters more than latency."
+    "Whether a network thread waits awake for the next request, for up to 50 microseconds, which saves the time to wake its core. It does so only while requests follow that quickly, and never with a single core, or with two in a cluster. Turn it off where CPU time matters more than latency."
 
     "network.accept.backlog" => Broker network.accept_backlog, Harmless, number(1, 65_535), "4096",
         aliases ["socket.listen.backlog.size"];

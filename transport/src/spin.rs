@@ -7,7 +7,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// If offering the core to other threads takes this long, one of them has taken it.
@@ -26,7 +25,6 @@ pub struct Activity {
     /// The first turn after which the thread spins again. Earlier ones do not even wake the task that spins.
     next_chance: AtomicU64,
     began: Notify,
-    expected_until: Mutex<Option<Instant>>,
 }
 
 impl Activity {
@@ -36,11 +34,6 @@ impl Activity {
         if turn >= self.next_chance.load(Ordering::Relaxed) {
             self.began.notify_waiters();
         }
-    }
-
-    /// A turn is expected by this deadline. Spins last until then, and share the core with the threads that cause the turn.
-    pub fn expect_until(&self, deadline: Instant) {
-        *self.expected_until.lock() = Some(deadline);
     }
 
     /// Spins for up to `window` after the turns of connections. Never returns.
@@ -56,10 +49,10 @@ impl Activity {
         }
     }
 
-    /// Whether a connection gets a turn while one is expected, or within the window while no other thread wants the core.
+    /// Whether a connection gets a turn within the window, while no other thread wants the core.
     async fn finds_work(&self, window: Duration) -> bool {
         let seen = self.turns.load(Ordering::Relaxed);
-        let (began, expected_until) = (Instant::now(), *self.expected_until.lock());
+        let began = Instant::now();
         loop {
             // The runtime polls its sockets without sleeping, and runs the tasks that are ready.
             tokio::task::yield_now().await;
@@ -68,10 +61,7 @@ impl Activity {
             }
             let offered = Instant::now();
             std::thread::yield_now();
-            let now = Instant::now();
-            if expected_until.is_none_or(|deadline| now >= deadline)
-                && (now - offered >= CORE_TAKEN || offered - began >= window)
-            {
+            if offered.elapsed() >= CORE_TAKEN || offered - began >= window {
                 return false;
             }
         }
@@ -133,19 +123,5 @@ mod tests {
         let (found, ()) =
             tokio::join!(biased; activity.finds_work(window), async { activity.note() });
         assert!(found);
-    }
-
-    #[tokio::test]
-    async fn busy_polling_continues_past_its_time_limit_only_while_activity_is_expected() {
-        let (activity, delay) = (Activity::default(), Duration::from_millis(5));
-        activity.expect_until(Instant::now() + Duration::from_secs(60));
-        let late_turn = async {
-            tokio::time::sleep(delay).await;
-            activity.note();
-        };
-        let (found, ()) = tokio::join!(biased; activity.finds_work(Duration::ZERO), late_turn);
-        assert!(found);
-        activity.expect_until(Instant::now() + delay);
-        assert!(!activity.finds_work(Duration::ZERO).await);
     }
 }

@@ -11,7 +11,6 @@ mod checks;
 mod commit_pacing;
 mod in_flight;
 mod inbox;
-mod lockstep;
 mod memory;
 pub(crate) mod memory_quotas;
 mod outbox;
@@ -33,7 +32,6 @@ use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::principal::Principal;
 use highwater_security::tls::FIRST_BYTE;
-use highwater_transport::Activity;
 use tokio::net::TcpStream;
 use tracing::debug;
 
@@ -131,7 +129,6 @@ pub(crate) async fn serve(
     address: SocketAddr,
     dialect: Dialect,
     slot: &Slot,
-    activity: &Activity,
     is_consumer: &AtomicBool,
 ) {
     let share = slot.share();
@@ -152,7 +149,7 @@ pub(crate) async fn serve(
     let protocol = Protocol::of(&dialect);
     let mut connection = Connection {
         memory: ResponseMemory::new(shared.resources.budgets.clients.clone(), share),
-        pacing: CommitPacing::new(number, activity, opened),
+        pacing: CommitPacing::new(opened),
         traffic: Traffic::new(opened),
         inbox: Inbox::new(&shared, share),
         outbox: Outbox::default(),
@@ -230,7 +227,7 @@ struct Connection<'a> {
     inbox: Inbox,
     outbox: Outbox,
     memory: ResponseMemory,
-    pacing: CommitPacing<'a>,
+    pacing: CommitPacing,
     traffic: Traffic,
     in_flight: InFlight,
     protocol: Protocol,
@@ -397,7 +394,7 @@ impl Connection<'_> {
             }
         }
         if self.in_flight.is_empty() {
-            self.pacing.on_all_answered(self.traffic.received);
+            self.pacing.on_all_answered();
         }
         Ok(())
     }
@@ -472,11 +469,9 @@ impl Connection<'_> {
                 self.follow_introduction();
             }
         }
-        self.pacing.on_handled(
-            &mut gathering,
-            self.traffic.last_heard,
-            self.traffic.received,
-        );
+        if self.pacing.is_paced() {
+            gathering.allow_commit_delay();
+        }
         // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
         if self.throttle.bytes() == 0 {
             self.inbox.after_frames(&self.memory.budget);

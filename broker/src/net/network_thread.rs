@@ -34,7 +34,7 @@ const HANDOVERS_MAX: usize = 1024;
 /// Time limit for blocking work when the thread stops.
 const BLOCKING_WORK_MAX: Duration = Duration::from_secs(5);
 
-/// How long the thread waits awake for the next request (`network.spin`). Longer spins pay only in `lockstep.rs`.
+/// How long the thread waits awake for the next request (`network.spin`).
 const SPIN: Duration = Duration::from_micros(50);
 
 /// Shorter than the usual long poll of followers and consumers, which is 500 ms.
@@ -149,15 +149,8 @@ async fn serve_all(
                 tokio::spawn(async move {
                     let is_consumer = AtomicBool::new(false);
                     let (stalls, mut latest) = (Arc::clone(shared.metrics.stalls()), "handshake");
-                    let mut served = pin!(serve(
-                        shared,
-                        stream,
-                        address,
-                        dialect,
-                        slot,
-                        &activity,
-                        &is_consumer
-                    ));
+                    let mut served =
+                        pin!(serve(shared, stream, address, dialect, slot, &is_consumer));
                     let noted = pin!(poll_fn(|context| {
                         activity.note();
                         turns.notify_one();
@@ -187,7 +180,6 @@ async fn serve(
     address: SocketAddr,
     dialect: Dialect,
     slot: Slot,
-    activity: &Activity,
     is_consumer: &AtomicBool,
 ) {
     let own = Arc::clone(&shared);
@@ -197,7 +189,6 @@ async fn serve(
         address,
         dialect,
         &slot,
-        activity,
         is_consumer
     ));
     let Some(close) = slot.pending().map(Pending::close) else {
