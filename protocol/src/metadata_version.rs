@@ -43,6 +43,9 @@ pub const REPLICATION_FACTOR: MetadataVersion = MetadataVersion::new(2);
 /// The version from which on a topic that has named no number of replicas gets more of them as brokers join.
 pub const GROWING_TOPICS: MetadataVersion = MetadataVersion::new(13);
 
+/// The version from which on the logs of a broker share a file for their checkpoints. An older build would leave it outdated.
+pub const SHARED_CHECKPOINTS: MetadataVersion = MetadataVersion::new(13);
+
 /// The version that introduces users, tokens, access rules and quotas.
 pub const SECURITY: MetadataVersion = MetadataVersion::new(3);
 

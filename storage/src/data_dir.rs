@@ -3,6 +3,7 @@
 //! A start trusts only what these files prove. Where the proof is missing, it assumes that records may have been lost.
 
 pub mod ballast;
+pub(crate) mod checkpoints;
 pub(crate) mod clean_marker;
 pub(crate) mod identity;
 pub(crate) mod inodes;

@@ -12,7 +12,7 @@ pub mod parallel;
 pub mod preallocation;
 pub(crate) mod stats;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -24,6 +24,7 @@ use self::background::{DurableCallback, FlushReason, Shared, Threads, run_mainte
 use self::changes::Changes;
 use self::options::{Durability, EngineOptions, LogOptions};
 use self::stats::EngineStats;
+use crate::data_dir::checkpoints;
 use crate::data_dir::identity::{self, ClosedLog, ClosedLogs, Identity, Stored};
 use crate::data_dir::known_logs::KnownLogs;
 use crate::data_dir::layout;
@@ -37,7 +38,7 @@ use crate::io::small_file;
 use crate::journal;
 use crate::log::partition_meta::{self, PartitionMeta};
 use crate::log::trimmed;
-use crate::log::{Log, known_damage};
+use crate::log::{Log, known_damage, rounds};
 use crate::producer::tracking::snapshots;
 use crate::recovery::repair;
 use crate::recovery::{Recovery, RecoveryReport};
@@ -150,6 +151,7 @@ impl Engine {
             last_life.take_over(disk, dir, begun)
         })?;
         shared.set_format(begun.identity.format);
+        shared.checkpoints.load(disk, dir)?;
         let parent = small_file::parent(dir);
         if !parent.as_os_str().is_empty() {
             // Some file systems refuse to sync directories that belong to others. Then the name of the data directory
@@ -284,16 +286,19 @@ impl Engine {
             }
         };
         let (mut dirs, mut set_aside, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
+        let mut present = BTreeSet::new();
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let path = self.dir.join(&entry.name);
             if layout::is_deleted_dir(&entry.name) {
                 deleted.push(path);
-            } else if layout::parse_partition_dir_name(&entry.name).is_some() {
+            } else if let Some(log) = layout::parse_partition_dir_name(&entry.name) {
+                present.insert(log);
                 dirs.push(path);
             } else if layout::parse_set_aside_name(&entry.name).is_some() {
                 set_aside.push(entry.name);
             }
         }
+        self.shared.checkpoints.keep_only(&present);
         self.remove_later(&deleted);
         set_aside::queue_review(self, &set_aside);
         dirs.sort();
@@ -422,7 +427,7 @@ impl Engine {
     /// Runs all queued background tasks on this thread. For [`crate::engine::options::Background::Manual`].
     pub fn run_pending(&self) {
         loop {
-            if journal::commit(&self.shared) {
+            if journal::commit(&self.shared) || rounds::run(&self.shared) {
                 continue;
             }
             if let Some(log) = self.shared.flush.try_pop() {
@@ -433,7 +438,7 @@ impl Engine {
                 log.prepare();
             } else if let Some(job) = self.shared.maintain.try_pop() {
                 run_maintenance(&self.shared, job);
-            } else {
+            } else if !checkpoints::write(&self.shared) {
                 return;
             }
         }
@@ -460,6 +465,7 @@ impl Engine {
         let logs = self.logs();
         let states = parallel::for_each(self.shared.log_threads(), &logs, |log| close_log(log));
         self.close_journal();
+        self.shared.checkpoints.close(self.disk());
         for (log, state) in logs.iter().zip(states) {
             if let Some(state) = state? {
                 closed.logs.insert(key(log.meta()), state);
@@ -541,8 +547,20 @@ fn close_log(log: &Log) -> Result<Option<ClosedLog>, StorageError> {
     trimmed::remove_all(log, &mut sync);
     snapshots::copy_to_close(log);
     log.seal_locked(&mut sync)?;
-    let end = log.sync_locked(&mut sync, FlushReason::Checkpoint)?;
-    if sync.checkpoint.high_watermark != log.high_watermark_checkpoint() {
+    let end = match log.sync_locked(&mut sync, FlushReason::Checkpoint) {
+        // There is no space for the log's own files, so its checkpoint stays in the shared one.
+        Err(error)
+            if error.is_transient()
+                && sync.is_checkpoint_shared
+                && log.offsets.synced() == log.end() =>
+        {
+            log.offsets.synced()
+        }
+        synced => synced?,
+    };
+    if !sync.is_checkpoint_shared
+        && sync.checkpoint.high_watermark != log.high_watermark_checkpoint()
+    {
         let point = sync.checkpoint.recovery_point;
         log.write_checkpoint(&mut sync, point)?;
     }

@@ -15,6 +15,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::record_batch::{Batches, verify_batch};
 
 use crate::compaction::Cleaned;
+use crate::data_dir::checkpoints;
 use crate::data_dir::identity::{
     COMPACTION_FORMAT, ClosedLogs, DirId, Identity, NamedJournal, Stored,
 };
@@ -271,6 +272,10 @@ pub fn storage_small_file(data: &[u8]) {
     }
     if let Ok(checkpoint) = checkpoint::parse(data) {
         assert!(checkpoint.log_start <= checkpoint.recovery_point.offset);
+    }
+    for (log, shared) in checkpoints::parse(data).0 {
+        let again = checkpoints::parse(&checkpoints::encode(&log, Some(&shared)));
+        assert_eq!(again, ([(log, shared)].into(), 0));
     }
     if let Ok(producers) = ProducerSnapshot::decode(data) {
         assert_eq!(ProducerSnapshot::decode(&producers.encode()), Ok(producers));

@@ -12,7 +12,7 @@
 //!
 //! A log is synced directly if more than 128 KiB of it are not durable, or less with a very small journal. So is the first record
 //! of each segment, and always the metadata log. An entry has all bytes of its log that are not durable, so no entry follows a
-//! hole.
+//! hole. While the disk is short of bytes, logs with more than 8 KiB are synced directly too, by rounds (`log::rounds`).
 //!
 //! A record in the journal is written twice: its segment is written back after 4 MiB, when the ring needs the space, or else
 //! after 1 to 10 s. If a write or a sync of the journal fails, the journal stops and the operation is never repeated. No log goes
@@ -216,6 +216,13 @@ impl Journal {
         range.end - range.start <= self.entry_bytes_max.load(Ordering::Relaxed)
     }
 
+    /// A direct sync also writes a page for the second time, and a block of the file system. So a sixteenth of the largest entry,
+    /// which is usually 8 KiB, is as cheap in the journal. A log with more than an entry is worth a sync of its own at once.
+    fn suits_round(&self, range: &Range<u64>) -> bool {
+        let bytes_max = self.entry_bytes_max.load(Ordering::Relaxed);
+        (bytes_max / 16 + 1..=bytes_max).contains(&(range.end - range.start))
+    }
+
     fn address(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }
@@ -334,6 +341,11 @@ impl Active {
         journaled.max(self.segment.synced_bytes.load(Ordering::Acquire))..self.position
     }
 
+    /// The bytes that no sync of the segment has covered.
+    pub(crate) fn unsynced(&self) -> Range<u64> {
+        self.segment.synced_bytes.load(Ordering::Acquire)..self.position
+    }
+
     /// Records a request for a commit. Returns the number of undurable bytes that no earlier request has asked for.
     fn note_request(&self) -> u64 {
         let requested = self.tail.requested.swap(self.position, Ordering::Relaxed);
@@ -349,6 +361,19 @@ impl Log {
         let journal = &self.shared.journal;
         let writer = self.writer.lock();
         let is_running = journal.is_running();
+        if self.shared.scheduler.uses_rounds()
+            && let Some(active) = &writer.active
+            && journal.suits_round(&active.undurable())
+        {
+            if journal.fits_entry(&(active.unsynced().start..active.undurable().start)) {
+                let new_bytes = active.note_request();
+                drop(writer);
+                self.shared.rounds.request(self, new_bytes);
+                return;
+            }
+            // A round would also write what only the journal has, and all its logs would wait for that.
+            self.request_write_back();
+        }
         if is_running && self.journal_range(&writer).is_some() {
             let new_bytes = writer.active.as_ref().map_or(0, Active::note_request);
             drop(writer);

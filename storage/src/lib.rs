@@ -26,7 +26,9 @@
 //!   loss.
 //! - The *active segment* receives the appends. A *roll* finishes it and begins the next one. The finished segment then gets a
 //!   *seal*, a small file with its length and checksums.
-//! - Everything before the *recovery point* of a log is known to be synced. The log stores that point in its *checkpoint*.
+//! - Everything before the *recovery point* of a log is known to be synced. The log stores that point in its *checkpoint*,
+//!   which is in a file of its *own* or in one that all logs *share*.
+//! - A *round* syncs the segments of many logs at once, in place of the journal.
 //! - A *torn tail* is an incomplete write that a crash has left at the end of a file. It is expected, and recovery removes it.
 //!   *Damage* is a loss or change of bytes that had been synced.
 //! - The broker does not use a log that is *offline*. Such a log is *set aside* when its directory is renamed, and the replica is

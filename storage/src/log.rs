@@ -13,6 +13,7 @@
 pub mod aborted_index;
 pub(crate) mod append;
 pub mod checkpoint;
+mod checkpointing;
 pub mod cold_read;
 pub(crate) mod epoch_checkpoint;
 pub(crate) mod flush;
@@ -26,6 +27,7 @@ pub(crate) mod read;
 pub mod read_damage;
 pub(crate) mod restart;
 pub mod retention;
+pub(crate) mod rounds;
 pub(crate) mod sealed_sum;
 pub(crate) mod segments;
 pub(crate) mod space;
@@ -170,8 +172,14 @@ pub(crate) struct DataState {
 #[derive(Debug, Default)]
 pub(crate) struct SyncState {
     pub(crate) checkpoint: Checkpoint,
-    /// The checkpoint in memory differs from its file.
+    /// The checkpoint is out of date, or is neither in its file nor shared.
     pub(crate) checkpoint_dirty: bool,
+    /// The checkpoint is shared, and the log's own file has an older one.
+    pub(crate) is_checkpoint_shared: bool,
+    /// This session has allocated both slots of the log's own file.
+    pub(crate) is_checkpoint_reserved: bool,
+    /// The sequence number that the log's own file is known to have. A shared checkpoint continues only that one.
+    pub(crate) own_sequence: u64,
     /// When a sync first left the checkpoint or the epochs to a later one.
     pub(crate) deferred_since: Option<std::time::Instant>,
     /// When the last successful sync began. A run that can be replayed has no clock.
@@ -260,6 +268,8 @@ pub(crate) struct LogParts {
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) epochs: EpochCache,
     pub(crate) checkpoint: Checkpoint,
+    /// See [`SyncState::is_checkpoint_shared`].
+    pub(crate) is_checkpoint_shared: bool,
     pub(crate) end: Offset,
     pub(crate) index_written: IndexWritten,
     /// The checkpoint file differs from the state in memory, or file names may not be durable.
@@ -315,6 +325,8 @@ impl Log {
             sync: Mutex::new(SyncState {
                 checkpoint: parts.checkpoint,
                 checkpoint_dirty: parts.dirty,
+                is_checkpoint_shared: parts.is_checkpoint_shared,
+                own_sequence: parts.checkpoint.sequence,
                 is_checkpoint_urgent: parts.is_checkpoint_urgent,
                 index_written: parts.index_written,
                 producer_snapshot: parts.producers.snapshot,

@@ -35,6 +35,8 @@ mod passes;
 mod producers;
 mod remnants;
 mod resumes;
+mod rounds;
+mod shared_checkpoints;
 mod space_ahead;
 mod sync_counts;
 mod tail_reads;
@@ -57,7 +59,9 @@ use highwater_protocol::record::{Record, RecordIter};
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, stamp, verify_batch};
 use proptest::prelude::*;
 
+use crate::data_dir::checkpoints;
 use crate::data_dir::layout::SegmentFileKind;
+use crate::engine::background::FlushReason;
 use crate::error::{DamageKind, OpenError};
 use crate::io::sim_disk::{Dice, SimDisk};
 use crate::log::cold_read;
@@ -243,6 +247,8 @@ struct Harness {
     model: Model,
     /// [`Harness::commit`] follows every append of plain batches.
     commits_appends: bool,
+    /// See [`Harness::share_checkpoints`].
+    shares_checkpoints: bool,
 }
 
 impl Harness {
@@ -271,7 +277,23 @@ impl Harness {
     fn start_engine(&mut self) -> Result<(), OpenError> {
         let options = engine_options(&self.disk);
         self.engine = Some(Engine::open(Path::new("/data"), options)?);
+        if self.shares_checkpoints {
+            self.engine().allow_shared_checkpoints();
+        }
         Ok(())
+    }
+
+    /// Allows shared checkpoints in this and every later session.
+    fn share_checkpoints(&mut self) {
+        self.shares_checkpoints = true;
+        self.engine().allow_shared_checkpoints();
+    }
+
+    /// Does the work of the log's timer, and of the thread that writes the shared checkpoints.
+    fn fire_timer(&mut self) {
+        self.log().run_flush(FlushReason::Timer);
+        checkpoints::write(&self.engine().shared);
+        self.note_durable();
     }
 
     fn engine(&self) -> &Arc<Engine> {

@@ -125,4 +125,10 @@ highwater_protocol::mutants! {
     CloseForgotten,
     /// The file `restart` lacks the producers: a crash leaves a resumed log without them.
     RestartLacksProducers,
+    /// A shared checkpoint passes the start of an epoch that neither it nor the epoch file has.
+    SharedCheckpointLacksEpochs,
+    /// A log is created while the shared file has a checkpoint of its predecessor: after a crash it counts as damaged.
+    NewLogInheritsCheckpoint,
+    /// A round takes the report of a failed write from the kernel and drops it: the sync succeeds without the bytes.
+    RoundDropsError,
 }

@@ -37,12 +37,14 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::BatchError;
 
 use crate::compaction::Cleaned;
+use crate::data_dir::checkpoints::SharedCheckpoint;
 use crate::data_dir::identity::ClosedLog;
 use crate::data_dir::layout::{
     self, SegmentFileKind, SegmentName, parse_segment_name, segment_path,
 };
 use crate::data_dir::session;
 use crate::engine::background::Shared;
+use crate::engine::key;
 use crate::engine::options::LogOptions;
 use crate::engine::preallocation::KeptZeros;
 use crate::error::{Damage, DamageKind, IoError, OpenError, ReadError};
@@ -138,6 +140,8 @@ struct Known {
     point: RecoveryPoint,
     /// `None`: the file is lost, and the epochs must be read from the batches.
     epochs: Option<EpochCache>,
+    /// Where the checkpoint is from, unless it is the log's own.
+    shared: Option<SharedCheckpoint>,
     /// Offsets of the producer snapshots.
     producers: Vec<Offset>,
 }
@@ -191,7 +195,13 @@ impl Recovery<'_> {
         let was_poisoned = listed.was_poisoned;
         let path = self.dir.join(layout::CHECKPOINT);
         let mut checkpoint = checkpoint::read(disk, &path)?;
-        if was_poisoned && let Some(known) = &mut checkpoint {
+        let shared = self
+            .shared
+            .checkpoints
+            .find(&key(&self.meta), checkpoint.as_ref());
+        if let Some(shared) = &shared {
+            checkpoint = Some(shared.checkpoint);
+        } else if was_poisoned && let Some(known) = &mut checkpoint {
             // It may be in the page cache alone. Segments before a log start are removed for good, so a power loss must not
             // bring an earlier one back.
             known.sequence += 1;
@@ -204,7 +214,10 @@ impl Recovery<'_> {
             self.note_doubt("a sync had failed");
             self.distrust_cache(&found)?;
         }
-        let epochs = EpochCache::read(disk, &self.dir.join(layout::LEADER_EPOCHS))?;
+        let epochs = match shared.as_ref().and_then(|shared| shared.epochs.clone()) {
+            None => EpochCache::read(disk, &self.dir.join(layout::LEADER_EPOCHS))?,
+            shared => shared,
+        };
         let log_start = match (&checkpoint, found.first()) {
             (Some(checkpoint), _) => checkpoint.log_start,
             (None, first) => first.map_or(Offset::ZERO, |first| first.name.base),
@@ -229,6 +242,7 @@ impl Recovery<'_> {
             checkpoint,
             point,
             epochs,
+            shared,
             producers: listed.producers,
         };
         let mut progress = Progress {
@@ -463,15 +477,17 @@ impl Recovery<'_> {
         let has_lost_epochs = !epochs.entries().starts_with(known_epochs.entries());
         let is_checkpoint_urgent =
             has_lost_epochs || (dirty && checkpoint.log_start > Offset::ZERO);
+        let shared = known.shared.as_ref();
         let parts = LogParts {
             options: self.options.clone(),
             segments,
             epochs,
             checkpoint,
+            is_checkpoint_shared: shared.is_some(),
             end,
             index_written: progress.index_written,
             dirty,
-            epochs_dirty,
+            epochs_dirty: epochs_dirty || shared.is_some_and(|shared| shared.epochs.is_some()),
             is_checkpoint_urgent,
             has_first_file: false,
             producers,

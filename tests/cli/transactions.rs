@@ -129,6 +129,8 @@ fn a_hanging_transaction_is_found_and_aborted() {
         fs::remove_dir_all(log).unwrap();
         copy(&kept.join(log.file_name().unwrap()), log);
     }
+    // It would prove the loss, if it has been written by now.
+    let _ = fs::remove_file(data_dir.join("checkpoints"));
 
     let broker = Broker::start_in(&data_dir, &[]);
     broker.fails("txn describe import", 5);

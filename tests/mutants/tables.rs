@@ -85,6 +85,13 @@ pub(crate) fn of_storage(mutant: StorageMutant) -> Option<&'static str> {
         CutBeforeMarker => {
             "recovery_still_reports_data_loss_from_a_corrupt_batch_after_a_power_loss_during_startup"
         }
+        SharedCheckpointLacksEpochs => {
+            "a_crash_at_any_step_after_a_shared_checkpoint_loses_nothing"
+        }
+        NewLogInheritsCheckpoint => "a_new_log_does_not_inherit_the_checkpoint_of_its_predecessor",
+        RoundDropsError => {
+            "a_crash_or_a_failed_write_at_any_step_of_a_round_loses_no_durable_record"
+        }
         CloseForgotten => "recovery_still_reports_lost_records_after_a_crash_during_startup",
         CopyProvesDeath
         | TombstonesNotSettled

@@ -84,8 +84,9 @@ TOGETHER = [
     [
         Target("index", "index", FIVE, PLAIN[0], Place.SEALED),
         Target("timeindex", "timeindex", CHANGES, PLAIN[1], Place.SEALED),
-        Target("active-index", "index", CHANGES, PLAIN[2], Place.ACTIVE),
-        Target("active-timeindex", "timeindex", CHANGES, PLAIN[3], Place.ACTIVE),
+        # Until an orderly stop, the indexes of such small segments are in `checkpoints`.
+        Target("active-index", "index", CHANGES, PLAIN[2], Place.ACTIVE, stops=(Stop.ORDERLY,)),
+        Target("active-timeindex", "timeindex", CHANGES, PLAIN[3], Place.ACTIVE, stops=(Stop.ORDERLY,)),
         Target("seal", "seal", CHANGES, PLAIN[4]),
         Target("time", "time", CHANGES, PLAIN[5], Place.SEALED),
         Target("producers", "producers", FIVE, PLAIN[6]),
@@ -104,6 +105,7 @@ ALONE = [
     Target("checkpoint", "checkpoint", FIVE, TRIMMED),
     Target("partition-name", "partition.toml", CHANGES, PLAIN[0]),
     Target("journal", "journal", age=Age.BEFORE_LAST_WRITES, stops=CRASHES),
+    Target("checkpoints", "checkpoints", age=Age.BEFORE_LAST_WRITES, stops=CRASHES),
     Target("clean-shutdown", "clean-shutdown", stops=(Stop.ORDERLY,)),
     Target("broker-epoch", "broker-epoch"),
     Target("known-logs", "known-logs"),

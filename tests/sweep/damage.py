@@ -13,7 +13,7 @@ from states import State
 PAGE = 4096
 OF_A_SEGMENT = ("index", "timeindex", "seal", "aborted")
 # A healthy broker may be without these, or have files of other names in their place.
-MAY_STAY_MISSING = ("log", "time", "producers", "journal", "clean-shutdown", "snapshot", "purged", "scrub")
+MAY_STAY_MISSING = ("log", "time", "producers", "journal", "checkpoints", "clean-shutdown", "snapshot", "purged", "scrub")
 
 
 class NotDamaged(Exception):

@@ -6,7 +6,8 @@ from pathlib import Path
 LOG_DIRECTORY = r"[0-9a-f-]{32,36}-\d+"
 SEGMENT = r"\d{20}(-\d+)?"
 IN_DATA = {
-    **{name: name for name in ("lock", "data-dir", "identity", "clean-shutdown", "broker-epoch", "known-logs", "journal", "scrub")},
+    **{name: name for name in ("lock", "data-dir", "identity", "clean-shutdown", "broker-epoch", "known-logs", "scrub")},
+    **{name: name for name in ("journal", "checkpoints")},
     "reserve": r"(data-dir|broker-epoch|known-logs)\.tmp",
     "raft": "raft",
     **{name: f"raft/{name}" for name in ("vote", "purged", "committed")},

@@ -13,7 +13,7 @@ import wire
 from brokers import DAMAGED, EAGER, Cluster, addresses, kafka_port, until
 from machine import BROKERS, empty
 from wire import OFFSETS, TRANSACTIONS, Refused
-from workload import COMPACTED, PLAIN, Ledger, Workload
+from workload import COMPACTED, Ledger, Workload
 
 # A broker stores the progress of its scrubber when it has run for this long.
 SCRUB_SECONDS = 60
@@ -85,16 +85,9 @@ def await_background(cluster: Cluster) -> None:
         raise Refused("the finished segments are not sealed and compacted")
 
 
-def await_indexes(cluster: Cluster) -> None:
-    """Waits until a checkpoint has written the indexes of the active segments."""
-    logs = logs_of(cluster, PLAIN[0].topic)
-
-    def is_written(log: Path) -> bool:
-        index = max(log.glob("*.log")).with_suffix(".timeindex")
-        return index.exists() and index.stat().st_size > 0
-
-    if not until(lambda: all(map(is_written, logs)), cluster.patience):
-        raise Refused("the indexes of the active segments are not written")
+def await_checkpoints(cluster: Cluster) -> None:
+    if not until((cluster.machine.data(DAMAGED) / "checkpoints").exists, cluster.patience):
+        raise Refused("the shared checkpoints are not written")
 
 
 def snapshot_metadata(cluster: Cluster) -> None:
@@ -148,7 +141,7 @@ def second_life(cluster: Cluster, first: State, stop: Stop) -> State:
     cluster.lead(DAMAGED, led)
     workload.fill_segment()
     workload.fill_indexes()
-    await_indexes(cluster)
+    await_checkpoints(cluster)
     await_background(cluster)
     cluster.copy_while_running(DAMAGED, older[Age.BEFORE_LAST_WRITES])
     # A copy that takes longer than a second makes the others take over, and the last writes might then miss this broker.

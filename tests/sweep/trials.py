@@ -197,8 +197,11 @@ class Run:
             self.await_health()
 
             def attempt() -> None:
-                # A checkpoint is written only for a log that has grown.
+                # An orderly stop writes the own files of each log that has grown.
                 self.checker.check_records()
+                self.cluster.stop(DAMAGED)
+                self.cluster.start(DAMAGED, *EAGER)
+                self.await_health()
                 if self.flaws():
                     raise Refused
 

@@ -35,6 +35,7 @@ use highwater_cluster::metadata::image_changes::{
 use highwater_cluster::moment::Moment;
 use highwater_cluster::replication::leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
+use highwater_protocol::metadata_version::SHARED_CHECKPOINTS;
 use highwater_storage::data_dir::layout::{SegmentFileKind, parse_segment_name};
 use highwater_storage::data_dir::pinned::reach;
 use highwater_storage::data_dir::set_aside;
@@ -145,6 +146,7 @@ impl Reconcile {
             .map(|opened| ((opened.meta.topic_id, opened.meta.partition), opened))
             .collect();
         self.allow_formats();
+        self.follow_version(image);
         let mut in_force = InForce::new(self.deps.settings.topics_at(image));
         let changes = local_changes(&ClusterImage::default(), image, self.deps.node);
         let wanted = changes.into_iter().filter_map(|change| match change {
@@ -201,6 +203,13 @@ impl Reconcile {
         }
     }
 
+    /// Allows the formats that the cluster has decided on.
+    fn follow_version(&self, image: &ClusterImage) {
+        if image.metadata_version() >= SHARED_CHECKPOINTS {
+            self.deps.engine.allow_shared_checkpoints();
+        }
+    }
+
     /// Whether the image has the registration of the current incarnation of this broker.
     fn has_own_registration(&self, image: &ClusterImage) -> bool {
         image
@@ -219,6 +228,7 @@ impl Reconcile {
         now: Now<'_>,
         publish: impl FnOnce(),
     ) {
+        self.follow_version(after);
         let changes = local_changes(before, after, self.deps.node);
         let mut in_force = InForce::new(self.deps.settings.topics_at(after));
         self.create_new(before, &changes, &mut in_force);

@@ -8,6 +8,7 @@
 //!   last-close                  a copy of it, until the next incarnation begins
 //!   broker-epoch                broker epoch and boot id of the current or last incarnation
 //!   known-logs                  partitions whose logs have existed here
+//!   checkpoints                 the newest checkpoints of logs that have grown, until an orderly close
 //!   dir-died                    only after a failed sync or another failed file operation
 //!   journal                     only while `data-dir` names it: the newest small appends of all logs
 //!   scrub                       progress of scrubbing
@@ -52,6 +53,8 @@ pub(crate) const LAST_CLOSE: &str = "last-close";
 pub(crate) const BROKER_EPOCH: &str = "broker-epoch";
 /// Names the partitions whose logs have existed in the directory.
 pub(crate) const KNOWN_LOGS: &str = "known-logs";
+/// The checkpoints that logs share.
+pub(crate) const CHECKPOINTS: &str = "checkpoints";
 /// Created after a failed file operation.
 pub(crate) const DIR_DIED: &str = "dir-died";
 /// The journal of the data directory.

@@ -59,15 +59,15 @@ pub fn set_aside_log(engine: &Engine, meta: &PartitionMeta) -> Result<PathBuf, S
     }
     let older = set_aside_of(&engine.shared, engine.dir(), &name)?;
     let number = older.last().map_or(1, |number| number.saturating_add(1));
+    let (checkpoints, dir) = (&engine.shared.checkpoints, engine.dir().join(&name));
+    checkpoints.hand_over(engine.disk(), &key(meta), &dir);
     let kept = engine.rename_dir(meta, &layout::set_aside_name(&name, number))?;
     engine.disk().sync_names(engine.dir())?;
     engine.shared.journal.forget([key(meta)]);
+    checkpoints.withdraw(&key(meta));
     if !older.is_empty() {
-        let path = engine.dir().join(name);
-        engine
-            .shared
-            .maintain
-            .push(Maintenance::ReviewSetAside(path));
+        let review = Maintenance::ReviewSetAside(dir);
+        engine.shared.maintain.push(review);
     }
     Ok(kept)
 }

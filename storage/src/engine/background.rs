@@ -8,6 +8,8 @@
 //! | `hw-write-back` | syncs that nobody waits for | a log's timer, its unsynced bytes, or the journal |
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
+//! | `hw-round` | the direct syncs of many logs at once, while the disk is short of bytes | `request_durable` |
+//! | `hw-checkpoints` | writes the checkpoints that logs share | a sync that has moved a recovery point |
 //! | `hw-read-ahead` | loads what a reader of cold records will want next | `bring_in` |
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a long trim, a deleted log |
 //! | `hw-shrink` | frees disk space in steps | a large segment that was deleted |
@@ -24,6 +26,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::data_dir::checkpoints::{self, Checkpoints};
 use crate::data_dir::session;
 use crate::engine::changes::Changes;
 use crate::engine::options::{Background, EngineOptions};
@@ -37,6 +40,7 @@ use crate::journal::{self, Journal};
 use crate::log::Log;
 use crate::log::cold_read::ReadAhead;
 use crate::log::header_checks::HeaderChecks;
+use crate::log::rounds::{self, Rounds};
 use crate::log::trimmed;
 use crate::producer::budget::ProducerBudget;
 use crate::recovery::repair;
@@ -81,6 +85,8 @@ pub(crate) struct Shared {
     pub(crate) write_back: WriteBackQueue,
     pub(crate) scheduler: Arc<Scheduler>,
     pub(crate) journal: Journal,
+    pub(crate) rounds: Rounds,
+    pub(crate) checkpoints: Checkpoints,
     pub(crate) maps: MapCache,
     pub(crate) header_checks: HeaderChecks,
     pub(crate) checksum_checks: HeaderChecks,
@@ -141,6 +147,8 @@ impl Shared {
             write_back: WriteBackQueue::new(),
             scheduler,
             journal,
+            rounds: Rounds::default(),
+            checkpoints: Checkpoints::default(),
             maps,
             header_checks: HeaderChecks::default(),
             checksum_checks: HeaderChecks::default(),
@@ -335,6 +343,16 @@ impl Threads {
                 }
             })?;
         }
+        threads.spawn("hw-round", shared, |shared| {
+            while shared.rounds.wait() {
+                rounds::run(shared);
+            }
+        })?;
+        threads.spawn("hw-checkpoints", shared, |shared| {
+            while shared.checkpoints.wait() {
+                checkpoints::write(shared);
+            }
+        })?;
         for _ in 0..WRITE_BACK_THREADS {
             threads.spawn("hw-write-back", shared, |shared| {
                 while let Some((log, reason)) = shared.write_back.pop() {
@@ -375,6 +393,8 @@ impl Threads {
     pub(crate) fn stop(&mut self, shared: &Shared, discard: bool) {
         shared.scheduler.stop();
         shared.journal.requests.stop(discard);
+        shared.rounds.stop(discard);
+        shared.checkpoints.stop();
         shared.write_back.stop();
         shared.read_ahead.stop(true);
         shared.flush.stop(discard);

@@ -110,14 +110,15 @@ impl Engine {
     /// Turns empty directories into durable logs.
     fn fill_dirs(&self, dirs: &[(&PartitionMeta, PathBuf)]) -> Result<(), IoError> {
         let disk = self.disk();
-        let keys = dirs.iter().map(|(meta, _)| key(meta));
-        let fences = self.shared.journal.fences_for(keys);
+        let keys: Vec<_> = dirs.iter().map(|(meta, _)| key(meta)).collect();
+        mutate!(self.shared.checkpoints.clear(disk, &keys)?, NewLogInheritsCheckpoint => ());
+        let fences = self.shared.journal.fences_for(keys.iter().copied());
         self.try_each(dirs, |(meta, dir)| {
             write_files(&self.shared, meta, dir, fences.get(&key(meta)))
         })?;
         mutate!(self.try_each(dirs, |(_, dir)| disk.sync_names(dir))?, NewLogNotSynced => ());
         disk.sync_names(self.dir())?;
-        self.know_logs(dirs.iter().map(|(meta, _)| key(meta)))
+        self.know_logs(keys.into_iter())
     }
 
     /// Runs a step for all items, several at a time, until it fails for one.

@@ -53,6 +53,7 @@ impl Engine {
         let deleted = partitions.iter().zip(renamed).map(|(meta, renamed)| {
             dirs.push(renamed?);
             self.on_deleted(&key(meta));
+            self.shared.checkpoints.withdraw(&key(meta));
             Ok(())
         });
         let deleted = deleted.collect();

@@ -16,6 +16,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use libc::{
+    SYNC_FILE_RANGE_WAIT_AFTER as WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE as WAIT_BEFORE,
+    SYNC_FILE_RANGE_WRITE as WRITE,
+};
 use rustix::fs::{FallocateFlags, FsWord};
 
 use crate::data_dir::layout::{SegmentFileKind, SegmentName, parse_segment_name};
@@ -23,7 +27,7 @@ use crate::data_dir::links::explain;
 use crate::data_dir::modes;
 use crate::data_dir::pinned::{PinnedDir, reach};
 use crate::error::IoError;
-use crate::io::map::{Map, MapWriter};
+use crate::io::map::{Map, MapWriter, sync_file_range};
 use crate::io::scheduler::PIECE_BYTES;
 use crate::segment::folios::{self, FOLIO_BYTES};
 
@@ -228,6 +232,12 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     /// nothing is known about them, as after a failed sync.
     fn write_out(&self, _range: Range<u64>) -> io::Result<()> {
         Ok(())
+    }
+    /// Begins to write the changed bytes of a range, as the kernel may at any time. A failure reaches the next sync or wait.
+    fn start_write_out(&self, _range: Range<u64>) {}
+    /// Like [`DiskFile::write_out`], but may leave out the bytes whose write has not begun.
+    fn await_write_out(&self, range: Range<u64>) -> io::Result<()> {
+        self.write_out(range)
     }
     /// From now on, a read takes from the disk only what it asks for.
     fn end_read_ahead(&self) {}
@@ -600,7 +610,16 @@ impl DiskFile for FsFile {
     }
 
     fn write_out(&self, range: Range<u64>) -> io::Result<()> {
-        crate::io::map::write_out(&self.file, range)
+        sync_file_range(&self.file, range, WAIT_BEFORE | WRITE | WAIT_AFTER)
+    }
+
+    fn start_write_out(&self, range: Range<u64>) {
+        // Pages whose write could not begin stay dirty.
+        let _ = sync_file_range(&self.file, range, WRITE);
+    }
+
+    fn await_write_out(&self, range: Range<u64>) -> io::Result<()> {
+        sync_file_range(&self.file, range, WAIT_BEFORE)
     }
 
     fn end_read_ahead(&self) {

@@ -327,14 +327,11 @@ pub fn page_bytes() -> usize {
     bytes.unsigned_abs() as usize
 }
 
-/// Writes the dirty pages of a range of a file, and waits until the disk has taken them. They are not durable before a sync.
+/// Writes the dirty pages of a range of a file, or waits for such writes, as the flags say. They are not durable before a sync.
 ///
 /// # Errors
 /// The error of the disk, which a later sync through this descriptor does not report again.
-pub(crate) fn write_out(file: &File, range: Range<u64>) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-        | libc::SYNC_FILE_RANGE_WRITE
-        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+pub(crate) fn sync_file_range(file: &File, range: Range<u64>, flags: u32) -> io::Result<()> {
     let (start, length) = (range.start as i64, (range.end - range.start) as i64);
     // SAFETY: the call touches no memory of this process.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), start, length, flags) } == 0 {

@@ -6,9 +6,10 @@
 //!
 //! - `pace`: how large the window is, and whether commits overlap, from the latencies of the disk
 //! - `shares`: who gets the next permit
+//! - `route`: whether the journal or rounds make appends durable
 //! - `paced_file`: a file whose reads and writes wait for permits
 //!
-//! The first two are pure. The holder of a permit must not wait for anything but the disk, because a thread may wait for its permit
+//! The first three are pure. The holder of a permit must not wait for anything but the disk, because a thread may wait for its permit
 //! while it holds the locks of a log.
 //!
 //! Commits are urgent, and so are the reads that an acknowledgement or the metadata waits for. The other kinds of work share the
@@ -29,6 +30,7 @@
 
 mod pace;
 mod paced_file;
+mod route;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -44,6 +46,7 @@ pub(crate) use pace::PIECE_BYTES;
 pub use work::{DiskStats, Work, WorkStats};
 
 use pace::Pace;
+use route::Route;
 use shares::Shares;
 
 /// What a sync counts against the window. It is several small operations in a row, which a volume limits by their number.
@@ -59,9 +62,10 @@ const STALL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Scheduler {
     state: Mutex<State>,
-    /// Copies of the pace's decisions, which the journal reads for each request.
+    /// Copies of the decisions that the journal reads for each request.
     least_latency_us: AtomicU64,
     overlaps_commits: AtomicBool,
+    uses_rounds: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -69,6 +73,7 @@ struct State {
     /// `false`: nothing waits, and nothing is measured.
     is_pacing: bool,
     pace: Pace,
+    route: Route,
     shares: Shares<Arc<Condvar>>,
     urgent_bytes: u64,
     paced_bytes: u64,
@@ -94,6 +99,8 @@ impl State {
 pub(crate) enum Measure {
     /// It is one write, for which an acknowledgement waits.
     JournalCommit,
+    /// It is a round, whose syncs have permits of their own.
+    Round,
     /// It is one read or write, or several at once.
     Transfer,
     /// It is several operations in a row.
@@ -124,6 +131,7 @@ impl Scheduler {
             state: Mutex::new(State {
                 is_pacing,
                 pace: Pace::new(now),
+                route: Route::new(now),
                 shares: Shares::default(),
                 urgent_bytes: 0,
                 paced_bytes: 0,
@@ -132,12 +140,18 @@ impl Scheduler {
             }),
             least_latency_us: AtomicU64::new(0),
             overlaps_commits: AtomicBool::new(false),
+            uses_rounds: AtomicBool::new(false),
         }
     }
 
     /// A permit for one block of the journal. It does not wait.
     pub(crate) fn commit(&self, bytes: u64) -> IoPermit<'_> {
         self.begin(Work::Commit, Measure::JournalCommit, bytes, &|| false)
+    }
+
+    /// A permit for a round. It does not wait, and its holder may wait for the locks of logs.
+    pub(crate) fn round(&self, bytes: u64) -> IoPermit<'_> {
+        self.begin(Work::Commit, Measure::Round, bytes, &|| false)
     }
 
     /// Waits for a permit to read or write the first of these bytes. [`IoPermit::bytes`] is all of them, or a multiple of
@@ -240,6 +254,17 @@ impl Scheduler {
         self.overlaps_commits.load(Ordering::Relaxed)
     }
 
+    /// Whether rounds store more bytes a second than the journal, under a load for which that matters.
+    pub(crate) fn uses_rounds(&self) -> bool {
+        self.uses_rounds.load(Ordering::Relaxed)
+    }
+
+    /// Chooses the route of a scheduler that does not pace.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn use_rounds(&self, uses_rounds: bool) {
+        self.uses_rounds.store(uses_rounds, Ordering::Relaxed);
+    }
+
     /// Ends all waits, for good.
     pub(crate) fn stop(&self) {
         let mut state = self.state.lock();
@@ -261,6 +286,17 @@ impl IoPermit<'_> {
     pub(crate) fn give_back(mut self) {
         self.measure = Measure::Nothing;
     }
+
+    fn report_to(&self, route: &mut Route, now: Instant) {
+        match (self.measure, self.work) {
+            (Measure::JournalCommit, _) => route.on_block(self.bytes, now - self.began, now),
+            (Measure::Round, _) => route.on_round(self.bytes, now - self.began, now),
+            (Measure::Transfer | Measure::Sync, Work::Commit | Work::WriteBack) => {
+                route.on_segment_written(self.bytes);
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Drop for IoPermit<'_> {
@@ -269,9 +305,16 @@ impl Drop for IoPermit<'_> {
         let took = now - self.began;
         let scheduler = self.scheduler;
         let mut state = scheduler.state.lock();
+        if state.is_pacing {
+            self.report_to(&mut state.route, now);
+            let uses_rounds = state.route.uses_rounds();
+            scheduler.uses_rounds.store(uses_rounds, Ordering::Relaxed);
+        }
         if self.measure != Measure::Nothing {
             let stats = state.stats.of_mut(self.work);
-            stats.bytes += self.bytes;
+            if self.measure != Measure::Round {
+                stats.bytes += self.bytes;
+            }
             stats.turns += 1;
             stats.disk_time += took;
         }

@@ -259,6 +259,12 @@ impl<'a> Fields<'a> {
         require(number <= 1).map(|()| number == 1)
     }
 
+    /// Bytes after a number of 32 bits that counts them.
+    pub(crate) fn counted_bytes(&mut self) -> Result<&'a [u8], SmallFileError> {
+        let length = self.u32()? as usize;
+        self.0.split_off(..length).ok_or(SmallFileError::Content)
+    }
+
     /// Takes all bytes that are left.
     pub(crate) fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use highwater_protocol::ids::Offset;
 
+use crate::data_dir::checkpoints::SharedCheckpoint;
 use crate::data_dir::layout::{self, SegmentFileKind, SegmentName, segment_path};
 use crate::error::{DamageKind, IoError, is_transient};
 use crate::io::disk::Disk;
@@ -18,17 +19,24 @@ use crate::segment::seal::Seal;
 
 /// Whether the batches that recovery will read in `dir` are valid up to `end`. Damage to those that it does not read is not
 /// taken for a torn tail anyway.
-pub(super) fn reaches(disk: &dyn Disk, dir: &Path, end: Offset) -> Result<bool, IoError> {
+pub(super) fn reaches(
+    disk: &dyn Disk,
+    dir: &Path,
+    shared: Option<&SharedCheckpoint>,
+    end: Offset,
+) -> Result<bool, IoError> {
     let mut names = match disk.segments_in(dir) {
         // Deleted or set aside.
         Err(error) if error.source.kind() == ErrorKind::NotFound => return Ok(true),
         names => names?,
     };
     names.sort_unstable();
-    let checkpoint = checkpoint::read(disk, &dir.join(layout::CHECKPOINT))?;
-    if checkpoint.is_none() && is_being_created(disk, dir, &names)? {
+    let own = checkpoint::read(disk, &dir.join(layout::CHECKPOINT))?;
+    if own.is_none() && is_being_created(disk, dir, &names)? {
         return Ok(true);
     }
+    let shared = shared.filter(|shared| shared.continues(own.as_ref()));
+    let checkpoint = shared.map(|shared| shared.checkpoint).or(own);
     let point = checkpoint.unwrap_or_default().recovery_point;
     if point.offset >= end {
         return Ok(true);
@@ -62,7 +70,7 @@ pub(super) fn reaches(disk: &dyn Disk, dir: &Path, end: Offset) -> Result<bool, 
             ..ScanStart::of_segment(name.base, file_bytes)
         };
         if point.segment == name.base && point.position > 0 {
-            resume_at(disk, dir, &point, &mut start)?;
+            resume_at(disk, dir, shared, &point, &mut start)?;
         }
         let scanned = scan(&*file, start, |_, header| epoch = header.leader_epoch);
         reached = reached.max(scanned.offset);
@@ -90,10 +98,14 @@ fn is_being_created(disk: &dyn Disk, dir: &Path, names: &[SegmentName]) -> Resul
 fn resume_at(
     disk: &dyn Disk,
     dir: &Path,
+    shared: Option<&SharedCheckpoint>,
     point: &RecoveryPoint,
     start: &mut ScanStart,
 ) -> Result<(), IoError> {
-    let epochs = EpochCache::read(disk, &dir.join(layout::LEADER_EPOCHS))?;
+    let epochs = match shared.and_then(|shared| shared.epochs.clone()) {
+        None => EpochCache::read(disk, &dir.join(layout::LEADER_EPOCHS))?,
+        shared => shared,
+    };
     start.position = point.position;
     start.offset = point.offset;
     start.epoch = epochs.and_then(|epochs| epochs.epoch_before(point.offset));

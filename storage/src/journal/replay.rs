@@ -26,6 +26,7 @@ use super::contents::{EntryLocation, Source};
 use super::fence::Fence;
 use super::reach::reaches;
 use super::ring::Ring;
+use crate::data_dir::checkpoints::{self, SharedCheckpoint};
 use crate::data_dir::identity::{NamedJournal, Stored};
 use crate::data_dir::layout::{self, SegmentFileKind};
 use crate::data_dir::session;
@@ -110,10 +111,11 @@ fn run(
     let mut logs: Vec<_> = contents.places.into_iter().collect();
     logs.retain(|(log, _)| journal.logs.is_empty() || journal.logs.contains(log));
     mutate!(JournalNotReplayed => logs.clear());
-    let results = parallel::for_each(threads, &logs, |((topic, partition), places)| {
-        let dir = dir.join(layout::partition_dir_name(*topic, *partition));
+    let shared = checkpoints::read(disk, dir)?.unwrap_or_default();
+    let results = parallel::for_each(threads, &logs, |(log, places)| {
+        let dir = dir.join(layout::partition_dir_name(log.0, log.1));
         let mut one = OneLog::default();
-        let written = one.write(disk, &source, &journal.id, &dir, places);
+        let written = one.write(disk, &source, &journal.id, &dir, shared.get(log), places);
         if let Err(error) = &written
             && one.is_poisoned
         {
@@ -154,6 +156,7 @@ impl OneLog {
         source: &Source,
         id: &JournalId,
         dir: &Path,
+        shared: Option<&SharedCheckpoint>,
         places: &[EntryLocation],
     ) -> Result<(), IoError> {
         let fenced_to = self.fenced_to(disk, dir, id)?;
@@ -167,7 +170,7 @@ impl OneLog {
         };
         let bytes = source.read(last.at, last.length)?;
         if let Some((header, _)) = Batches::new(&bytes).map_while(Result::ok).last() {
-            let is_whole = reaches(disk, dir, header.next_offset())?;
+            let is_whole = reaches(disk, dir, shared, header.next_offset())?;
             self.is_incomplete = !is_whole;
         }
         Ok(())

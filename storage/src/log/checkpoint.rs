@@ -4,6 +4,8 @@
 //! slot; the valid slot with the higher sequence number counts. As long as the log only grows, every recovery point
 //! that was ever written remains valid, so an old value only costs time. Where that does not hold (a truncation),
 //! *both* slots are written and synced first: `write_both`.
+//!
+//! A newer checkpoint may be in the file that all logs share (`data_dir::checkpoints`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -104,7 +106,7 @@ impl Checkpoint {
         }
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(PAYLOAD_BYTES);
         let point = &self.recovery_point;
         payload.extend_from_slice(&self.sequence.to_le_bytes());
@@ -122,7 +124,7 @@ impl Checkpoint {
         [small_file::wrap(KIND, VERSION, &payload), floor].concat()
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let payload = small_file::unwrap(KIND, VERSION, bytes)?;
         let mut fields = Fields::new(payload);
         let mut checkpoint = Self {
@@ -165,8 +167,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Checkpoint, SmallFileError> {
 
 /// Reads a checkpoint file. An unreadable file counts as missing, which is always safe: recovery scans more.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, IoError> {
-    // The file has its name before its content.
-    let bytes = small_file::read_all(disk, path)?.filter(|bytes| !bytes.is_empty());
+    // The file has its name and its space before its content.
+    let has_content = |bytes: &Vec<u8>| bytes.iter().any(|byte| *byte != 0);
+    let bytes = small_file::read_all(disk, path)?.filter(has_content);
     let warn = |error: &SmallFileError| {
         tracing::warn!(path = %path.display(), %error, "checkpoint is unreadable; scanning all");
     };
@@ -176,6 +179,12 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, I
 /// Opens the file, and creates it empty if it is missing.
 pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
     disk.open_or_create(path).map_err(IoError::on("open", path))
+}
+
+/// Allocates both slots without a sync, so that a trim can write them on a full disk.
+pub(crate) fn reserve(disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
+    let allocated = open(disk, path)?.allocate(0..2 * SLOT_BYTES);
+    allocated.map_err(IoError::on("allocate", path))
 }
 
 /// Overwrites the older slot and syncs it. The caller makes the file name durable.

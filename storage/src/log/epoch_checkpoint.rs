@@ -1,7 +1,7 @@
 //! The offset at which each leader epoch began.
 //!
 //! Each batch carries its epoch, so the file only saves reading the log. It is on disk before the recovery point passes
-//! the start of an epoch; epochs after the recovery point are rebuilt from the batches.
+//! the start of an epoch, unless a shared checkpoint carries the epochs. Those after the recovery point are rebuilt from the batches.
 //!
 //! So a new epoch needs no sync. The file must be durable only before something lets recovery skip batches: a new recovery point,
 //! a seal, a truncation or a trim. On a full disk a trim removes the file instead, because an outdated one would name a wrong

@@ -12,7 +12,7 @@
 //!    notified, 4. producer snapshots, 5. leader epochs, 6. index entries (written, not synced: they are verified
 //!    when read), 7. the checkpoint with the new recovery point.
 //!
-//! Steps 5 to 7 only shorten the next recovery. A sync that somebody waits for usually leaves them to the timer, because
+//! Steps 5 to 7 are in `checkpointing`, and only shorten the next recovery. A sync that somebody waits for usually leaves them to the timer, because
 //! other logs wait for the thread. Steps 1 to 3 need only the lock `data`, so no request waits for a seal or a trim.
 //!
 //! **A failed sync is never retried.** The kernel has marked the pages clean, so a second sync would succeed and prove
@@ -40,21 +40,17 @@ use crate::io::scheduler::Measure;
 use crate::io::small_file;
 use crate::log::aborted_index;
 use crate::log::aborted_index::write_aborted;
-use crate::log::checkpoint::{self, RecoveryPoint};
-use crate::log::{DataState, IndexWritten, Log, SyncState};
+use crate::log::checkpoint::RecoveryPoint;
+use crate::log::{DataState, Log, SyncState};
 use crate::mutant::{Mutant, mutate};
 use crate::producer::snapshot::ProducerSnapshot;
 use crate::producer::tracking::snapshots;
 use crate::segment::seal::{LogChecksum, Seal};
 use crate::segment::tail::{Tail, to_usize};
-use crate::segment::time_index::{self, IndexBuilder};
-use crate::segment::times;
-use crate::segment::{Segment, SegmentIndex, Walk, offset_index};
+use crate::segment::{Segment, SegmentIndex, Walk};
 
-/// Any sync writes the checkpoint if it has been out of date for this long,
+/// Any sync writes the checkpoint if it has been out of date for this long.
 pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 1000;
-/// or if recovery would have to scan this many bytes.
-const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// Delay before retrying a sync that lacked file descriptors or memory, or a checkpoint that found its lock taken.
 const RETRY_MS: u64 = 100;
 /// Bytes per step when the checksum of a seal is computed.
@@ -126,6 +122,8 @@ impl Log {
         }
         self.check_between_appends();
         snapshots::write(self, sync, dirty.producers)?;
+        let needs_own = reason == FlushReason::Checkpoint;
+        sync.checkpoint_dirty |= needs_own && sync.is_checkpoint_shared;
         if !sync.checkpoint_dirty && !dirty.epochs {
             return Ok(point.offset);
         }
@@ -143,12 +141,8 @@ impl Log {
             self.arm_timer(timer_ms);
             return Ok(point.offset);
         }
-        if mutate!(dirty.epochs, CheckpointBeforeEpochs => false) {
-            self.write_epochs_before_checkpoint(sync)?;
-        }
-        if sync.checkpoint_dirty {
-            times::save_new_times(self, sync)?;
-            self.write_checkpoint(sync, point)?;
+        if needs_own || !self.share_checkpoint(sync, point)? {
+            self.write_own_files(sync, point, dirty.epochs)?;
         }
         sync.deferred_since = None;
         Ok(point.offset)
@@ -228,7 +222,7 @@ impl Log {
         Ok(dirty)
     }
 
-    fn sync_failed(&self, data: &mut DataState, error: IoError) -> StorageError {
+    pub(super) fn sync_failed(&self, data: &mut DataState, error: IoError) -> StorageError {
         data.has_failed_sync = true;
         count(&self.shared.counters.sync_failures);
         if !data.has_left_dir {
@@ -354,49 +348,9 @@ impl Log {
         Ok(())
     }
 
-    fn leave_note(&self, error: &IoError) {
+    pub(super) fn leave_note(&self, error: &IoError) {
         let text = format!("{error}\ndurable end: {}\n", self.durable_end());
         poison(self.shared.disk(), &self.dir, &text);
-    }
-
-    fn checkpoint_is_due(&self, sync: &SyncState, point: &RecoveryPoint) -> bool {
-        let last = &sync.checkpoint.recovery_point;
-        sync.is_checkpoint_urgent
-            || point.segment != last.segment
-            || point.position.saturating_sub(last.position) >= CHECKPOINT_BYTES
-            || sync.deferred_since.is_some_and(|since| {
-                // A run that can be replayed has no clock, and defers every other checkpoint.
-                !self.shared.has_threads()
-                    || since.elapsed() >= Duration::from_millis(CHECKPOINT_INTERVAL_MS)
-            })
-    }
-
-    /// Writes the epochs. Their sync of the directory also covers the name of a checkpoint that is about to be written.
-    fn write_epochs_before_checkpoint(&self, sync: &mut SyncState) -> Result<(), StorageError> {
-        let shares_sync = sync.checkpoint_dirty && !sync.is_checkpoint_named;
-        if shares_sync {
-            checkpoint::open(self.shared.disk(), &self.dir.join(layout::CHECKPOINT))
-                .map_err(|error| self.failed(error))?;
-        }
-        self.write_epochs(sync)?;
-        sync.is_checkpoint_named |= shares_sync;
-        Ok(())
-    }
-
-    /// Makes the epochs durable. Must happen before the recovery point passes the start of an epoch.
-    pub(crate) fn write_epochs(&self, _sync: &mut SyncState) -> Result<(), StorageError> {
-        let epochs = {
-            let mut writer = self.writer.lock();
-            writer.epochs_dirty = false;
-            writer.has_unused_epoch = false;
-            self.epochs.read().clone()
-        };
-        let path = self.dir.join(layout::LEADER_EPOCHS);
-        let outcome = epochs.write(self.shared.disk(), &path);
-        if outcome.is_err() {
-            self.writer.lock().epochs_dirty = true;
-        }
-        outcome.map_err(|error| self.failed(error))
     }
 
     /// After a full disk, the operation may be retried. After any other failure the state on disk is unknown, and the
@@ -411,80 +365,6 @@ impl Log {
     /// Takes the log offline after a failure that cannot be retried, whatever its cause.
     pub(crate) fn failed_half_way(&self, error: IoError) -> StorageError {
         StorageError::Offline(self.go_offline(OfflineReason::Io(error)))
-    }
-
-    /// Writes index entries up to the recovery point, then the checkpoint.
-    pub(crate) fn write_checkpoint(
-        &self,
-        sync: &mut SyncState,
-        point: RecoveryPoint,
-    ) -> Result<(), StorageError> {
-        self.write_checkpoint_file(sync, point).map_err(|error| {
-            if !error.is_transient() {
-                self.leave_note(&error);
-            }
-            self.failed(error)
-        })
-    }
-
-    fn write_checkpoint_file(
-        &self,
-        sync: &mut SyncState,
-        mut point: RecoveryPoint,
-    ) -> Result<(), IoError> {
-        if point.offset < self.log_start() {
-            point = RecoveryPoint::at_start(self.log_start());
-        }
-        if point != sync.checkpoint.recovery_point {
-            let (index_crc, time_index_crc) = self.write_index_entries(sync, &point)?;
-            sync.checkpoint.index_crc = index_crc;
-            sync.checkpoint.time_index_crc = time_index_crc;
-            sync.checkpoint.recovery_point = point;
-        }
-        let path = self.dir.join(layout::CHECKPOINT);
-        sync.checkpoint.sequence += 1;
-        sync.checkpoint.log_start = self.log_start();
-        sync.checkpoint.high_watermark = self.high_watermark_checkpoint();
-        checkpoint::write(self.shared.disk(), &path, &sync.checkpoint)?;
-        if !sync.is_checkpoint_named {
-            self.shared.disk().sync_names(&self.dir)?;
-        }
-        sync.checkpoint_dirty = false;
-        sync.is_checkpoint_named = true;
-        sync.is_checkpoint_urgent = false;
-        Ok(())
-    }
-
-    /// Appends the new index entries of the last segment to its index files, up to the recovery point. Returns the
-    /// checksums of the entries before the point.
-    fn write_index_entries(
-        &self,
-        sync: &mut SyncState,
-        point: &RecoveryPoint,
-    ) -> Result<(u32, u32), IoError> {
-        let list = self.segments.list();
-        let has_point = |last: &&Arc<Segment>| last.base == point.segment && point.position > 0;
-        let Some(segment) = list.last().filter(has_point) else {
-            return Ok((0, 0));
-        };
-        if sync.index_written.segment != segment.base {
-            sync.index_written = IndexWritten::of(segment.base, &IndexBuilder::default());
-        }
-        let written = &mut sync.index_written;
-        let new = segment.index_since(written.offsets.0, written.times.0);
-        let Some((mut offsets, mut times)) = new else {
-            return Ok((0, 0));
-        };
-        let disk = self.shared.disk();
-        // Appends continue meanwhile; their entries belong to a later recovery point.
-        let counted = point.index_entries as usize * offset_index::ENTRY_BYTES;
-        offsets.truncate(counted.saturating_sub(written.offsets.0));
-        let counted = point.time_entries as usize * time_index::ENTRY_BYTES;
-        times.truncate(counted.saturating_sub(written.times.0));
-        Ok((
-            extend_index(disk, &segment.path(Index), &mut written.offsets, &offsets)?,
-            extend_index(disk, &segment.path(TimeIndex), &mut written.times, &times)?,
-        ))
     }
 
     // ---- seals ----
@@ -615,25 +495,4 @@ pub(crate) fn poison(disk: &dyn Disk, dir: &Path, text: &str) {
     if let Err(error) = small_file::leave_note(disk, &dir.join(layout::POISONED), text) {
         tracing::error!(%error, "cannot leave a note about the failed sync");
     }
-}
-
-/// Appends entries to an index file that has this length and checksum. Returns its new checksum.
-fn extend_index(
-    disk: &dyn Disk,
-    path: &Path,
-    (length, crc): &mut (usize, crc32fast::Hasher),
-    entries: &[u8],
-) -> Result<u32, IoError> {
-    if !entries.is_empty() {
-        // Overwrites index files that an earlier segment of the same name left.
-        let file = match *length {
-            0 => disk.create(path),
-            _ => disk.open(path),
-        };
-        file.and_then(|file| file.write_all_at(entries, *length as u64))
-            .map_err(IoError::on("write", path))?;
-        *length += entries.len();
-        crc.update(entries);
-    }
-    Ok(crc.clone().finalize())
 }

@@ -29,6 +29,8 @@ impl Pending {
 pub(crate) struct Jobs {
     /// A commit of the journal.
     pub(crate) commit: Pending,
+    /// A place in the next [round](super::rounds).
+    pub(crate) round: Pending,
     /// A sync that somebody waits for.
     pub(crate) flush: Pending,
     /// A sync that nobody waits for.

@@ -168,8 +168,7 @@ impl Log {
         let sequence = sync.checkpoint.sequence + 1;
         let checkpoint = carry_out(disk, &self.dir, start, sequence);
         sync.checkpoint = checkpoint.map_err(|error| self.failed_half_way(error))?;
-        sync.checkpoint_dirty = false;
-        sync.is_checkpoint_named = true;
+        self.on_own_checkpoint(&mut sync);
         sync.index_written = IndexWritten::default();
         sync.producer_snapshot = snapshot.map(|_| offset);
         *self.earlier.unsaved.lock() = None;

@@ -35,6 +35,7 @@ use crate::io::small_file;
 use crate::journal::fence;
 use crate::log::aborted_index;
 use crate::log::checkpoint::{self, RecoveryPoint};
+use crate::log::flush::CHECKPOINT_INTERVAL_MS;
 use crate::log::known_damage;
 use crate::log::transactions::{AbortedTransaction, SavedTransactions};
 use crate::log::trimmed;
@@ -131,6 +132,17 @@ impl Log {
             match self.move_recovery_point(sync) {
                 // The next sync writes the checkpoint.
                 Err(error) if error.is_transient() => sync.checkpoint_dirty = true,
+                outcome => outcome?,
+            }
+        }
+        if !removed.is_empty() && self.writer.lock().epochs_dirty {
+            // The disk may have been full before.
+            match self.write_epochs(sync) {
+                // Even a log without records writes them then.
+                Err(error) if error.is_transient() => {
+                    sync.is_checkpoint_urgent = true;
+                    self.arm_timer(CHECKPOINT_INTERVAL_MS);
+                }
                 outcome => outcome?,
             }
         }

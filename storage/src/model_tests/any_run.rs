@@ -17,6 +17,9 @@ enum Op {
     Commit(usize),
     /// With or without permission to run.
     KeepJournal(bool),
+    UseRounds(bool),
+    ShareCheckpoints,
+    Timer,
     Truncate(u64),
     Trim(u64),
     RestartAt(u64),
@@ -40,6 +43,9 @@ fn op() -> impl Strategy<Value = Op> {
         4 => Just(Op::Sync),
         10 => (1usize..600).prop_map(Op::Commit),
         6 => prop::bool::weighted(0.85).prop_map(Op::KeepJournal),
+        2 => any::<bool>().prop_map(Op::UseRounds),
+        4 => Just(Op::ShareCheckpoints),
+        6 => Just(Op::Timer),
         2 => Just(Op::Roll),
         1 => Just(Op::Epoch),
         1 => Just(Op::AssignEpoch),
@@ -89,6 +95,9 @@ fn run(ops: &[Op]) {
             }
             // If a sync fails, the log goes on without a journal.
             Op::KeepJournal(may_run) => drop(keep_journal(harness.engine(), *may_run)),
+            Op::UseRounds(uses) => harness.engine().use_rounds(*uses),
+            Op::ShareCheckpoints => harness.share_checkpoints(),
+            Op::Timer => harness.fire_timer(),
             Op::Roll => online = or_offline(log.roll(), &log),
             Op::Epoch => harness.model.epoch += 1,
             Op::AssignEpoch => online = or_offline(harness.assign_next_epoch(), &log),
@@ -171,7 +180,7 @@ proptest! {
     })]
 
     #[test]
-    fn any_sequence_of_log_operations_matches_the_model(ops in prop::collection::vec(op(), 1..78)) {
+    fn any_sequence_of_log_operations_matches_the_model(ops in prop::collection::vec(op(), 1..94)) {
         run(&ops);
     }
 }

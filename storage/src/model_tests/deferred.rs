@@ -12,7 +12,7 @@ fn at_every_step(seeds: u64, is_whole: impl Fn(u64, u64) -> bool) {
 }
 
 /// Loses power at each operation of `run`, and after it, and checks the recovered log against the model.
-fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
+pub(super) fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
     at_every_step(8, |step, seed| {
         let mut harness = Harness::new();
         harness.disk.sync_directories_separately();

@@ -16,7 +16,7 @@ use crate::{EngineStats, journal};
 
 /// Loses power at each operation of `run` and after it, then lets each of its syncs fail. Most is at stake just before a sync:
 /// there the process is also killed, and the power is lost with so many seeds. Returns the counters of the whole run.
-fn interrupt_everywhere(
+pub(super) fn interrupt_everywhere(
     prepare: impl Fn() -> Machine,
     seeds: u64,
     run: impl Fn(&mut Machine) -> Outcome,
@@ -50,7 +50,7 @@ fn interrupt_everywhere(
 }
 
 /// Logs on a file system that promises no more than POSIX.
-fn on_posix(logs: usize) -> Machine {
+pub(super) fn on_posix(logs: usize) -> Machine {
     let machine = Machine::new(logs);
     machine.disk.sync_directories_separately();
     machine

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 
 use super::machine::Machine;
 use super::*;
-use crate::engine::background::FlushReason;
 use crate::testing::{DEADLINE, until};
 use crate::{Background, journal};
 

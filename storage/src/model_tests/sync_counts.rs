@@ -2,7 +2,6 @@
 
 use super::deferred::{create, numbered, start, write_one};
 use super::*;
-use crate::engine::background::FlushReason;
 use crate::testing::until;
 
 fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {

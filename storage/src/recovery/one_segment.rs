@@ -13,13 +13,18 @@ use crate::error::{Damage, DamageKind, IoError, OpenError};
 use crate::io::disk::DiskFile;
 use crate::io::small_file;
 use crate::log::IndexWritten;
-use crate::log::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::mutant::{Mutant, mutate};
 use crate::segment::offset_index::{self, IndexEntry};
 use crate::segment::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
 use crate::segment::seal::Seal;
 use crate::segment::time_index::{self, IndexBuilder};
 use crate::segment::{SavedTime, Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
+
+impl Known {
+    fn shared_index(&self) -> Option<&IndexBuilder> {
+        self.shared.as_ref()?.index.as_ref()
+    }
+}
 
 impl Recovery<'_> {
     /// A sealed segment is trusted if its file is long enough.
@@ -103,10 +108,10 @@ impl Recovery<'_> {
         let point = &known.point;
         let path = self.path(found.name, SegmentFileKind::Log);
         let file = self.disk().open_to_write(&path)?;
-        let resumed = known.epochs.as_ref().and_then(|epochs| {
-            self.resume_point(found, &known.checkpoint, point)
-                .map(|index| (index, epochs))
-        });
+        let resumed = known
+            .epochs
+            .as_ref()
+            .and_then(|epochs| self.resume_point(found, known).map(|index| (index, epochs)));
         // Of records before the log start, the file has no epochs.
         let mut is_contradicted = false;
         if point.offset > known.checkpoint.log_start
@@ -137,7 +142,10 @@ impl Recovery<'_> {
         if let Some(epochs) = &known.epochs {
             progress.take_epochs(epochs, found.name.base, start.offset);
         }
-        let kept_entries = index.clone();
+        let in_files = match known.shared_index() {
+            Some(_) => IndexBuilder::default(),
+            None => index.clone(),
+        };
         let interval = self.options.index_interval_bytes;
         let mut last_epoch = start.epoch;
         let (mut has_untimed, mut ends_empty) = (false, false);
@@ -219,7 +227,7 @@ impl Recovery<'_> {
         progress.segments.push(segment);
         progress.expected = end.offset;
         progress.epoch = last_epoch;
-        progress.index_written = IndexWritten::of(found.name.base, &kept_entries);
+        progress.index_written = IndexWritten::of(found.name.base, &in_files);
         Ok(())
     }
 
@@ -294,12 +302,8 @@ impl Recovery<'_> {
     }
 
     /// Loads the index up to the recovery point, if it can be continued from there.
-    fn resume_point(
-        &self,
-        found: &Found,
-        checkpoint: &Checkpoint,
-        point: &RecoveryPoint,
-    ) -> Option<IndexBuilder> {
+    fn resume_point(&self, found: &Found, known: &Known) -> Option<IndexBuilder> {
+        let (checkpoint, point) = (&known.checkpoint, &known.point);
         // Positions in the segments before compaction mean nothing in a compacted one.
         let is_here = point.segment == found.name.base && found.name.generation == 0;
         if !is_here || point.position == 0 || point.position > found.file_bytes {
@@ -315,8 +319,13 @@ impl Recovery<'_> {
             content.truncate(bytes);
             (content.len() == bytes).then_some(content)
         };
-        let offsets = read(Index, point.index_entries, offset_index::ENTRY_BYTES)?;
-        let times = read(TimeIndex, point.time_entries, time_index::ENTRY_BYTES)?;
+        let IndexBuilder { offsets, times } = match known.shared_index() {
+            Some(index) => index.clone(),
+            None => IndexBuilder {
+                offsets: read(Index, point.index_entries, offset_index::ENTRY_BYTES)?,
+                times: read(TimeIndex, point.time_entries, time_index::ENTRY_BYTES)?,
+            },
+        };
         let sane = offset_index::sane_entries(&offsets, point.position)
             == point.index_entries as usize
             && time_index::sane_entries(&times) == point.time_entries as usize

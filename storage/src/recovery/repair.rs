@@ -10,6 +10,7 @@
 //! | the indexes of the last segment | A start verifies the whole segment, and writes them again. |
 //! | `.seal` | A start or the scrubber finds the fault, and it is written again. |
 //! | `checkpoint` | A start reads more of the log. It may also mark the log (`log::suspicion`). |
+//! | `checkpoints` | A start reads more of the logs whose entries are lost. |
 //! | `leader-epochs` | A start reads the epochs from the batches. An older version of the file makes the log suspect. |
 //! | `.producers` | A start uses an older snapshot, and the batch headers after it. |
 

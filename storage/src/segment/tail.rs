@@ -372,6 +372,21 @@ impl Tail {
         file.map_or(Ok(()), |file| file.write_out(range))
     }
 
+    /// See [`DiskFile::start_write_out`]. Does nothing without a descriptor that is kept.
+    pub(crate) fn start_write_out(&self, range: &Range<usize>) {
+        self.unmap_for_write(range);
+        if let Some(file) = self.file.kept() {
+            file.start_write_out(range.start as u64..range.end as u64);
+        }
+    }
+
+    /// See [`DiskFile::await_write_out`].
+    pub(crate) fn await_write_out(&self, range: Range<usize>) -> io::Result<()> {
+        let range = range.start as u64..range.end as u64;
+        let file = self.file.kept();
+        file.map_or(Ok(()), |file| file.await_write_out(range))
+    }
+
     fn unmap_for_write(&self, range: &Range<usize>) {
         if self.uses_map() && range.len() >= UNMAPPED_BYTES_MIN {
             self.map.unmap_pages(folios::around(range));

@@ -304,6 +304,8 @@ async fn doctor_reports_stuck_and_hanging_transactions_until_they_are_aborted() 
     transaction.send(record()).await.unwrap();
     broker.kill().await.unwrap();
     copy(earlier.path(), &log);
+    // It would prove the loss, if it has been written by now.
+    let _ = std::fs::remove_file(log.with_file_name("checkpoints"));
     broker.restart().await.unwrap();
     // A recovered transaction counts from the first check of retention, which may follow a jump.
     let ages = |report: &Value| {

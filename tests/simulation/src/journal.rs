@@ -38,6 +38,8 @@ impl Cluster {
             // If the disk fails, logs are synced directly.
             let _ = process.engine.allow_compaction();
             let _ = process.engine.keep_journal(Some(u64::MAX));
+            // No clock tells what the disk is short of. Rounds last until the next call.
+            process.engine.use_rounds(syncs_all);
         }
         for partition in process.replicas.partitions.online() {
             let log = partition.log();

@@ -90,12 +90,14 @@ impl Cluster {
         self.oracle.on_disk_damaged(node);
     }
 
-    /// The journal, or a file of a log: mostly its last segment.
+    /// A file that all logs share, or a file of a log: mostly its last segment.
     fn file_to_damage(&mut self, disk: &SimDisk) -> Option<PathBuf> {
         let mut files = disk.files();
-        let journal = Node::data().join("journal");
-        if files.contains(&journal) && self.dice.one_in(4) {
-            return Some(journal);
+        for (name, odds) in [("journal", 4), ("checkpoints", 8)] {
+            let shared = Node::data().join(name);
+            if files.contains(&shared) && self.dice.one_in(odds) {
+                return Some(shared);
+            }
         }
         files.retain(|file| file.parent() != Some(Node::data()));
         files.retain(|file| {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -48,6 +49,8 @@ struct FlushState {
     requests: VecDeque<Arc<Log>>,
     /// A sync mostly waits for the disk's responses, so no log should wait for another one's.
     overlaps: bool,
+    /// See [`FlushQueue::wait_until_taken`].
+    awaited: usize,
     stopped: bool,
 }
 
@@ -71,6 +74,7 @@ pub(crate) struct FlushQueue {
     state: Mutex<FlushState>,
     ready: Condvar,
     burst: Condvar,
+    taken: Condvar,
 }
 
 impl FlushQueue {
@@ -99,6 +103,10 @@ impl FlushQueue {
         let mut state = self.state.lock();
         loop {
             if let Some(log) = state.take(thread_kind) {
+                state.awaited = state.awaited.saturating_sub(1);
+                if state.awaited == 0 {
+                    self.taken.notify_one();
+                }
                 return Some(log);
             }
             if state.stopped {
@@ -112,6 +120,14 @@ impl FlushQueue {
         }
     }
 
+    /// Waits until the threads have taken as many logs as are queued now, or until the timeout. It has one caller at a time.
+    pub(crate) fn wait_until_taken(&self, timeout: Duration) {
+        let mut state = self.state.lock();
+        state.awaited = state.requests.len();
+        let is_waiting = |state: &mut FlushState| state.awaited > 0 && !state.stopped;
+        self.taken.wait_while_for(&mut state, is_waiting, timeout);
+    }
+
     pub(super) fn stop(&self, discard: bool) {
         let mut state = self.state.lock();
         state.stopped = true;
@@ -120,6 +136,7 @@ impl FlushQueue {
         }
         self.ready.notify_all();
         self.burst.notify_all();
+        self.taken.notify_all();
     }
 }
 

@@ -1,0 +1,275 @@
+//! Decides whether appends of a medium size go through the journal, or are synced in their segments by *rounds*. It is pure.
+//!
+//! The journal needs few operations and answers after one write, but each byte is written twice. A round writes each byte once,
+//! but costs an operation for each log. Which is faster depends on the disk and on the load, so both are measured:
+//!
+//! - While the load is light, the journal takes all, for its latency.
+//! - Under a heavy load, rounds are tried. They stay for as long as they store a tenth more bytes a second than the journal did.
+//! - The loser gets another turn later, because disks and loads change.
+
+use std::time::{Duration, Instant};
+
+/// A smaller commit waits for the latency of the disk, and not for its rate.
+const LARGE_COMMIT_BYTES: u64 = 64 << 10;
+
+/// The load is *heavy* in a period of this length if large commits were in flight for half of it. For rounds, which pause between
+/// them, a quarter is enough.
+const PERIOD: Duration = Duration::from_millis(50);
+/// A volume lets a burst through before it holds to its rate, so the start of a heavy load is not measured.
+const WARM_UP: Duration = Duration::from_millis(100);
+/// The shortest time for which a route is measured before it is judged.
+const TRIAL: Duration = Duration::from_millis(200);
+/// A rate is that of about this much of the recent time.
+const MEMORY: Duration = Duration::from_secs(1);
+
+/// For how much time of a heavy load the winner is used, before the loser is measured again. It doubles with each further win.
+const TERM_MIN: Duration = Duration::from_secs(4);
+const TERM_MAX: Duration = Duration::from_secs(32);
+
+/// What the disk has written in some time.
+#[derive(Debug, Clone, Copy, Default)]
+struct Written {
+    time: Duration,
+    segment_bytes: u64,
+    journal_bytes: u64,
+}
+
+impl Written {
+    fn add(&mut self, more: Self) {
+        if self.time > MEMORY {
+            self.time /= 2;
+            self.segment_bytes /= 2;
+            self.journal_bytes /= 2;
+        }
+        self.time += more.time;
+        self.segment_bytes += more.segment_bytes;
+        self.journal_bytes += more.journal_bytes;
+    }
+
+    /// The bytes a second that could be stored in the long run. What the journal is ahead of the segments is only half done.
+    fn rate(self) -> u128 {
+        let bytes = self.segment_bytes.midpoint(self.journal_bytes);
+        u128::from(bytes.max(self.segment_bytes)) * 1_000_000 / self.time.as_micros().max(1)
+    }
+}
+
+/// What a heavy load gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Journal,
+    Rounds,
+}
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub(super) struct Route {
+    period_began: Instant,
+    period: Written,
+    /// The time that the large commits of this period took.
+    busy: Duration,
+    /// For how long the load has been heavy; zero while it is light.
+    heavy_for: Duration,
+    way: Way,
+    /// For how much more time of a heavy load that way is used at least, unless it is that of rounds and they lose.
+    left: Duration,
+    by_journal: Written,
+    by_rounds: Written,
+    /// The last winner, and the length of its term.
+    term: (Way, Duration),
+}
+
+impl Route {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            period_began: now,
+            period: Written::default(),
+            busy: Duration::ZERO,
+            heavy_for: Duration::ZERO,
+            way: Way::Journal,
+            left: Duration::ZERO,
+            by_journal: Written::default(),
+            by_rounds: Written::default(),
+            term: (Way::Journal, Duration::ZERO),
+        }
+    }
+
+    pub(super) fn uses_rounds(&self) -> bool {
+        self.way == Way::Rounds && !self.heavy_for.is_zero()
+    }
+
+    /// Bytes of a segment were written, for whatever reason.
+    pub(super) const fn on_segment_written(&mut self, bytes: u64) {
+        self.period.segment_bytes += bytes;
+    }
+
+    /// A block of the journal was committed.
+    pub(super) fn on_block(&mut self, bytes: u64, took: Duration, now: Instant) {
+        self.period.journal_bytes += bytes;
+        self.on_commit(bytes, took, now);
+    }
+
+    /// A round has ended. Its syncs report their bytes themselves.
+    pub(super) fn on_round(&mut self, bytes: u64, took: Duration, now: Instant) {
+        self.on_commit(bytes, took, now);
+    }
+
+    fn on_commit(&mut self, bytes: u64, took: Duration, now: Instant) {
+        if bytes >= LARGE_COMMIT_BYTES {
+            self.busy += took;
+        }
+        let time = now.saturating_duration_since(self.period_began);
+        if time < PERIOD {
+            return;
+        }
+        self.period_began = now;
+        let period = Written {
+            time,
+            ..std::mem::take(&mut self.period)
+        };
+        let part = if self.uses_rounds() { 4 } else { 2 };
+        if std::mem::take(&mut self.busy) < time / part {
+            self.heavy_for = Duration::ZERO;
+            return;
+        }
+        let is_warm = self.heavy_for >= WARM_UP;
+        self.heavy_for += time;
+        self.left = self.left.saturating_sub(time);
+        if self.way == Way::Rounds {
+            self.judge_rounds(period);
+        } else if is_warm {
+            self.measure_journal(period);
+        }
+    }
+
+    fn measure_journal(&mut self, period: Written) {
+        self.by_journal.add(period);
+        if self.by_journal.time >= TRIAL && self.left.is_zero() {
+            (self.way, self.left) = (Way::Rounds, self.next_term(Way::Rounds));
+            self.by_rounds = Written::default();
+        }
+    }
+
+    fn judge_rounds(&mut self, period: Written) {
+        // Until its write-back, a log stays in the journal.
+        let is_switching = self.left + MEMORY > self.next_term(Way::Rounds)
+            && period.journal_bytes > period.segment_bytes / 8;
+        if !is_switching {
+            self.by_rounds.add(period);
+        }
+        // The journal also answers sooner.
+        let is_better = 10 * self.by_rounds.rate() >= 11 * self.by_journal.rate();
+        if self.by_rounds.time >= TRIAL && !is_better {
+            self.left = self.next_term(Way::Journal);
+            self.term = (Way::Journal, self.left);
+        } else if self.left.is_zero() {
+            self.term = (Way::Rounds, self.next_term(Way::Rounds));
+            // A disk with bytes to spare shows the rate of the journal only when its write-back has begun.
+            self.left = MEMORY;
+        } else {
+            return;
+        }
+        self.way = Way::Journal;
+        self.by_journal = Written::default();
+    }
+
+    fn next_term(&self, winner: Way) -> Duration {
+        match self.term {
+            (last, term) if last == winner => (2 * term).clamp(TERM_MIN, TERM_MAX),
+            _ => TERM_MIN,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Operations a second, MiB a second, and the latency in µs.
+    type Volume = (u64, u64, u64);
+    const CLOUD: Volume = (3000, 125, 1000);
+    const FEW_OPERATIONS: Volume = (3000, 1000, 1000);
+    const SPINNING: Volume = (150, 200, 5000);
+
+    /// Producers that send so many KiB to each of so many logs, and pause when that is acknowledged.
+    type Load = (u64, u64, Duration);
+
+    struct Run {
+        route: Route,
+        now: Instant,
+    }
+
+    impl Run {
+        fn new() -> Self {
+            let now = Instant::now();
+            let route = Route::new(now);
+            Self { route, now }
+        }
+
+        /// Returns the percentage of the time in which rounds were used.
+        fn percent_in_rounds(&mut self, volume: Volume, load: Load, seconds: u32) -> u128 {
+            let ((operations_a_second, mib_a_second, latency), (kib, logs, pause)) = (volume, load);
+            let time = |operations: u64, bytes: u64, in_a_row: u64| {
+                let for_bytes = bytes * 1_000_000 / (mib_a_second << 20);
+                let for_operations = operations * 1_000_000 / operations_a_second;
+                Duration::from_micros(for_bytes.max(for_operations) + in_a_row * latency)
+            };
+            let (began, mut in_rounds, bytes) = (self.now, Duration::ZERO, (kib << 10) * logs);
+            while self.now < began + seconds * SECOND {
+                self.route.on_segment_written(bytes);
+                if self.route.uses_rounds() {
+                    let took = time(logs + 2, bytes, 3);
+                    self.now += took;
+                    in_rounds += took + pause;
+                    self.route.on_round(bytes, took, self.now);
+                } else {
+                    let took = time((2 * bytes).div_ceil(256 << 10), 2 * bytes, 1);
+                    self.now += took;
+                    self.route.on_block(bytes, took, self.now);
+                }
+                self.now += pause;
+            }
+            100 * in_rounds.as_micros() / (self.now - began).as_micros()
+        }
+    }
+
+    #[test]
+    fn a_heavy_load_takes_the_route_that_spares_what_the_disk_is_short_of() {
+        for (volume, kib, logs, has_rounds) in [
+            (CLOUD, 80, 6, true),
+            (CLOUD, 48, 100, true),
+            (CLOUD, 16, 1000, false),
+            (FEW_OPERATIONS, 48, 100, false),
+            (SPINNING, 48, 100, false),
+        ] {
+            let load = (kib, logs, Duration::ZERO);
+            let percent = Run::new().percent_in_rounds(volume, load, 300);
+            let expected = if has_rounds { 90..101 } else { 0..6 };
+            assert!(
+                expected.contains(&percent),
+                "{volume:?}, {load:?}: {percent}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_light_load_never_leaves_the_journal() {
+        for load in [(16, 1, Duration::ZERO), (16, 64, SECOND / 10)] {
+            assert_eq!(Run::new().percent_in_rounds(CLOUD, load, 60), 0, "{load:?}");
+        }
+    }
+
+    #[test]
+    fn the_route_follows_a_change_of_the_load_or_of_the_disk() {
+        let (heavy, light) = ((48, 100, Duration::ZERO), (16, 1, Duration::ZERO));
+        let mut run = Run::new();
+        assert!(run.percent_in_rounds(CLOUD, heavy, 3) > 80);
+        assert!(run.percent_in_rounds(CLOUD, light, 5) < 3);
+        assert!(run.percent_in_rounds(CLOUD, heavy, 10) > 80);
+        run.percent_in_rounds(SPINNING, heavy, 30);
+        assert!(run.percent_in_rounds(SPINNING, heavy, 120) < 6);
+        run.percent_in_rounds(CLOUD, heavy, 40);
+        assert!(run.percent_in_rounds(CLOUD, heavy, 120) > 90);
+    }
+}

@@ -1,0 +1,70 @@
+//! Rounds of direct syncs, in place of the journal and beside it.
+
+use super::journal_crashes::{interrupt_everywhere, on_posix};
+use super::machine::Machine;
+use super::*;
+
+/// The bytes of a value for which a round is worthwhile, and of one for which it is not.
+const MEDIUM: usize = 1000;
+const SMALL: usize = 100;
+
+#[test]
+fn a_round_takes_medium_appends_and_leaves_small_ones_to_the_journal() {
+    let mut machine = Machine::new(3);
+    let mut commits_of = |uses_rounds: bool, bytes: usize| {
+        machine.engine().use_rounds(uses_rounds);
+        let before = machine.engine().stats().journal_commits;
+        machine.write(&[0, 1, 2], bytes).unwrap();
+        machine.engine().stats().journal_commits - before
+    };
+    assert_eq!(commits_of(true, MEDIUM), 0);
+    assert_eq!(commits_of(true, SMALL), 1);
+    assert_eq!(commits_of(false, MEDIUM), 1);
+}
+
+#[test]
+fn a_log_with_a_backlog_in_the_journal_is_written_back_before_it_joins_a_round() {
+    let engine = testing::start(&SimDisk::new());
+    engine.allow_compaction().unwrap();
+    engine.replay_journal().unwrap();
+    let log = testing::create(&engine, meta());
+    let commits_of = |bytes: usize| {
+        let before = engine.stats().journal_commits;
+        append_to(&log, &batch(1, bytes, 1, 1)).unwrap();
+        log.request_durable();
+        engine.run_pending();
+        assert_eq!(log.durable_end(), log.end());
+        engine.stats().journal_commits - before
+    };
+    // These allocate space, and show that a journal is needed.
+    for bytes in [500_000, SMALL, SMALL, SMALL, SMALL] {
+        commits_of(bytes);
+    }
+    engine.keep_journal(Some(256 << 10)).unwrap();
+    assert_eq!([40_000; 2].map(commits_of), [1, 1]);
+    engine.use_rounds(true);
+    assert_eq!([40_000; 2].map(commits_of), [1, 0]);
+}
+
+#[test]
+fn a_crash_or_a_failed_write_at_any_step_of_a_round_loses_no_durable_record() {
+    interrupt_everywhere(
+        || on_posix(3),
+        4,
+        |machine| {
+            machine.engine().use_rounds(true);
+            machine.write(&[0, 1, 2], MEDIUM)?;
+            // The journal and a round have a request of the same log.
+            machine.request(&[0, 1], SMALL)?;
+            machine.write(&[1, 2], MEDIUM)?;
+            // Beyond the allocation, and then in the next segment.
+            for _ in 0..3 {
+                machine.write(&[0, 2], 4 * MEDIUM)?;
+            }
+            // The route changes while a request waits.
+            machine.request(&[1], MEDIUM)?;
+            machine.engine().use_rounds(false);
+            machine.write(&[0, 1], SMALL)
+        },
+    );
+}
