@@ -3,6 +3,7 @@
 //! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
 
 mod agreement;
+mod checkpoints;
 mod copies;
 mod deletion;
 mod growth;
@@ -743,7 +744,7 @@ fn record_history(release: &Path) {
 type Recorder = fn(&Path);
 
 /// Each fixture with what records it. That of `clean` also records `backup`.
-const RECORDERS: [(&str, Recorder); 20] = [
+const RECORDERS: [(&str, Recorder); 21] = [
     ("slots", slots::record),
     ("overlap", overlap::record),
     ("agreement", agreement::record),
@@ -752,6 +753,7 @@ const RECORDERS: [(&str, Recorder); 20] = [
     ("growth", growth::record),
     ("copies", copies::record),
     ("remnant", remnant::record),
+    ("checkpoints", checkpoints::record),
     ("validation", record_validation),
     ("letters", record_letters),
     ("schemas", record_schemas),
