@@ -270,7 +270,12 @@ fn records_that_an_unclean_election_gave_up_are_set_aside_when_their_replica_ret
 
 #[test]
 fn a_coordinator_that_has_missed_an_unclean_election_lowers_offsets_when_it_returns() {
-    let settings = ["cluster.voters=1", "groups.partitions=1"];
+    // The moves leave broker 1 without replicas. It would count as new, and get one of them back.
+    let settings = [
+        "cluster.voters=1",
+        "groups.partitions=1",
+        "balance.on.node.add=off",
+    ];
     let mut cluster = ClusterProcess::start(4, &[QUICK, &settings].concat());
     until_healthy(&cluster);
     ok(&cluster, "topic create t -r 3", "");
