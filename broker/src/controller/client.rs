@@ -31,7 +31,7 @@ use crate::resources::spawn::{Erased, erase, restore};
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Longest time for one attempt at another broker: it may no longer be the controller, or be cut off, before
-/// this broker knows.
+/// this broker knows. A client's request that cannot be repeated has only one attempt, which gets all its time.
 const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 
 /// Each change of a request after the first adds this to the time for the controller's response. It is several times what a commit
@@ -237,7 +237,12 @@ impl ControllerClient {
                 }
             };
         }
-        let timeout = left.min(self.controller.peers.stretched(ATTEMPT_MAX)) + request.allowance();
+        let is_only_attempt = api.asked_by() == AskedBy::Clients && !may_repeat(api);
+        let timeout = match is_only_attempt {
+            true => left,
+            false => left.min(self.controller.peers.stretched(ATTEMPT_MAX)),
+        };
+        let timeout = timeout + request.allowance();
         let reply = tokio::select! {
             biased;
             reply = self.send(leader, origin, request, timeout) => reply,
@@ -347,7 +352,7 @@ mod tests {
     use crate::EmbeddedCluster;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_request_for_many_topics_may_take_longer_than_an_attempt_for_one() {
+    async fn a_forwarded_request_has_the_time_of_its_caller_and_more_for_many_topics() {
         let cluster = EmbeddedCluster::start(2).await.unwrap();
         let client = |index| {
             &cluster
@@ -361,8 +366,8 @@ mod tests {
         if active.controller.quorum.leader() != Some(active.controller.me) {
             (active, other) = (other, active);
         }
-        let request = DeleteTopicsRequest {
-            topics: (0..300).map(|number| format!("topic-{number}")).collect(),
+        let request = |count| DeleteTopicsRequest {
+            topics: (0..count).map(|number| format!("topic-{number}")).collect(),
             ids: Vec::new(),
         };
         let turn = active.controller.turn.lock().await;
@@ -370,9 +375,11 @@ mod tests {
             tokio::time::sleep(ATTEMPT_MAX + Duration::from_millis(500)).await;
             drop(turn);
         };
-        let (response, ()) = tokio::join!(other.call(request, ATTEMPT_MAX), be_slow);
-        let topics = response.unwrap().topics;
-        assert_eq!(topics.len(), 300);
+        let many = other.call(request(300), ATTEMPT_MAX);
+        let one = other.call(request(1), 10 * ATTEMPT_MAX);
+        let (many, one, ()) = tokio::join!(many, one, be_slow);
+        let topics = [many.unwrap().topics, one.unwrap().topics].concat();
+        assert_eq!(topics.len(), 301);
         assert!(
             topics
                 .iter()
