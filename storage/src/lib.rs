@@ -78,7 +78,7 @@ pub use journal::Gathering;
 pub use log::append::Appended;
 pub use log::epoch_checkpoint::{EpochCache, EpochEnd};
 pub use log::health::LogHealth;
-pub use log::partition_meta::PartitionMeta;
+pub use log::partition_meta::{PartitionMeta, name_topic};
 pub use log::read::{LOOKUP_BYTES_MAX, ReadSlice, newest_time_from, record_at_time};
 pub use log::read_damage::Recheck;
 pub use log::retention::RetentionOutcome;

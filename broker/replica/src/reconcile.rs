@@ -42,7 +42,7 @@ use highwater_storage::data_dir::set_aside;
 use highwater_storage::engine::parallel;
 use highwater_storage::log::known_damage;
 use highwater_storage::log::suspicion;
-use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError};
+use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError, name_topic};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -175,7 +175,12 @@ impl Reconcile {
             held.push(key);
             let settings = in_force.of(&topic);
             let hosted = match opened.remove(&key).map(|opened| opened.log) {
-                Some(Ok(log)) => self.host(&topic, &settings, log),
+                Some(Ok(log)) => {
+                    if let Err(error) = name_topic(&log, &topic.name) {
+                        warn!(topic = %topic.name, %partition, %error, "partition.toml does not name its topic; the next start tries again");
+                    }
+                    self.host(&topic, &settings, log)
+                }
                 Some(Err(reason)) => Hosted::Offline(reason),
                 None => self.host_without_log(image, &topic, &settings, partition),
             };

@@ -355,8 +355,8 @@ pub(crate) fn write(shared: &Shared) -> bool {
 }
 
 impl Engine {
-    /// Allows logs to share one file for their checkpoints. A build that does not know the file would leave it outdated, so the
-    /// cluster must have decided that it needs no such build.
+    /// Allows logs to share one file for their checkpoints, and new logs to leave their `partition.toml` unsynced. An older build
+    /// would leave the first outdated and refuse the second, so the cluster must have decided that it needs no such build.
     pub fn allow_shared_checkpoints(&self) {
         let checkpoints = &self.shared.checkpoints;
         checkpoints.is_allowed.store(true, Ordering::Relaxed);

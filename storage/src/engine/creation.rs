@@ -3,7 +3,7 @@
 //!
 //! 1. The directories are created. One without `partition.toml` is not a log, and the next attempt reuses it.
 //! 2. Each gets `partition.toml` and the empty file of its first segment. A crash leaves a directory as in step 1, or an empty
-//!    log that may lack that file.
+//!    log that may lack that file. The content of `partition.toml` is not synced, because a log opens without it.
 //! 3. Each directory is synced, and then the data directory. A crash leaves an empty log, which the next start syncs and adds to
 //!    `known-logs`.
 //! 4. One write names all logs in `known-logs`.
@@ -148,7 +148,12 @@ fn write_files(
     fence: Option<&Fence>,
 ) -> Result<(), IoError> {
     let disk = shared.disk();
-    partition_meta::write(disk, dir, meta)?;
+    // Older builds refuse a blank file, and the metadata log is recognized by the name in it.
+    if shared.checkpoints.is_allowed() && !inodes::is_metadata(meta) {
+        partition_meta::write_unsynced(disk, dir, meta)?;
+    } else {
+        partition_meta::write(disk, dir, meta)?;
+    }
     if let Some(fence) = mutate!(fence, NewLogNotFenced => None) {
         fence.write(shared, dir)?;
     }

@@ -1,4 +1,8 @@
 //! `partition.toml`: names the partition of a directory, for people and for the next start.
+//!
+//! The name of the directory identifies the log, and the cluster's metadata has the name of its topic. So a new log need not
+//! wait until the content of this file is durable. A loss of power may then leave it *blank*: empty, or all zeros. Such a log
+//! opens with its topic's id in place of the name, until [`name_topic`] writes the file again.
 
 use std::path::Path;
 
@@ -9,13 +13,14 @@ use crate::data_dir::layout;
 use crate::error::{IoError, OpenError};
 use crate::io::disk::Disk;
 use crate::io::small_file;
+use crate::log::Log;
 
 /// Identifies a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionMeta {
     /// Topic id.
     pub topic_id: TopicId,
-    /// Topic name.
+    /// Topic name, for messages. In a log that a start has opened, it is the name in `partition.toml`, or else the id.
     pub topic: TopicName,
     /// Partition number.
     pub partition: PartitionId,
@@ -75,6 +80,9 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
         reason,
     };
     let bytes = small_file::read_all(disk, &path)?.ok_or_else(|| refuse("missing".to_owned()))?;
+    if bytes.iter().all(|byte| *byte == 0) {
+        return of_directory(dir).ok_or_else(|| refuse("blank".to_owned()));
+    }
     let meta = decode(&bytes).map_err(refuse)?;
     let name = meta.dir_name();
     if dir.file_name() != Some(std::ffi::OsStr::new(&name)) {
@@ -83,10 +91,48 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
     Ok(meta)
 }
 
-/// Writes the file into a partition directory. The caller makes its name durable.
+/// What the name of a directory tells.
+fn of_directory(dir: &Path) -> Option<PartitionMeta> {
+    let (topic_id, partition) = layout::parse_partition_dir_name(dir.file_name()?.to_str()?)?;
+    Some(PartitionMeta {
+        topic_id,
+        topic: TopicName::new(&topic_id.to_string()).ok()?,
+        partition,
+    })
+}
+
+/// Replaces the file in a partition directory. Its content is durable, and the caller makes its name durable.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, meta: &PartitionMeta) -> Result<(), IoError> {
     let path = dir.join(layout::PARTITION_META);
     small_file::replace_unsynced_name(disk, &path, encode(meta).as_bytes())
+}
+
+/// Creates the file in a new partition directory, and leaves its content to the kernel's write-back.
+pub(crate) fn write_unsynced(
+    disk: &dyn Disk,
+    dir: &Path,
+    meta: &PartitionMeta,
+) -> Result<(), IoError> {
+    let path = dir.join(layout::PARTITION_META);
+    let written = disk
+        .create_file(&path)?
+        .write_all_at(encode(meta).as_bytes(), 0);
+    written.map_err(IoError::on("write", &path))
+}
+
+/// Makes the file of an open log name this topic, if it did not when the log was opened.
+///
+/// # Errors
+/// The file cannot be written. It is unchanged then, and the log stays usable.
+pub fn name_topic(log: &Log, topic: &TopicName) -> Result<(), IoError> {
+    if log.meta().topic == *topic {
+        return Ok(());
+    }
+    let meta = PartitionMeta {
+        topic: topic.clone(),
+        ..log.meta().clone()
+    };
+    write(log.shared.disk(), log.dir(), &meta)
 }
 
 #[cfg(test)]

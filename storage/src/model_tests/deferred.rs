@@ -183,9 +183,12 @@ fn never_had(engine: &Engine, meta: &PartitionMeta) -> bool {
 #[test]
 fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_record() {
     let metas = numbered(3);
-    at_every_step(12, |step, seed| {
+    at_every_step(24, |step, seed| {
         let disk = SimDisk::new();
         let mut engine = start(&disk);
+        if seed < 12 {
+            engine.allow_shared_checkpoints();
+        }
         disk.sync_directories_separately();
         disk.lose_power_after(step);
         let is_created = create(&engine, &metas).is_ok();
@@ -215,6 +218,28 @@ fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_recor
         }
         is_whole
     });
+}
+
+#[test]
+fn a_log_with_a_blank_partition_toml_opens_with_its_records_and_gets_its_name_back() {
+    for blank in [&[][..], &[0; 100]] {
+        let disk = SimDisk::new();
+        let (engine, meta) = (start(&disk), testing::partition(0));
+        let log = engine.create_log(meta.clone(), options()).unwrap();
+        write_one(&log).unwrap();
+        let path = log.dir().join(crate::data_dir::layout::PARTITION_META);
+        drop((log, engine));
+        disk.crash(&mut Dice::new(1));
+        disk.plant(&path, blank);
+        for name in [meta.topic_id.to_string(), meta.topic.to_string()] {
+            let engine = start(&disk);
+            let log = engine.log(&meta).unwrap();
+            assert_eq!((log.meta().topic.to_string(), log.end().get()), (name, 1));
+            crate::name_topic(&log, &meta.topic).unwrap();
+            drop((log, engine));
+            disk.restart();
+        }
+    }
 }
 
 #[test]

@@ -11,11 +11,14 @@ fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
 }
 
 #[test]
-fn bulk_log_creation_takes_two_syncs_per_log_and_bulk_deletion_one_in_total() {
+fn bulk_log_creation_syncs_only_the_directory_of_each_log_and_bulk_deletion_syncs_once() {
     let disk = SimDisk::new();
-    let (engine, metas) = (start(&disk), numbered(50));
-    let created = syncs_of(&disk, || create(&engine, &metas).unwrap());
-    assert_eq!(created, 2 * 50 + 3);
+    let (engine, metas) = (start(&disk), numbered(100));
+    let created = syncs_of(&disk, || create(&engine, &metas[..50]).unwrap());
+    assert_eq!(created, 2 * 50 + 3, "while an older build may come back");
+    engine.allow_shared_checkpoints();
+    let created = syncs_of(&disk, || create(&engine, &metas[50..]).unwrap());
+    assert_eq!(created, 50 + 3);
     let deleted = syncs_of(&disk, || {
         let deleted = engine.delete_logs(&metas).unwrap();
         assert!(deleted.iter().all(Result::is_ok));

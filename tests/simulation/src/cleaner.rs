@@ -68,7 +68,7 @@ impl Cluster {
         if cleaned.has_changed && !is_doomed && cleaned.partition.offline_reason().is_none() {
             let log = cleaned.partition.log();
             // The topics of coordinators have a retention of their own.
-            let is_internal = log.meta().topic.as_str().starts_with("__");
+            let is_internal = cleaned.partition.topic().as_str().starts_with("__");
             let kept_ms = if is_internal {
                 0
             } else {
