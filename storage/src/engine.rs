@@ -193,6 +193,12 @@ impl Engine {
         self.shared.disk()
     }
 
+    /// Allows logs to share one file for their checkpoints, and new logs to leave their `partition.toml` unsynced. An older build
+    /// would leave the first outdated and refuse the second, so the cluster must have decided that it needs no such build.
+    pub fn allow_shared_checkpoints(&self) {
+        self.shared.checkpoints.allow();
+    }
+
     /// The engine's counters.
     #[must_use]
     pub fn stats(&self) -> EngineStats {

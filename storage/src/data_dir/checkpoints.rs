@@ -21,8 +21,8 @@ use highwater_protocol::ids::{PartitionId, TopicId};
 use parking_lot::{Condvar, Mutex};
 
 use crate::data_dir::layout;
+use crate::engine::LogKey;
 use crate::engine::background::Shared;
-use crate::engine::{Engine, LogKey};
 use crate::error::IoError;
 use crate::io::disk::Disk;
 use crate::io::small_file::{self, Fields, Kind, SmallFileError};
@@ -154,7 +154,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Table>, IoError
 /// The shared checkpoints of an engine. Lock order: the locks of a log, `file`, `state`.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    /// See [`Engine::allow_shared_checkpoints`].
+    /// See [`crate::Engine::allow_shared_checkpoints`].
     is_allowed: AtomicBool,
     state: Mutex<State>,
     has_changed: Condvar,
@@ -194,6 +194,10 @@ impl Checkpoints {
         (file.dir, file.known) = (dir.to_owned(), found.is_none().then(Known::default));
         self.state.lock().table = found.unwrap_or_default();
         Ok(())
+    }
+
+    pub(crate) fn allow(&self) {
+        self.is_allowed.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn is_allowed(&self) -> bool {
@@ -352,13 +356,4 @@ pub(crate) fn write(shared: &Shared) -> bool {
         }
     }
     true
-}
-
-impl Engine {
-    /// Allows logs to share one file for their checkpoints, and new logs to leave their `partition.toml` unsynced. An older build
-    /// would leave the first outdated and refuse the second, so the cluster must have decided that it needs no such build.
-    pub fn allow_shared_checkpoints(&self) {
-        let checkpoints = &self.shared.checkpoints;
-        checkpoints.is_allowed.store(true, Ordering::Relaxed);
-    }
 }
