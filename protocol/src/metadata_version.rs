@@ -44,7 +44,7 @@ pub const REPLICATION_FACTOR: MetadataVersion = MetadataVersion::new(2);
 pub const GROWING_TOPICS: MetadataVersion = MetadataVersion::new(13);
 
 /// The version from which on the logs of a broker share a file for their checkpoints. An older build would leave it outdated.
-/// It would also refuse the blank `partition.toml` that a loss of power can leave from this version on.
+/// It would also refuse the incomplete `partition.toml` that a loss of power can leave from this version on.
 pub const SHARED_CHECKPOINTS: MetadataVersion = MetadataVersion::new(13);
 
 /// The version that introduces users, tokens, access rules and quotas.

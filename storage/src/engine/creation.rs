@@ -148,7 +148,7 @@ fn write_files(
     fence: Option<&Fence>,
 ) -> Result<(), IoError> {
     let disk = shared.disk();
-    // Older builds refuse a blank file, and the metadata log is recognized by the name in it.
+    // Older builds refuse an incomplete file, and the metadata log is recognized by the name in it.
     if shared.checkpoints.is_allowed() && !inodes::is_metadata(meta) {
         partition_meta::write_unsynced(disk, dir, meta)?;
     } else {

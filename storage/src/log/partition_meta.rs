@@ -1,8 +1,8 @@
 //! `partition.toml`: names the partition of a directory, for people and for the next start.
 //!
 //! The name of the directory identifies the log, and the cluster's metadata has the name of its topic. So a new log need not
-//! wait until the content of this file is durable. A loss of power may then leave it *blank*: empty, or all zeros. Such a log
-//! opens with its topic's id in place of the name, until [`name_topic`] writes the file again.
+//! wait until the content of this file is durable. A loss of power may then leave it *incomplete*: cut at any byte, or with zeros.
+//! Such a log opens with its topic's id in place of the name, until [`name_topic`] writes the file again.
 
 use std::path::Path;
 
@@ -44,6 +44,8 @@ struct PartitionToml {
 }
 
 const VERSION: u32 = 1;
+/// The lines of a complete file. One that was cut within its last number still decodes, but as another partition.
+const LINES: usize = 4;
 
 /// Encodes the file.
 pub(crate) fn encode(meta: &PartitionMeta) -> String {
@@ -80,8 +82,8 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
         reason,
     };
     let bytes = small_file::read_all(disk, &path)?.ok_or_else(|| refuse("missing".to_owned()))?;
-    if bytes.iter().all(|byte| *byte == 0) {
-        return of_directory(dir).ok_or_else(|| refuse("blank".to_owned()));
+    if bytes.iter().filter(|byte| **byte == b'\n').count() < LINES {
+        return of_directory(dir).ok_or_else(|| refuse("incomplete".to_owned()));
     }
     let meta = decode(&bytes).map_err(refuse)?;
     let name = meta.dir_name();

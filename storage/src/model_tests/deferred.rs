@@ -221,16 +221,19 @@ fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_recor
 }
 
 #[test]
-fn a_log_with_a_blank_partition_toml_opens_with_its_records_and_gets_its_name_back() {
-    for blank in [&[][..], &[0; 100]] {
+fn a_log_with_an_incomplete_partition_toml_opens_with_its_records_and_gets_its_name_back() {
+    let meta = testing::partition(12);
+    let whole = crate::log::partition_meta::encode(&meta).into_bytes();
+    let cut = (0..whole.len()).map(|length| whole[..length].to_vec());
+    for incomplete in cut.chain([vec![0; whole.len()]]) {
         let disk = SimDisk::new();
-        let (engine, meta) = (start(&disk), testing::partition(0));
+        let engine = start(&disk);
         let log = engine.create_log(meta.clone(), options()).unwrap();
         write_one(&log).unwrap();
         let path = log.dir().join(crate::data_dir::layout::PARTITION_META);
         drop((log, engine));
         disk.crash(&mut Dice::new(1));
-        disk.plant(&path, blank);
+        disk.plant(&path, &incomplete);
         for name in [meta.topic_id.to_string(), meta.topic.to_string()] {
             let engine = start(&disk);
             let log = engine.log(&meta).unwrap();
