@@ -2,13 +2,16 @@
 
 mod slow_source;
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{Client, NewTopic, ProducerRecord, Timestamp, moment};
+use highwater_client::{
+    Client, NewTopic, Offset, PartitionId, PartitionName, ProducerRecord, Timestamp, moment,
+};
 use highwater_config::{SecurityMode, Switch};
 use highwater_protocol::ids::NodeId;
 use highwater_security::Secret;
@@ -118,6 +121,37 @@ async fn import_copies_records_with_future_timestamps_or_large_uncompressed_size
     run.ok();
     let read = format!("consume {name} -e --output json");
     assert!(records(&to.ok(&read)) == records(&source.ok(&read)));
+}
+
+/// The commit of positions takes the ids of topics from the client's cache.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_commits_positions_in_a_topic_that_was_created_again() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shell = At(broker.address().to_string());
+    let client = Client::connect(shell.0.clone()).await.unwrap();
+    let (admin, at) = (client.admin(), PartitionName::new("t", PartitionId::ZERO));
+    let mut producer = client
+        .producer()
+        .transactional("copy")
+        .build()
+        .await
+        .unwrap();
+    for offset in [1, 2] {
+        shell.ok("topic create t -p 1");
+        let position = (Offset::new(offset), Some(format!("text {offset}")));
+        let positions = BTreeMap::from([(at.clone(), position.clone())]);
+        let transaction = producer.begin().await.unwrap();
+        transaction
+            .commit_positions_with_metadata("g", &positions)
+            .await
+            .unwrap();
+        transaction.commit().await.unwrap();
+        let topic = admin.describe_topic("t").await.unwrap();
+        let stored = admin.stable_group_offset_with_metadata("g", &topic, at.partition);
+        assert_eq!(stored.await.unwrap(), Some(position));
+        shell.ok("topic delete t -y");
+    }
+    broker.shutdown().await.unwrap();
 }
 
 /// A copy reads its position only after it has fenced the earlier one, which goes on until then.

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{GroupState, ListedGroup, OffsetSpec, Partitio
 use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
-use super::{Admin, PartitionName, check, only};
+use super::{Admin, PartitionName, TopicDescription, check, only};
 use crate::admin::handovers;
 use crate::consumer::{COMMIT_PARTITIONS_MAX, Unstable};
 use crate::coordinators::Coordinated;
@@ -199,10 +199,30 @@ impl Admin {
         name: &str,
         at: &PartitionName,
     ) -> Result<Option<Offset>, AdminError> {
-        let key = (self.describe_topic(&at.topic).await?.topic_id, at.partition);
+        let topic = self.describe_topic(&at.topic).await?;
+        let found = self.stable_group_offset_with_metadata(name, &topic, at.partition);
+        Ok(found.await?.map(|(offset, _)| offset))
+    }
+
+    /// Like [`Self::stable_group_offset`], with the text that was committed with the offset. It takes a topic that is described
+    /// already, so its cost does not grow with the number of partitions.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the coordinator does not respond, or the transaction does not end in time.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn stable_group_offset_with_metadata(
+        &self,
+        name: &str,
+        topic: &TopicDescription,
+        partition: PartitionId,
+    ) -> Result<Option<(Offset, Option<String>)>, AdminError> {
+        let key = (topic.topic_id, partition);
         let found = self.committed(name, Some(&[key]), Unstable::Await).await?;
         let mut partitions = found.topics.into_iter().flat_map(|topic| topic.partitions);
-        Ok(partitions.find_map(|partition| Some(partition.committed?.offset)))
+        let committed = partitions.find_map(|partition| partition.committed);
+        Ok(committed.map(|committed| (committed.offset, committed.metadata)))
     }
 
     /// The committed offsets of a group, by partition. Unlike [`Self::group_positions`], this asks no leader.
@@ -381,7 +401,9 @@ impl Admin {
             loop {
                 let rest = offsets.split_off(offsets.len().min(COMMIT_PARTITIONS_MAX));
                 let part = std::mem::replace(&mut offsets, rest);
-                self.commit_part(name, part, member.clone(), transaction)
+                // Transactions follow each other quickly, and the metadata of a large topic would cost more than their commits.
+                let uses_cache = transaction.is_some();
+                self.commit_part(name, part, member.clone(), transaction, uses_cache)
                     .await?;
                 if offsets.is_empty() {
                     return Ok(());
@@ -390,17 +412,24 @@ impl Admin {
         })
     }
 
+    /// With `uses_cache`, a known topic is looked up only if the coordinator does not know its id.
     fn commit_part<'a>(
         &'a self,
         name: &'a str,
         offsets: Vec<(&'a PartitionName, (Offset, Option<String>))>,
         member: Option<m::GroupMember>,
         transaction: Option<&'a m::CommitInTransaction>,
+        uses_cache: bool,
     ) -> BoxFuture<'a, Result<(), AdminError>> {
         Box::pin(async move {
             let mut topics: Vec<m::OffsetCommitTopic> = Vec::new();
             for of_topic in offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
-                let topic = self.describe_topic(&of_topic[0].0.topic).await?;
+                let topic = &of_topic[0].0.topic;
+                let cached = self.core().metadata.topic(topic).map(|known| known.id);
+                let topic_id = match cached {
+                    Some(id) if uses_cache => id,
+                    _ => self.describe_topic(topic).await?.topic_id,
+                };
                 let of_topic = of_topic.iter();
                 let partitions =
                     of_topic.map(|(at, (offset, metadata))| m::OffsetCommitPartition {
@@ -410,7 +439,7 @@ impl Admin {
                         metadata: metadata.clone(),
                     });
                 topics.push(m::OffsetCommitTopic {
-                    topic_id: topic.topic_id,
+                    topic_id,
                     partitions: partitions.collect(),
                 });
             }
@@ -421,10 +450,24 @@ impl Admin {
                 topics: topics.clone(),
             };
             let subject = Coordinated::group(name);
-            let refused =
-                |response: &m::OffsetCommitResponse| first_error(&response.topics).map(|e| e.1);
-            let response = self.core().ask_coordinator(&subject, request, refused);
-            self.check_partitions(response.await?.topics).await
+            let is_outdated = |response: &m::OffsetCommitResponse| {
+                let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+                uses_cache && results.any(|result| result.error == ErrorCode::UnknownTopicId)
+            };
+            let refused = |response: &m::OffsetCommitResponse| match is_outdated(response) {
+                true => None,
+                false => first_error(&response.topics).map(|e| e.1),
+            };
+            let response = self
+                .core()
+                .ask_coordinator(&subject, request, refused)
+                .await?;
+            if is_outdated(&response) {
+                return self
+                    .commit_part(name, offsets, member, transaction, false)
+                    .await;
+            }
+            self.check_partitions(response.topics).await
         })
     }
 

@@ -97,6 +97,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
     let source = Source {
         cluster: Cluster::new(&args.from, args.connect.timeout, args.security.load()?)?,
         topic: args.topic.clone(),
+        leaders: RefCell::default(),
     };
     let client = connect(&args.connect).await?;
     let topic = source.find().await?;
@@ -112,6 +113,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
     let (mut schemas, written) = (Dump::default(), std::slice::from_ref(&to));
     copy_schemas(args, &source, &client, &[], &mut schemas).await?;
 
+    let target = client.admin().describe_topic(&to).await?;
     let interrupt = Interrupt::listen()?;
     let progress = Progress::bytes(None);
     let total = RefCell::new(Copied {
@@ -128,6 +130,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
             client: &client,
             source: &source,
             to: PartitionName::new(to.as_str(), PartitionId::new(number.unsigned_abs())),
+            target: &target,
             group: &group,
             follows: args.follow,
             transaction_wait: args.transaction_wait,

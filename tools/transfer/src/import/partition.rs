@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_client::{
-    Client, Compression, ConfigSource, ErrorCode, PartitionName, RecordSlices, TransactionError,
-    TransactionResult, TransactionalProducer,
+    Client, Compression, ConfigSource, ErrorCode, PartitionName, RecordSlices, TopicDescription,
+    TransactionError, TransactionResult, TransactionalProducer,
 };
 use highwater_kafka::messages::fetch::PartitionData;
 use highwater_protocol::batch_builder::HeaderPair;
@@ -53,6 +53,8 @@ pub(super) struct PartitionCopy<'a> {
     pub(super) client: &'a Client,
     pub(super) source: &'a Source,
     pub(super) to: PartitionName,
+    /// The topic of that partition.
+    pub(super) target: &'a TopicDescription,
     /// The group whose offsets are the positions in the source.
     pub(super) group: &'a str,
     /// Whether the copy goes on with new records.
@@ -175,9 +177,10 @@ impl PartitionCopy<'_> {
         let producer = self.client.producer().compression(codec);
         let producer = producer.transactional(id).build().await?;
         let admin = self.client.admin();
-        let from = admin.stable_group_offset(self.group, &self.to).await?;
-        let stored = admin.group_offsets(self.group).await?.remove(&self.to);
-        let text = stored.and_then(|stored| stored.metadata);
+        let stored =
+            admin.stable_group_offset_with_metadata(self.group, self.target, self.to.partition);
+        let (from, text) = stored.await?.unzip();
+        let text = text.flatten();
         self.landmark.set(text.as_deref().and_then(Landmark::parse));
         Ok((producer, from))
     }

@@ -1,5 +1,7 @@
 //! Reads a topic of a Kafka cluster, one partition for each connection.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_kafka::api::Request;
@@ -34,6 +36,9 @@ const UNKNOWN_AT_START: Duration = Duration::from_secs(3);
 pub(super) struct Source {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
+    /// The address of each partition's leader at the last look-up. Each response describes all partitions, so a reader takes
+    /// its first address from here.
+    pub(super) leaders: RefCell<BTreeMap<i32, String>>,
 }
 
 /// What a copy relies on.
@@ -58,6 +63,11 @@ impl Source {
         let (cluster, topic) = described.await?;
         let partitions = i32::try_from(topic.partitions.len())
             .map_err(|_| Failure::error("the topic has too many partitions"))?;
+        let leaders = topic
+            .partitions
+            .iter()
+            .filter_map(|one| Some((one.partition_index, address_of(&cluster, one.leader_id)?)));
+        self.leaders.replace(leaders.collect());
         let cluster_id = cluster.cluster_id.unwrap_or_default();
         let identity = format!("{cluster_id}/{}/{}", self.topic, topic.topic_id);
         Ok(SourceTopic {
@@ -123,6 +133,7 @@ impl Source {
         PartitionReader {
             source: self,
             partition,
+            first_address: self.leaders.borrow().get(&partition).cloned(),
             leader: None,
             has_connected: false,
             quota: Quota::new(),
@@ -146,6 +157,8 @@ pub(super) enum Fetched {
 pub(super) struct PartitionReader<'a> {
     source: &'a Source,
     partition: i32,
+    /// Only for the first attempt. After a failure, the reader looks its leader up.
+    first_address: Option<String>,
     leader: Option<Connection>,
     has_connected: bool,
     quota: Quota,
@@ -157,10 +170,14 @@ impl PartitionReader<'_> {
         if let Some(open) = self.leader.take() {
             return Ok(self.leader.insert(open));
         }
-        let (cluster, topic) = self.source.describe().await?;
-        let mut partitions = topic.partitions.iter();
-        let found = partitions.find(|one| one.partition_index == self.partition);
-        let Some(address) = found.and_then(|one| address_of(&cluster, one.leader_id)) else {
+        let mut address = self.first_address.take();
+        if address.is_none() {
+            let (cluster, topic) = self.source.describe().await?;
+            let mut partitions = topic.partitions.iter();
+            let found = partitions.find(|one| one.partition_index == self.partition);
+            address = found.and_then(|one| address_of(&cluster, one.leader_id));
+        }
+        let Some(address) = address else {
             let reason = format!("{}/{} has no leader", self.source.topic, self.partition);
             return Err(Problem::Passing(reason));
         };
