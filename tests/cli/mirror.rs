@@ -111,6 +111,34 @@ async fn plant(address: &str, gap: u64, value: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_mirror_stores_a_checkpoint_for_every_partition_before_its_records() {
+    let stage = Stage::new("t -p 70").await;
+    stage.source.ok("topic create u -p 2");
+    let input: String = (0..500).map(|key| format!("{key}:v\n")).collect();
+    stage.source.feed("produce t -K :", &input);
+    stage.source.feed("produce u -K :", &input);
+    // With this interval, no later checkpoint is stored during the test.
+    let line = format!("mirror run t u --interval 1h {}", stage.from);
+    let mut copy = stage
+        .to
+        .command(&line)
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    until("the records are copied", || {
+        stage.is_equal("t") && stage.is_equal("u")
+    });
+    copy.kill().unwrap();
+    copy.wait().unwrap();
+    let admin = Client::connect(stage.to.address.clone())
+        .await
+        .unwrap()
+        .admin();
+    let stored = admin.group_offsets("highwater.mirror").await.unwrap();
+    assert_eq!(stored.len(), 72);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_preserves_the_offsets_and_compression_of_committed_records() {
     let stage = Stage::new("t -p 2").await;
     let (source, to) = (&stage.source, &stage.to);

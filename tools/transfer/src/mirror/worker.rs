@@ -263,8 +263,12 @@ impl Worker<'_> {
                 }
                 Err(problem) => partition_copy.fail(job, problem),
             }
+            (checkpoint.is_none() && partition_copy.cursor.is_some()).then_some(partition_copy)
         });
-        stream::iter(opened)
+        let opened: Vec<_> = stream::iter(opened).buffered(AT_ONCE).collect().await;
+        let mut new: Vec<&mut PartitionCopy> = opened.into_iter().flatten().collect();
+        let topics = new.chunk_by_mut(|a, b| a.requested.name.topic == b.requested.name.topic);
+        stream::iter(topics.map(|of_topic| save_first_checkpoints(job, of_topic)))
             .buffer_unordered(AT_ONCE)
             .collect::<()>()
             .await;
@@ -464,9 +468,6 @@ async fn resume(
         current_at: last.map_or(now, |last| last.header.max_timestamp.min(now)),
         stop: None,
     };
-    if stored.is_none() {
-        checkpoint::save(&job.admin, [(name.clone(), partition.topic.stored(fresh))]).await?;
-    }
     let mut standing = partition.standing.borrow_mut();
     if stored.is_none() || is_empty {
         standing.checkpoint = Some(fresh);
@@ -476,6 +477,24 @@ async fn resume(
     standing.source_end = standing.source_end.max(end);
     let retention = partition.topic.settings.borrow().tombstone_retention();
     Ok(Cursor::new(tail, start, retention.is_some()))
+}
+
+/// Stores the first checkpoints of partitions of one topic, before anything is appended to them. They share a request, because
+/// each commit looks up the whole topic.
+async fn save_first_checkpoints(job: &Job<'_>, partition_copies: &mut [&mut PartitionCopy]) {
+    let mut checkpoints = Vec::new();
+    for partition_copy in partition_copies.iter() {
+        let partition = &partition_copy.partition;
+        let first = partition.standing.borrow().checkpoint;
+        checkpoints.extend(first.map(|one| (partition.name.clone(), partition.topic.stored(one))));
+    }
+    if let Err(error) = checkpoint::save(&job.admin, checkpoints).await {
+        let problem = Problem::from(error);
+        for partition_copy in partition_copies {
+            partition_copy.partition.standing.borrow_mut().checkpoint = None;
+            partition_copy.fail(job, problem.clone());
+        }
+    }
 }
 
 fn is_empty(fetched: &PartitionData) -> bool {
