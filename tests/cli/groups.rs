@@ -209,6 +209,20 @@ fn consuming_to_the_end_exits_if_the_member_gets_no_partitions() {
 }
 
 #[test]
+fn a_member_reads_to_the_end_of_partitions_that_are_empty_or_end_with_a_marker() {
+    let broker = with_topic("orders -p 4");
+    for record in ["a\n", "b\n", "c\n"] {
+        produce(&broker, "0", record);
+    }
+    produce(&broker, "1", "d\n");
+    broker.feed("produce orders -p 2 --transaction one", "e\n");
+    assert_eq!(read(&broker, ""), "abcde");
+    broker.feed("produce orders -p 2 --transaction one", "f\n");
+    assert_eq!(read(&broker, "--commit each"), "f");
+    assert_eq!(read(&broker, ""), "");
+}
+
+#[test]
 fn consume_commits_only_the_printed_records_when_it_stops_mid_batch() {
     let broker = broker();
     let first = read(&broker, "--commit each -n 1 -o start");

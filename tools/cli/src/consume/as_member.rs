@@ -1,6 +1,6 @@
 //! `highwater consume --group`: prints records as a member of a consumer group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use highwater_client::{
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::run::{Consumption, Trouble, note_gone, note_open_transactions};
 use super::{CommitWhen, ConsumeArgs, OffsetRange, Place};
@@ -20,7 +20,7 @@ use crate::interrupt::Interrupt;
 use crate::output;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two looks whether the end is reached, while no records come.
+/// Longest time between two looks whether the end is reached.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time for the last commit.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
@@ -62,6 +62,8 @@ pub(super) async fn run(
         unflushed: BTreeMap::new(),
         commit: args.commit,
         ends: args.exit_at_end.then(|| ends.collect()),
+        behind: BTreeSet::new(),
+        looked: Instant::now(),
     };
     member.consumption.printer.decoding = decoding;
     let printed = member.print_all(interrupt).await;
@@ -101,6 +103,9 @@ struct Member<W> {
     commit: CommitWhen,
     /// With `--exit-at-end`, where partitions ended when the command started.
     ends: Option<BTreeMap<PartitionName, Offset>>,
+    /// The partitions that were before their ends at the last look, and whose batches have not got there since.
+    behind: BTreeSet<PartitionName>,
+    looked: Instant,
 }
 
 impl<W: Write> Member<W> {
@@ -123,7 +128,10 @@ impl<W: Write> Member<W> {
             };
             match batch {
                 // No record is available: write what there is before waiting for more.
-                None => self.flush().await?,
+                None => {
+                    self.behind.clear();
+                    self.flush().await?;
+                }
                 Some(Ok(Some(batch))) => self.print(batch).await?,
                 Some(Ok(None)) => return Ok(()),
                 Some(Err(ConsumeError::Read(
@@ -152,6 +160,12 @@ impl<W: Write> Member<W> {
 
     async fn print(&mut self, batch: ReadBatch) -> Result<(), Trouble> {
         let partition = batch.partition();
+        if let Some(ends) = &self.ends {
+            let name = PartitionName::new(batch.topic().as_str(), partition);
+            if batch.next_offset() >= ends.get(&name).copied().unwrap_or_default() {
+                self.behind.remove(&name);
+            }
+        }
         // The group knows which records are wanted.
         let everything = OffsetRange {
             from: Place::Start,
@@ -190,10 +204,15 @@ impl<W: Write> Member<W> {
     }
 
     /// Whether everything is read that was there when the command started, in the partitions of this member.
-    async fn is_at_end(&self) -> Result<bool, Trouble> {
+    async fn is_at_end(&mut self) -> Result<bool, Trouble> {
         let Some(ends) = &self.ends else {
             return Ok(false);
         };
+        // A look goes through all partitions, which costs too much for every batch. It is still needed now and then, because
+        // a partition can end with the marker of a transaction, or move to another member.
+        if !self.behind.is_empty() && self.looked.elapsed() < LOOK_EVERY {
+            return Ok(false);
+        }
         let owned = self.consumer.partitions();
         if owned.is_empty() {
             return self.is_left_out().await;
@@ -203,7 +222,9 @@ impl<W: Write> Member<W> {
             let end = ends.get(partition).copied().unwrap_or_default();
             positions.get(partition).is_some_and(|next| *next >= end)
         };
-        Ok(owned.iter().all(is_read))
+        self.behind = owned.into_iter().filter(|one| !is_read(one)).collect();
+        self.looked = Instant::now();
+        Ok(self.behind.is_empty())
     }
 
     /// Whether other members have all partitions, so that this one has nothing to wait for.
