@@ -66,6 +66,9 @@ pub use types::{
     QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription, TopicLoad, TrimmedPartition,
 };
 
+/// Topics that one call asks about at the same time.
+const TOPICS_AT_ONCE: usize = 64;
+
 /// The administrative calls of a [`Client`](crate::Client).
 ///
 /// ```

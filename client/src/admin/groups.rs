@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, LeaderEpoch, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages as m;
@@ -10,7 +10,7 @@ use highwater_protocol::messages::{GroupState, ListedGroup, OffsetSpec, Partitio
 use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
-use super::{Admin, PartitionName, TopicDescription, check, only};
+use super::{Admin, PartitionName, TOPICS_AT_ONCE, TopicDescription, check, only};
 use crate::admin::handovers;
 use crate::consumer::{COMMIT_PARTITIONS_MAX, Unstable};
 use crate::coordinators::Coordinated;
@@ -152,18 +152,11 @@ impl Admin {
     /// Dropping the future only discards the responses.
     pub async fn group_lag(&self, name: &str) -> Result<Vec<GroupPosition>, AdminError> {
         let mut positions = self.unmeasured_positions(name).await?;
-        let mut sizes: BTreeMap<String, usize> = BTreeMap::new();
-        for position in &positions {
-            sizes.insert(position.partition.topic.clone(), 0);
-        }
-        for (topic, size) in &mut sizes {
-            *size = match self.describe_topic(topic).await {
-                // The topic may have been deleted meanwhile.
-                Err(AdminError::Refused { .. }) => 0,
-                found => found?.partitions.len(),
-            };
-        }
-        GroupPosition::add_uncommitted(&mut positions, |topic| sizes[topic]);
+        // Finding the names of the topics has just renewed their metadata.
+        GroupPosition::add_uncommitted(&mut positions, |topic| {
+            let known = self.core().metadata.topic(topic);
+            known.map_or(0, |known| known.partitions.len())
+        });
         Ok(self.measure(positions).await)
     }
 
@@ -180,8 +173,13 @@ impl Admin {
     async fn measure(&self, mut positions: Vec<GroupPosition>) -> Vec<GroupPosition> {
         let same_topic =
             |a: &GroupPosition, b: &GroupPosition| a.partition.topic == b.partition.topic;
-        for of_topic in positions.chunk_by_mut(same_topic) {
-            self.find_ends(of_topic).await;
+        let mut topics: Vec<_> = positions.chunk_by_mut(same_topic).collect();
+        for some in topics.chunks_mut(TOPICS_AT_ONCE) {
+            let mut asking = Vec::new();
+            for of_topic in some {
+                asking.push(self.find_ends(of_topic));
+            }
+            join_all(asking).await;
         }
         positions
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{Offset, Timestamp, TopicName};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::handovers::Leaders;
 use super::lost_responses::leaves_doubt;
 use super::offsets::topic_name;
-use super::{Admin, NewTopic, PartitionName, TopicDescription};
+use super::{Admin, NewTopic, PartitionName, TOPICS_AT_ONCE, TopicDescription};
 use crate::admin::handovers;
 use crate::coordinators::Coordinated;
 use crate::error::{AdminError, RequestError};
@@ -368,31 +368,48 @@ impl Admin {
                 },
                 now(),
             );
-            for (name, topic) in &topics {
-                let (mut led, mut wanted) = (Vec::new(), Vec::new());
-                for one in &mut partitions {
-                    if one.topic == *name
-                        && topic.partitions[one.partition.get() as usize]
-                            .leader
-                            .is_some()
-                    {
-                        wanted.extend(one.look_ups().map(|spec| (one.partition, spec)));
-                        led.push(one);
-                    }
+            let mut of_topics: Vec<_> =
+                partitions.chunk_by_mut(|a, b| a.topic == b.topic).collect();
+            for some in of_topics.chunks_mut(TOPICS_AT_ONCE) {
+                let mut asking = Vec::new();
+                for of_topic in some {
+                    let topic = &topics[&of_topic[0].topic];
+                    asking.push(self.measure_backlog(topic, of_topic));
                 }
-                let found = self.list_partition_offsets(name, &wanted).await;
-                let mut found = found
-                    .iter()
-                    .flatten()
-                    .map(|one| (one.offset, one.timestamp, one.age));
-                for one in led {
-                    let own: Vec<_> = found.by_ref().take(one.look_ups().len()).collect();
-                    one.measure(&own, now());
-                }
+                join_all(asking).await;
             }
             let coordinator = self.core().coordinators.node(&Coordinated::group(name));
             Ok(QueueView::new(name, coordinator, &queue, partitions))
         })
+    }
+
+    /// Asks the leaders of one topic about the partitions that a queue has in it.
+    async fn measure_backlog(
+        &self,
+        topic: &TopicDescription,
+        partitions: &mut [QueuePartitionView],
+    ) {
+        let (mut led, mut wanted) = (Vec::new(), Vec::new());
+        for one in partitions {
+            if topic.partitions[one.partition.get() as usize]
+                .leader
+                .is_some()
+            {
+                wanted.extend(one.look_ups().map(|spec| (one.partition, spec)));
+                led.push(one);
+            }
+        }
+        let found = self
+            .list_partition_offsets(topic.name.as_str(), &wanted)
+            .await;
+        let mut found = found
+            .iter()
+            .flatten()
+            .map(|one| (one.offset, one.timestamp, one.age));
+        for one in led {
+            let own: Vec<_> = found.by_ref().take(one.look_ups().len()).collect();
+            one.measure(&own, now());
+        }
     }
 
     /// Plans a reset of some partitions, or of all if none is named. `before` is the first unfinished offset, so `again` and
@@ -455,10 +472,18 @@ impl Admin {
         queue: &m::DescribeQueueResponse,
     ) -> Result<Topics, AdminError> {
         let mut topics = Topics::new();
-        for name in &queue.topics {
-            match self.describe_topic(name.as_str()).await {
-                Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-                topic => drop(topics.insert(name.to_string(), topic?)),
+        for some in queue.topics.chunks(TOPICS_AT_ONCE) {
+            let mut asking = Vec::new();
+            for name in some {
+                asking.push(self.describe_topic(name.as_str()));
+            }
+            let described = join_all(asking).await;
+            for (name, topic) in some.iter().zip(described) {
+                match topic {
+                    Err(error)
+                        if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                    topic => drop(topics.insert(name.to_string(), topic?)),
+                }
             }
         }
         Ok(topics)

@@ -10,10 +10,11 @@ use highwater_client::{
     LoadQuery, NewQueue, NewTopic, Offset, OffsetSpec, PartitionId, PartitionName, Peek,
     ProducerRecord, UserChange,
 };
+use highwater_protocol::api::Api;
 use tokio::task::spawn_blocking;
 
 use crate::runtimes::without_runtime;
-use crate::support::{QUICK_BACKOFF, fails, on_thread, send, soon, succeeds};
+use crate::support::{FakeBroker, QUICK_BACKOFF, fails, on_thread, quick, send, soon, succeeds};
 
 #[derive(Debug, Clone, Copy)]
 enum Call {
@@ -334,4 +335,38 @@ async fn asking_each_broker_and_setting_a_password_outside_of_a_runtime_fail_wit
         ]
     };
     assert_eq!(on_thread(|| without_runtime(calls)).await, ["NoRuntime"; 3]);
+}
+
+#[tokio::test]
+async fn the_lag_of_a_group_in_many_topics_takes_no_look_up_for_each_topic() {
+    let broker = FakeBroker::start().await;
+    let topics: Vec<_> = (0..70).map(|number| format!("t{number}")).collect();
+    for topic in &topics {
+        broker.topic(topic, 2);
+    }
+    let admin = connect(&quick(&broker)).await.admin();
+    let offsets = topics.iter().map(|topic| (first_of(topic), Offset::ZERO));
+    let offsets: BTreeMap<_, _> = offsets.collect();
+    succeeds(admin.set_group_offsets("g", &offsets)).await;
+    broker.add_partition("t0");
+
+    let before = broker.requests(Api::Metadata);
+    let positions = succeeds(admin.group_lag("g")).await;
+    assert_eq!(positions.len(), 2 * topics.len() + 1);
+    assert!(positions.iter().all(|one| one.end == Some(Offset::ZERO)));
+    assert!(broker.requests(Api::Metadata) - before < 5);
+}
+
+#[tokio::test]
+async fn a_queue_of_several_topics_is_described_with_the_ends_of_those_that_exist() {
+    let (_broker, builder) = start().await;
+    for (topic, partitions, records) in [("a", 2, 1), ("b", 1, 2), ("c", 1, 3)] {
+        create(&builder, topic, partitions, records).await;
+    }
+    let admin = connect(&builder).await.admin();
+    succeeds(admin.create_queue(NewQueue::new("q").topics(["a", "b", "c"]))).await;
+    succeeds(admin.delete_topic("b")).await;
+    let queue = succeeds(admin.describe_queue("q")).await;
+    let ends: Vec<_> = queue.partitions.iter().map(|one| one.end_offset).collect();
+    assert_eq!(ends, [1, 1, 3].map(|end| Some(Offset::new(end))));
 }
