@@ -6,12 +6,13 @@
 //! An offset leaves `unread` only when its record is known not to match or is in the output. So the ranges of `unread`, which are
 //! the value of `next`, neither skip nor repeat a hit.
 
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_client::{Client, PartitionId, ReadError};
+use futures_util::future::{join, join_all};
+use highwater_client::{Client, PartitionId, ReadError, Reader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -30,6 +31,8 @@ const BYTES_PER_SECOND: u32 = 64 << 20;
 const HITS_WAITING_MAX: usize = 100_000;
 const WINDOW_HITS_MAX: usize = 1000;
 const FIRST_WINDOW_MIN: usize = 16;
+/// Number of partitions whose windows are fetched before their turn.
+const AHEAD_MAX: usize = 7;
 const REPORT_EVERY: Duration = Duration::from_millis(200);
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
@@ -109,6 +112,9 @@ pub(super) struct Search {
     /// The range of this response.
     range: Cursor,
     partition_searches: Vec<PartitionSearch>,
+    /// The next windows with their readers, by the index of their partition search. A search that waits never falls back in the queue,
+    /// so there are at most [`AHEAD_MAX`].
+    ahead: BTreeMap<usize, (Range<u64>, Reader)>,
     progress: Progress,
     /// Size of the lines in all windows.
     line_bytes: usize,
@@ -157,6 +163,7 @@ impl Search {
             budget,
             output,
             partition_searches: partition_searches.collect(),
+            ahead: BTreeMap::new(),
             is_incomplete: cursor.is_partial,
             range: cursor,
             progress: Progress {
@@ -193,7 +200,10 @@ impl Search {
                 end = End::Budget;
                 continue;
             } else {
-                self.read_window(at).await
+                let following = Vec::from_iter(std::iter::from_fn(|| queue.pop()).take(AHEAD_MAX));
+                queue.extend(&following);
+                let following = Vec::from_iter(following.into_iter().map(|(_, at)| at));
+                self.read_window(at, &following).await
             };
             if let Err(failure) = step {
                 self.on_failure(at, failure).await;
@@ -254,8 +264,41 @@ impl Search {
         Ok(())
     }
 
-    async fn read_window(&mut self, at: usize) -> Result<(), Failure> {
+    /// Opens a window, and also those that `following` will read next, so that their round trips overlap.
+    async fn open(
+        &mut self,
+        partition: PartitionId,
+        offsets: &Range<u64>,
+        following: &[usize],
+    ) -> Result<Reader, ReadError> {
+        let mut windows = Vec::new();
+        for &at in following {
+            let other = &self.partition_searches[at];
+            if other.window.hits() == 0 && !other.unread.is_empty() && !self.ahead.contains_key(&at)
+            {
+                windows.push((at, other.partition, other.next_window(self.query.order)));
+            }
+        }
+        let (client, topic) = (&self.client, &*self.query.topic);
+        let mut others = Vec::new();
+        for (_, partition, offsets) in &windows {
+            others.push(reader_of(client, topic, *partition, offsets));
+        }
+        let own = reader_of(client, topic, partition, offsets);
+        let (own, others) = join(own, join_all(others)).await;
+        for ((at, _, offsets), reader) in windows.iter().zip(others) {
+            // After a failure, the window is opened again in its turn.
+            if let Ok(reader) = reader {
+                self.ahead.insert(*at, (offsets.clone(), reader));
+            }
+        }
+        own
+    }
+
+    /// `following` are the partition searches that come next in the queue.
+    async fn read_window(&mut self, at: usize, following: &[usize]) -> Result<(), Failure> {
         let (order, partition) = (self.query.order, self.partition_searches[at].partition);
+        let opened = self.ahead.remove(&at);
         if self.leaderless.contains(&partition) {
             return Err(Failure::NoLeader);
         }
@@ -268,7 +311,11 @@ impl Search {
         let hits_max = self.hits_left().min(share);
         let capacity = self.budget.line_bytes - self.line_bytes;
         let mut window = Window::new(offsets.clone(), hits_max, capacity);
-        let mut reader = reader_of(&self.client, &self.query.topic, partition, &offsets).await?;
+        let mut reader = match opened {
+            Some((opened, reader)) if opened == offsets => reader,
+            _ => self.open(partition, &offsets, following).await?,
+        };
+        let mut batch_records = 0;
         let (mut position, mut moved) = (offsets.start, Instant::now());
         while window.reached < window.offsets.end {
             if window.bytes > self.budget.window_bytes {
@@ -282,6 +329,9 @@ impl Search {
             }
             let round = Round::take(&mut reader, REPORT_EVERY).await;
             let (batches, bytes) = (round.batches, round.bytes);
+            for batch in &batches {
+                batch_records = u64::from(batch.header().record_count).max(batch_records);
+            }
             let query = Arc::clone(&self.query);
             window = apart(&self.threads, move |cancel| {
                 let mut batches = batches.iter();
@@ -310,7 +360,9 @@ impl Search {
                 .width
                 .min(window.offsets.end - window.offsets.start);
         } else if window.bytes < self.budget.window_bytes / 4 && window.hits() <= hits_max / 2 {
-            partition_search.width = partition_search.width.saturating_mul(2);
+            // Batches are fetched whole, so narrower windows would fetch the same one again and again.
+            let least = if window.hits() == 0 { batch_records } else { 0 };
+            partition_search.width = partition_search.width.saturating_mul(2).max(least);
         }
         partition_search.frontier = window.last_time(order).or(partition_search.frontier);
         self.line_bytes += window.line_bytes();

@@ -92,6 +92,33 @@ async fn a_search_in_a_range_of_times_finds_late_records_and_no_others() {
     }
 }
 
+#[tokio::test]
+async fn a_search_for_a_rare_record_does_not_fetch_large_batches_again_and_again() {
+    let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(12)).await;
+    let producer = client.producer().build();
+    for partition in 0..12 {
+        let values = (0..2000).map(|n| if n == 1000 { "rare" } else { "usual" });
+        let records = values.map(RecordSlices::from);
+        let pending = producer.enqueue_many(TOPIC, Some(PartitionId::new(partition)), records);
+        pending.await.unwrap().await.unwrap();
+    }
+    let mut stored = 0;
+    let builder = client.reader(TOPIC).until(Until::End);
+    let mut reader = builder.build().await.unwrap();
+    while let Some(batch) = reader.next_batch().await.unwrap() {
+        stored += batch.unpacked_bytes() as u64;
+    }
+    for order in ["oldest", "newest"] {
+        let parameters = [("where", "rare"), ("order", order)];
+        let (lines, ends) = search_all(&client, &Budget::default(), &parameters).await;
+        let mut found = places(&lines);
+        found.sort_unstable();
+        assert_eq!(found, Vec::from_iter((0..12_u64).map(|at| (at, 1000))));
+        let fetched = total(&ends, "bytes");
+        assert!(fetched <= 3 * stored, "{order}: {fetched} of {stored}");
+    }
+}
+
 /// Compares searches with many settings to the plain reader.
 async fn assert_exact(client: &Client) {
     for (least, limit) in [(0, "400"), (97, "7"), (97, "10000"), (100, "1")] {
