@@ -106,6 +106,19 @@ fn an_import_copies_what_it_can_and_names_everything_else() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_of_many_subjects_is_complete_and_in_order() {
+    let broker = Broker::start();
+    let registry = Registry::of(&Client::connect(broker.address.clone()).await.unwrap());
+    let names = Vec::from_iter((0..70).map(|number| format!("s{number:02}")));
+    for name in names.iter().rev() {
+        let target = format!("/subjects/{name}/versions");
+        let body = json!({"schema": "\"int\""});
+        let _: Value = registry.call("POST", &target, body).await.unwrap();
+    }
+    assert_eq!(subjects(&broker), json!(names));
+}
+
 #[test]
 fn an_import_fails_if_its_login_may_not_read_every_subject() {
     let (address, _heads) = mock(|path| match path {

@@ -6,6 +6,7 @@ mod import;
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
+use futures_util::future::try_join_all;
 use highwater_diagnosis::Demand;
 use highwater_registry::{Registry, diff, pretty, version_path};
 use highwater_schemas::rest::{self, Api as _, escape};
@@ -19,6 +20,9 @@ use crate::exit::Outcome;
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{Table, note, or_dash, printable, text_or};
 use crate::registry_failure::refused;
+
+/// Number of subjects that `list` asks for at a time. One response for all could exceed the size of a frame.
+const SUBJECTS_AT_ONCE: usize = 32;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -144,8 +148,12 @@ async fn add(api: &Registry, new: &Add, mut entry: rest::Entry, is_dry: bool) ->
 
 async fn list(api: &Registry) -> Reply {
     let mut all = Vec::new();
-    for subject in api.get::<Vec<String>>("/subjects").await? {
-        all.push(show(api, &subject, None).await?.0);
+    let subjects: Vec<String> = api.get("/subjects").await?;
+    for subjects in subjects.chunks(SUBJECTS_AT_ONCE) {
+        let asking = Vec::from_iter(subjects.iter().map(|subject| show(api, subject, None)));
+        for (entry, _) in try_join_all(asking).await? {
+            all.push(entry);
+        }
     }
     let table = Table::of(&all)
         .text("SUBJECT", |one| or_dash(one["subject"].as_str()))
