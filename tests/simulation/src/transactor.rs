@@ -585,6 +585,8 @@ impl Cluster {
                 }
             }
             ErrorCode::InvalidTransactionState if open.has_partition => {
+                // If the coordinator has lost the transaction in an unclean election, a repetition gets the same response.
+                this.begin_again(now + length);
                 self.oracle.on_unknown_transaction(&id, result);
             }
             _ => this.begin_again(now + length),
