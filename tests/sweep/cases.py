@@ -105,7 +105,7 @@ ALONE = [
     Target("checkpoint", "checkpoint", FIVE, TRIMMED),
     Target("partition-name", "partition.toml", CHANGES, PLAIN[0]),
     Target("journal", "journal", age=Age.BEFORE_LAST_WRITES, stops=CRASHES),
-    Target("checkpoints", "checkpoints", age=Age.BEFORE_LAST_WRITES, stops=CRASHES),
+    Target("checkpoints", "checkpoints", age=Age.EARLIER_CHECKPOINTS, stops=CRASHES),
     Target("clean-shutdown", "clean-shutdown", stops=(Stop.ORDERLY,)),
     Target("broker-epoch", "broker-epoch"),
     Target("known-logs", "known-logs"),

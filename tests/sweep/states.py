@@ -13,7 +13,7 @@ import wire
 from brokers import DAMAGED, EAGER, Cluster, addresses, kafka_port, until
 from machine import BROKERS, empty
 from wire import OFFSETS, TRANSACTIONS, Refused
-from workload import COMPACTED, Ledger, Workload
+from workload import COMPACTED, STREAMS, Ledger, Workload
 
 # A broker stores the progress of its scrubber when it has run for this long.
 SCRUB_SECONDS = 60
@@ -39,6 +39,8 @@ class Age(Enum):
 
     FIRST_SNAPSHOT = "first-snapshot"
     PREVIOUS_LIFE = "previous-life"
+    # This copy has only the file `checkpoints`, which the last writes are too recent to change.
+    EARLIER_CHECKPOINTS = "earlier-checkpoints"
     BEFORE_LAST_WRITES = "before-last-writes"
 
 
@@ -85,9 +87,17 @@ def await_background(cluster: Cluster) -> None:
         raise Refused("the finished segments are not sealed and compacted")
 
 
-def await_checkpoints(cluster: Cluster) -> None:
-    if not until((cluster.machine.data(DAMAGED) / "checkpoints").exists, cluster.patience):
+def outdate_checkpoints(cluster: Cluster, workload: Workload, older: Path) -> None:
+    """Copies the shared checkpoints into the directory `older`, and then lets the broker write newer ones."""
+    path = cluster.machine.data(DAMAGED) / "checkpoints"
+    if not until(path.exists, cluster.patience):
         raise Refused("the shared checkpoints are not written")
+    content = path.read_bytes()
+    older.mkdir(exist_ok=True)
+    (older / path.name).write_bytes(content)
+    workload.send(STREAMS)
+    if not until(lambda: path.read_bytes() != content, cluster.patience):
+        raise Refused("the shared checkpoints are not written again")
 
 
 def snapshot_metadata(cluster: Cluster) -> None:
@@ -132,7 +142,7 @@ def first_life(cluster: Cluster, store: Path, history: History) -> State:
 
 def second_life(cluster: Cluster, first: State, stop: Stop) -> State:
     machine = cluster.machine
-    older = {**first.older, Age.BEFORE_LAST_WRITES: machine.root / "before-last-writes"}
+    older = first.older | {age: machine.root / age.value for age in (Age.EARLIER_CHECKPOINTS, Age.BEFORE_LAST_WRITES)}
     machine.restore(first.directories)
     machine.flush()
     start_all(cluster)
@@ -141,7 +151,7 @@ def second_life(cluster: Cluster, first: State, stop: Stop) -> State:
     cluster.lead(DAMAGED, led)
     workload.fill_segment()
     workload.fill_indexes()
-    await_checkpoints(cluster)
+    outdate_checkpoints(cluster, workload, older[Age.EARLIER_CHECKPOINTS])
     await_background(cluster)
     cluster.copy_while_running(DAMAGED, older[Age.BEFORE_LAST_WRITES])
     # A copy that takes longer than a second makes the others take over, and the last writes might then miss this broker.
