@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use futures_util::{StreamExt, stream};
 use highwater_client::{AdminError, ConfigSource, PartitionDescription, TopicDescription};
 use highwater_protocol::ids::PartitionId;
 use serde_json::{Value, json};
@@ -35,6 +36,8 @@ pub(super) struct DescribeArgs {
     configs: bool,
 }
 
+const TOPICS_AT_ONCE: usize = 32;
+
 struct Described {
     topic: TopicDescription,
     bounds: BTreeMap<PartitionId, Bounds>,
@@ -44,8 +47,10 @@ struct Described {
 pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
     let mut failures = session.failures();
     let mut results = Vec::new();
-    for (number, name) in args.names.iter().enumerate() {
-        match look_up(name, args, session).await {
+    let look_ups = Vec::from_iter(args.names.iter().map(|name| look_up(name, args, session)));
+    let mut found = stream::iter(look_ups).buffered(TOPICS_AT_ONCE).enumerate();
+    while let Some((number, described)) = found.next().await {
+        match described {
             Ok(described) if session.json => results.push(to_json(args, &described)),
             Ok(described) => {
                 let gap = if number > 0 { "\n" } else { "" };
