@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use highwater_protocol::ids::{PartitionId, TopicName};
+use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::TopicPartition;
 
 use super::Reader;
@@ -26,6 +26,7 @@ pub struct ReaderBuilder {
     /// The first is the one that was given to `Client::reader`.
     topics: Vec<String>,
     partitions: Option<Vec<PartitionId>>,
+    known_topic: Option<TopicId>,
     start: Start,
     /// Partitions with another start.
     starts: BTreeMap<TopicPartition, Start>,
@@ -42,6 +43,7 @@ impl ReaderBuilder {
             client,
             topics: vec![topic],
             partitions: None,
+            known_topic: None,
             start: Start::Beginning,
             starts: BTreeMap::new(),
             until: Until::Never,
@@ -63,6 +65,14 @@ impl ReaderBuilder {
     /// The partitions to read, of every topic. Default: all, also [those that are added](Self::added_partitions).
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         self.partitions = Some(partitions.into_iter().collect());
+        self
+    }
+
+    /// The id of a topic that the caller has just looked up. A reader of [some partitions](Self::partitions) of it then starts
+    /// with the client's cached metadata, which matters if many short readers follow each other in a large topic. Default: each
+    /// reader looks its topics up.
+    pub fn known_topic(mut self, id: TopicId) -> Self {
+        self.known_topic = Some(id);
         self
     }
 
@@ -139,7 +149,16 @@ impl ReaderBuilder {
     fn find<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<Vec<Assigned>, ReadError>> {
         Box::pin(async move {
             // The cache may be of any age, and lack partitions or have a deleted topic of this name.
-            let topic = self.client.present_topic(name).await;
+            let cached = self.client.metadata.topic(name.as_str()).filter(|topic| {
+                let has_all =
+                    |wanted: &[PartitionId]| wanted.iter().all(|id| topic.leader(*id).is_some());
+                self.known_topic == Some(topic.id)
+                    && self.partitions.as_deref().is_some_and(has_all)
+            });
+            let topic = match cached {
+                Some(topic) => Ok(topic),
+                None => self.client.present_topic(name).await,
+            };
             let topic = topic.map_err(|error| lookup_failed(name, error, false))?;
             let all = || (0..topic.partition_count()).map(PartitionId::new).collect();
             let mut partitions = self.partitions.clone().unwrap_or_else(all);

@@ -560,3 +560,22 @@ async fn a_reader_reads_with_the_smallest_and_largest_value_of_each_option() {
     let mut reader = build_reader(client.reader("t").start(Start::Offset(last))).await;
     assert_eq!(fails(reader.next()).await.code(), "OffsetOutOfRange");
 }
+
+#[tokio::test]
+async fn a_reader_of_a_known_topic_looks_it_up_only_if_the_cache_lacks_its_id_or_partition() {
+    let (broker, client) = start(1).await;
+    let look_ups = async |id, partition| {
+        let before = broker.requests(Api::Metadata);
+        let builder = client.reader("known").known_topic(id);
+        let builder = builder.partitions([PartitionId::new(partition)]);
+        let builder = builder.start(Start::Offset(Offset::ZERO));
+        succeeds(builder.until(Until::Offset(Offset::ZERO)).build()).await;
+        broker.requests(Api::Metadata) - before
+    };
+    let id = broker.topic("known", 1);
+    assert_eq!([look_ups(id, 0).await, look_ups(id, 0).await], [1, 0]);
+    broker.add_partition("known");
+    assert_eq!(look_ups(id, 1).await, 1);
+    broker.delete_topic("known");
+    assert_eq!(look_ups(broker.topic("known", 1), 0).await, 1);
+}

@@ -36,12 +36,12 @@ pub(super) fn reader(client: &Client, topic: &str) -> ReaderBuilder {
 }
 
 /// A reader of some offsets of one partition.
-pub(super) async fn reader_of(
+pub(super) fn reader_of(
     client: &Client,
     topic: &str,
     partition: PartitionId,
     offsets: &Range<u64>,
-) -> Result<Reader, ReadError> {
+) -> ReaderBuilder {
     // A broker does not know where the reader stops, and fills every fetch.
     let guess = (offsets.end - offsets.start).saturating_mul(512);
     reader(client, topic)
@@ -49,8 +49,6 @@ pub(super) async fn reader_of(
         .start(Start::Offset(Offset::new(offsets.start)))
         .until(Until::Offset(Offset::new(offsets.end)))
         .fetch_bytes_max(guess.clamp(16 << 10, ROUND_BYTES) as u32)
-        .build()
-        .await
 }
 
 /// The batch whose only requested record is the one at this offset; `None` if no committed record has the offset.
@@ -60,7 +58,9 @@ pub(super) async fn batch_at(
     partition: PartitionId,
     offset: u64,
 ) -> Result<Option<ReadBatch>, Failure> {
-    let mut reader = reader_of(client, topic, partition, &(offset..offset + 1)).await?;
+    let mut reader = reader_of(client, topic, partition, &(offset..offset + 1))
+        .build()
+        .await?;
     match timeout(2 * WAIT_TIMEOUT, reader.next_batch()).await {
         Ok(Err(ReadError::OffsetOutOfRange { .. })) => Ok(None),
         Ok(result) => Ok(result?),

@@ -280,11 +280,18 @@ impl Search {
             }
         }
         let (client, topic) = (&self.client, &*self.query.topic);
+        let id = self.range.topic;
         let mut others = Vec::new();
         for (_, partition, offsets) in &windows {
-            others.push(reader_of(client, topic, *partition, offsets));
+            others.push(
+                reader_of(client, topic, *partition, offsets)
+                    .known_topic(id)
+                    .build(),
+            );
         }
-        let own = reader_of(client, topic, partition, offsets);
+        let own = reader_of(client, topic, partition, offsets)
+            .known_topic(id)
+            .build();
         let (own, others) = join(own, join_all(others)).await;
         for ((at, _, offsets), reader) in windows.iter().zip(others) {
             // After a failure, the window is opened again in its turn.
