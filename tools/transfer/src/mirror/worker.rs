@@ -252,22 +252,26 @@ impl Worker<'_> {
         let source = &source;
         let opened = closed.into_iter().zip(tails).zip(checkpoints);
         let opened = opened.map(|((partition_copy, tail), checkpoint)| async move {
-            let cursor = match tail {
+            let resumed = match tail {
                 Ok(tail) => resume(job, partition_copy, &tail, checkpoint, source).await,
                 Err(error) => Err(of_copy(job, &partition_copy.partition, error)),
             };
-            match cursor {
-                Ok(cursor) => {
+            match resumed {
+                Ok((cursor, first)) => {
                     partition_copy.cursor = Some(cursor);
                     partition_copy.pipeline = Pipeline::default();
+                    Some((partition_copy, first?))
                 }
-                Err(problem) => partition_copy.fail(job, problem),
+                Err(problem) => {
+                    partition_copy.fail(job, problem);
+                    None
+                }
             }
-            (checkpoint.is_none() && partition_copy.cursor.is_some()).then_some(partition_copy)
         });
         let opened: Vec<_> = stream::iter(opened).buffered(AT_ONCE).collect().await;
-        let mut new: Vec<&mut PartitionCopy> = opened.into_iter().flatten().collect();
-        let topics = new.chunk_by_mut(|a, b| a.requested.name.topic == b.requested.name.topic);
+        let mut new: Vec<_> = opened.into_iter().flatten().collect();
+        let topics =
+            new.chunk_by_mut(|(a, _), (b, _)| a.requested.name.topic == b.requested.name.topic);
         stream::iter(topics.map(|of_topic| save_first_checkpoints(job, of_topic)))
             .buffer_unordered(AT_ONCE)
             .collect::<()>()
@@ -391,14 +395,15 @@ impl Worker<'_> {
     }
 }
 
-/// Checks that the source still has what follows the copy, and what the copy was made from.
+/// Checks that the source still has what follows the copy, and what the copy was made from. If no checkpoint is `stored`, also
+/// returns the first one, which the caller must store before it appends.
 async fn resume(
     job: &Job<'_>,
     partition_copy: &PartitionCopy,
     tail: &Tail,
     stored: Option<Checkpoint>,
     (bounds, epoch_ends): &(Bounds, Results<i64>),
-) -> Result<Cursor, Problem> {
+) -> Result<(Cursor, Option<Checkpoint>), Problem> {
     let (partition, name) = (&partition_copy.partition, &partition_copy.partition.name);
     if stored.is_some_and(|stored| stored.stop == Some(Stop::TombstonesExpired)) {
         return Err(tombstones_expired(name).into());
@@ -469,30 +474,34 @@ async fn resume(
         stop: None,
     };
     let mut standing = partition.standing.borrow_mut();
-    if stored.is_none() || is_empty {
+    if stored.is_some() && is_empty {
         standing.checkpoint = Some(fresh);
     }
     standing.goal = standing.goal.or(Some(end));
     standing.source_start = start;
     standing.source_end = standing.source_end.max(end);
     let retention = partition.topic.settings.borrow().tombstone_retention();
-    Ok(Cursor::new(tail, start, retention.is_some()))
+    let cursor = Cursor::new(tail, start, retention.is_some());
+    Ok((cursor, stored.is_none().then_some(fresh)))
 }
 
 /// Stores the first checkpoints of partitions of one topic, before anything is appended to them. They share a request, because
 /// each commit looks up the whole topic.
-async fn save_first_checkpoints(job: &Job<'_>, partition_copies: &mut [&mut PartitionCopy]) {
+async fn save_first_checkpoints(job: &Job<'_>, new: &mut [(&mut PartitionCopy, Checkpoint)]) {
     let mut checkpoints = Vec::new();
-    for partition_copy in partition_copies.iter() {
-        let partition = &partition_copy.partition;
-        let first = partition.standing.borrow().checkpoint;
-        checkpoints.extend(first.map(|one| (partition.name.clone(), partition.topic.stored(one))));
+    for (PartitionCopy { partition, .. }, first) in &*new {
+        checkpoints.push((partition.name.clone(), partition.topic.stored(*first)));
     }
-    if let Err(error) = checkpoint::save(&job.admin, checkpoints).await {
-        let problem = Problem::from(error);
-        for partition_copy in partition_copies {
-            partition_copy.partition.standing.borrow_mut().checkpoint = None;
-            partition_copy.fail(job, problem.clone());
+    let saved = checkpoint::save(&job.admin, checkpoints).await;
+    let saved = saved.map_err(Problem::from);
+    for (partition_copy, first) in new {
+        match &saved {
+            // Another worker may have taken the partition over meanwhile, and have a later checkpoint.
+            Ok(()) => {
+                let mut standing = partition_copy.partition.standing.borrow_mut();
+                standing.checkpoint.get_or_insert(*first);
+            }
+            Err(problem) => partition_copy.fail(job, problem.clone()),
         }
     }
 }
