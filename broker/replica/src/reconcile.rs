@@ -141,6 +141,7 @@ impl Reconcile {
 
     /// Takes over the logs that were opened at the start.
     pub fn start(&self, image: &ClusterImage, opened: Vec<OpenedPartition>, now: Now<'_>) {
+        self.name_topics(image, &opened);
         let mut opened: BTreeMap<_, _> = opened
             .into_iter()
             .map(|opened| ((opened.meta.topic_id, opened.meta.partition), opened))
@@ -175,12 +176,7 @@ impl Reconcile {
             held.push(key);
             let settings = in_force.of(&topic);
             let hosted = match opened.remove(&key).map(|opened| opened.log) {
-                Some(Ok(log)) => {
-                    if let Err(error) = name_topic(&log, &topic.name) {
-                        warn!(topic = %topic.name, %partition, %error, "partition.toml does not name its topic; the next start tries again");
-                    }
-                    self.host(&topic, &settings, log)
-                }
+                Some(Ok(log)) => self.host(&topic, &settings, log),
                 Some(Err(reason)) => Hosted::Offline(reason),
                 None => self.host_without_log(image, &topic, &settings, partition),
             };
@@ -194,6 +190,21 @@ impl Reconcile {
         engine.begin_known_logs(held);
         engine.forget_deleted_topics(|topic| image.was_deleted(topic));
         self.remove_strays(image);
+    }
+
+    /// Corrects each `partition.toml` that a loss of power has left incomplete, or whose topic was renamed.
+    fn name_topics(&self, image: &ClusterImage, opened: &[OpenedPartition]) {
+        parallel::for_each(
+            self.deps.threads,
+            opened,
+            |OpenedPartition { meta, log }| {
+                if let (Some(topic), Ok(log)) = (image.topic_by_id(meta.topic_id), log)
+                    && let Err(error) = name_topic(log, &topic.name)
+                {
+                    warn!(topic = %topic.name, partition = %meta.partition, %error, "partition.toml does not name its topic; the next start tries again");
+                }
+            },
+        );
     }
 
     /// Formats that came after the first release may be written from now on. Before the disk has space for that, transactions

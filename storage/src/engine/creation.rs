@@ -148,8 +148,8 @@ fn write_files(
     fence: Option<&Fence>,
 ) -> Result<(), IoError> {
     let disk = shared.disk();
-    // Older builds refuse an incomplete file, and the metadata log is recognized by the name in it.
-    if shared.checkpoints.is_allowed() && !inodes::is_metadata(meta) {
+    // Older builds refuse an incomplete file, and the cluster's own logs are recognized by the name in it.
+    if shared.checkpoints.is_allowed() && !inodes::is_exempt(meta) {
         partition_meta::write_unsynced(disk, dir, meta)?;
     } else {
         partition_meta::write(disk, dir, meta)?;

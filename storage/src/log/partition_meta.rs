@@ -82,15 +82,14 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
         reason,
     };
     let bytes = small_file::read_all(disk, &path)?.ok_or_else(|| refuse("missing".to_owned()))?;
-    if bytes.iter().filter(|byte| **byte == b'\n').count() < LINES {
-        return of_directory(dir).ok_or_else(|| refuse("incomplete".to_owned()));
-    }
-    let meta = decode(&bytes).map_err(refuse)?;
-    let name = meta.dir_name();
-    if dir.file_name() != Some(std::ffi::OsStr::new(&name)) {
-        return Err(refuse(format!("belongs into the directory {name}")));
-    }
-    Ok(meta)
+    let reason = match decode(&bytes) {
+        Ok(meta) if dir.ends_with(meta.dir_name()) => return Ok(meta),
+        Ok(meta) => format!("belongs into the directory {}", meta.dir_name()),
+        Err(reason) => reason,
+    };
+    let is_incomplete = bytes.iter().filter(|byte| **byte == b'\n').count() < LINES;
+    let unnamed = of_directory(dir).filter(|_| is_incomplete);
+    unnamed.ok_or_else(|| refuse(reason))
 }
 
 /// What the name of a directory tells.

@@ -224,7 +224,8 @@ fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_recor
 fn a_log_with_an_incomplete_partition_toml_opens_with_its_records_and_gets_its_name_back() {
     let meta = testing::partition(12);
     let whole = crate::log::partition_meta::encode(&meta).into_bytes();
-    let cut = (0..whole.len()).map(|length| whole[..length].to_vec());
+    // Without only its last newline, the file still has the name.
+    let cut = (0..whole.len() - 1).map(|length| whole[..length].to_vec());
     for incomplete in cut.chain([vec![0; whole.len()]]) {
         let disk = SimDisk::new();
         let engine = start(&disk);
