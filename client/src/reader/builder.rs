@@ -148,7 +148,8 @@ impl ReaderBuilder {
     /// The partitions of a topic, with their first and last offsets.
     fn find<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<Vec<Assigned>, ReadError>> {
         Box::pin(async move {
-            // The cache may be of any age, and lack partitions or have a deleted topic of this name.
+            // The cache may be of any age, and lack partitions or have a deleted topic of this name. So it is used only if
+            // the caller has named the topic's id and the partitions, and it has them.
             let cached = self.client.metadata.topic(name.as_str()).filter(|topic| {
                 let has_all =
                     |wanted: &[PartitionId]| wanted.iter().all(|id| topic.leader(*id).is_some());
