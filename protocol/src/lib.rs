@@ -25,6 +25,7 @@
 pub mod aborted;
 pub mod api;
 pub mod batch_builder;
+pub mod checksum;
 pub mod codec;
 pub mod compacted_batch;
 pub mod compression;

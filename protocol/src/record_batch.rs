@@ -22,6 +22,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::checksum::crc32c;
 use crate::compression::Compression;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use crate::limits::{BATCH_BYTES_MAX_LIMIT, DECOMPRESSED_BYTES_MAX_DEFAULT};
@@ -419,7 +420,7 @@ const fn counts(header: &BatchHeader) -> BatchError {
 #[must_use]
 pub fn batch_crc(batch: &[u8]) -> u32 {
     // The crate `crc-fast` is faster only with AVX-512, and slower without.
-    crc32c::crc32c(&batch[ATTRIBUTES_AT..])
+    crc32c(&batch[ATTRIBUTES_AT..])
 }
 
 /// Gives a batch its place in the log. Outside of the checksum, which stays right.

@@ -9,6 +9,7 @@
 //! the encoding of the protocol. A struct in `stored!` is written as its fields in their order, so its declaration is the format.
 
 use bytes::Bytes;
+use highwater_protocol::checksum::crc32c;
 use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
 use highwater_protocol::messages::TierObject;
 use highwater_replica::key::Key;
@@ -56,9 +57,7 @@ fn head(kind: [u8; 4], version: u16, key: Key, object: TierObject) -> Encoder {
 }
 
 pub(crate) fn with_checksum(bytes: &[u8]) -> Bytes {
-    [bytes, &crc32c::crc32c(bytes).to_be_bytes()]
-        .concat()
-        .into()
+    [bytes, &crc32c(bytes).to_be_bytes()].concat().into()
 }
 
 pub(crate) fn seal<T: Payload>(key: Key, object: TierObject, payload: &T) -> Bytes {
@@ -75,7 +74,7 @@ pub(crate) fn open<T: Payload>(key: Key, object: TierObject, bytes: &Bytes) -> R
     require(bytes.len() >= head.len() + 4, "it is too short")?;
     let (body, crc) = bytes.split_at(bytes.len() - 4);
     require(
-        crc == crc32c::crc32c(body).to_be_bytes(),
+        crc == crc32c(body).to_be_bytes(),
         "a checksum does not match",
     )?;
     if body.starts_with(&T::KIND) && version > T::VERSION_MAX {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use highwater_protocol::checksum::crc32c;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use highwater_protocol::limits::BATCH_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::{AbortedBatches, TierObject};
@@ -72,7 +73,7 @@ impl Block {
     }
 
     pub(crate) fn verify(&self, bytes: &[u8]) -> Result<(), Flaw> {
-        let is_intact = mutate!(crc32c::crc32c(bytes) == self.crc, BlockNotVerified => true);
+        let is_intact = mutate!(crc32c(bytes) == self.crc, BlockNotVerified => true);
         require(is_intact, "the checksum of a block does not match")?;
         let end = Batches::new(bytes).try_fold(self.first, |next, batch| {
             let (header, _) = batch.ok()?;

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
+use highwater_protocol::checksum::crc32c;
 use highwater_protocol::messages::{ManifestPlace, TierObject};
 use highwater_replica::key::Key;
 
@@ -29,7 +30,7 @@ impl WrongResponses {
     /// Notes a wrong response. Fails if asking again is of no use.
     fn note(&mut self, name: &str, bytes: &[u8], flaw: Flaw) -> Result<(), TierError> {
         let name = name.to_owned();
-        self.0.push(crc32c::crc32c(bytes));
+        self.0.push(crc32c(bytes));
         match flaw {
             Flaw::Version(version) => Err(TierError::TooNew { name, version }),
             _ if self.0.len() < READS => Ok(()),

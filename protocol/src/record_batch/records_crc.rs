@@ -9,6 +9,7 @@ use super::{
     LAST_OFFSET_DELTA_AT, MAX_TIMESTAMP_AT, PRODUCER_EPOCH_AT, PRODUCER_ID_AT, RECORD_COUNT_AT,
     RECORDS_AT, producer_fields,
 };
+use crate::checksum::{crc32c, crc32c_append};
 
 /// What one zero bit does to a checksum, for each bit of it; bits reflected, as CRC-32C has them.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -80,7 +81,7 @@ pub(super) fn behind_zeros(mut checksum: u32, bytes: usize) -> u32 {
 /// When `batch` is shorter than a header.
 #[must_use]
 pub fn append_batch_crc(before: u32, header: &BatchHeader, batch: &[u8]) -> u32 {
-    let head = crc32c::crc32c_append(before, &batch[..ATTRIBUTES_AT]);
+    let head = crc32c_append(before, &batch[..ATTRIBUTES_AT]);
     behind_zeros(head, header.batch_bytes as usize - ATTRIBUTES_AT) ^ header.crc
 }
 
@@ -107,7 +108,7 @@ impl BatchHeader {
         put(BASE_SEQUENCE_AT, &sequence.to_be_bytes());
         put(RECORD_COUNT_AT, &self.record_count.to_be_bytes());
         let records = self.batch_bytes as usize - BATCH_HEADER_BYTES;
-        self.crc ^ behind_zeros(crc32c::crc32c(&head), records)
+        self.crc ^ behind_zeros(crc32c(&head), records)
     }
 }
 
@@ -132,7 +133,7 @@ mod tests {
             let mut builder = BatchBuilder::new(Compression::None, None);
             builder.push(Timestamp::from_millis(times.0.into()), None, Some(&value), &[]);
             let mut batch = builder.build().to_vec();
-            let expected = crc32c::crc32c(&batch[RECORDS_AT..]);
+            let expected = crc32c(&batch[RECORDS_AT..]);
             batch[ATTRIBUTES_AT] = unknown_attributes;
             let base_sequence = Some(Sequence::new(sequence));
             let (id, epoch) = (ProducerId::new(id), ProducerEpoch::new(epoch));
@@ -157,7 +158,7 @@ mod tests {
             let header = BatchHeader::parse(&batch).unwrap();
             joined = append_batch_crc(joined, &header, &batch[..BATCH_HEADER_BYTES]);
             file.extend_from_slice(&batch);
-            assert_eq!(joined, crc32c::crc32c(&file));
+            assert_eq!(joined, crc32c(&file));
         }
     }
 
@@ -165,8 +166,8 @@ mod tests {
     fn checksums_combine_correctly_up_to_the_maximum_batch_length() {
         for bytes in [0, 1, 100, (1 << LENGTH_BITS) - 1] {
             let zeros = vec![0; bytes];
-            let whole = crc32c::crc32c_append(crc32c::crc32c(b"head"), &zeros);
-            let joined = behind_zeros(crc32c::crc32c(b"head"), bytes) ^ crc32c::crc32c(&zeros);
+            let whole = crc32c_append(crc32c(b"head"), &zeros);
+            let joined = behind_zeros(crc32c(b"head"), bytes) ^ crc32c(&zeros);
             assert_eq!(whole, joined, "{bytes} bytes");
         }
     }

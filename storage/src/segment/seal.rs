@@ -10,6 +10,7 @@
 
 use std::path::Path;
 
+use highwater_protocol::checksum::crc32c_append;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::data_dir::layout::SegmentName;
@@ -64,7 +65,7 @@ impl RunningChecksum {
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
             Self::Crc32(hasher) => hasher.update(bytes),
-            Self::Crc32c(crc) => *crc = crc32c::crc32c_append(*crc, bytes),
+            Self::Crc32c(crc) => *crc = crc32c_append(*crc, bytes),
         }
     }
 

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
+use highwater_protocol::checksum::crc32c;
 use highwater_storage::io::map::Map;
 
 use crate::payload::Payload;
@@ -143,7 +144,7 @@ fn send_batches(stream: &mut dyn Write, mut payload: Payload, mut left: u64) -> 
             batch.extend_from_slice(value);
         }
         batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        std::hint::black_box(crc32c::crc32c(&batch));
+        std::hint::black_box(crc32c(&batch));
         stream.write_all(&batch)?;
         left -= batch.len() as u64;
     }

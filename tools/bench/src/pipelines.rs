@@ -16,6 +16,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use highwater_protocol::checksum::crc32c;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use serde::Serialize;
 
@@ -150,7 +151,7 @@ fn checked_sink_with(scratch: &Scratch, bytes: u64, write_bytes: usize) -> Resul
             peer.stream()
                 .read_exact(&mut buffer)
                 .context("receiving from the peer")?;
-            std::hint::black_box(crc32c::crc32c(&buffer));
+            std::hint::black_box(crc32c(&buffer));
             file.write_all_at(&buffer, position)
                 .context("writing the file of the sink")?;
         }

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use highwater_protocol::checksum::crc32c;
 
 use crate::cpu::cpu_time;
 use crate::peer::{CHUNK_BYTES, Peer, Role};
@@ -75,7 +76,7 @@ pub(crate) fn store(
         let left = usize::try_from(bytes - position).unwrap_or(usize::MAX);
         let chunk = &mut buffer[..left.min(CHUNK_BYTES)];
         stream.read_exact(chunk)?;
-        std::hint::black_box(crc32c::crc32c(chunk));
+        std::hint::black_box(crc32c(chunk));
         file.write_all_at(chunk, position)?;
         forward(chunk)?;
     }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use bytes::Bytes;
-use crc32c::crc32c;
 use highwater_client::TopicId;
 use highwater_config::{LoadOptions, Switch};
 use highwater_objects::{Credentials, Error, Options, Proxy, Store};
+use highwater_protocol::checksum::crc32c;
 use highwater_protocol::random::Random;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
