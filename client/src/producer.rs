@@ -192,12 +192,12 @@ impl Producer {
         core.check_open()?;
         let topic = core.topic(&record.topic).await?;
         let key = record.key.as_deref();
-        let partition = match topic.choose(record.partition, key, &*core.partitioner) {
+        let partition = match topic.choose(record.partition, key, core) {
             Ok(partition) => partition,
             Err(SendError::UnknownPartition { partition, .. }) => {
                 // The partition may have been added since the last metadata.
                 core.look_up(&record.topic, Some(partition)).await?;
-                topic.choose(record.partition, key, &*core.partitioner)?
+                topic.choose(record.partition, key, core)?
             }
             Err(error) => return Err(error),
         };
@@ -234,10 +234,13 @@ impl Producer {
             return Err(rejection.unwrap_or(SendError::MetadataPending { topic }));
         };
         let key = record.key.as_deref();
-        let partition = match topic.choose(record.partition, key, &*core.partitioner) {
+        let partition = match topic.choose(record.partition, key, core) {
             Ok(partition) => partition,
             // The partition may have been added since the last metadata.
-            Err(error) => return Err(core.look_up_meanwhile(&topic.name).unwrap_or(error)),
+            Err(error @ SendError::UnknownPartition { .. }) => {
+                return Err(core.look_up_meanwhile(&topic.name).unwrap_or(error));
+            }
+            Err(error) => return Err(error),
         };
         let headers = record.header_pairs();
         let slices = record.slices(&headers);

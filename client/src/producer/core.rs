@@ -182,8 +182,7 @@ impl ProducerCore {
     pub(super) fn adopt(&self, found: &Topic) -> Arc<ProducerTopic> {
         let new = || {
             let (name, count) = (found.name.clone(), found.partition_count());
-            let (numbering, losses) = (self.options.numbering, Arc::clone(&self.losses));
-            Arc::new(ProducerTopic::new(name, count, numbering, losses))
+            Arc::new(ProducerTopic::new(name, count))
         };
         let mut topics = self.topics.write();
         let topic = Arc::clone(topics.entry(found.name.clone()).or_insert_with(new));

@@ -43,8 +43,7 @@ impl Drop for BufferReservation<'_> {
 
 impl Target<'_> {
     fn choose(&self, record: &RecordSlices<'_>) -> Result<Arc<Partition>, SendError> {
-        self.topic
-            .choose(self.requested, record.key, &*self.core.partitioner)
+        self.topic.choose(self.requested, record.key, self.core)
     }
 
     /// Enqueues records while they belong to this partition, there is space, and the batch is not

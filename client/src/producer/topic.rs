@@ -7,7 +7,7 @@ use highwater_protocol::ids::{PartitionId, TopicName};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::losses::Losses;
+use super::core::ProducerCore;
 use super::partitioner::Partitioner;
 use super::queue::PartitionQueue;
 use super::sequences::Numbering;
@@ -31,10 +31,10 @@ pub(super) struct Partition {
 #[derive(Debug)]
 pub(super) struct ProducerTopic {
     pub(super) name: TopicName,
-    numbering: Numbering,
-    losses: Arc<Losses>,
-    partitions: RwLock<Vec<Arc<Partition>>>,
-    /// The current number of partitions, which can be smaller after the topic was created again.
+    /// Those that have had a record, each at its number. A producer may use only one of many thousands.
+    partitions: RwLock<Vec<Option<Arc<Partition>>>>,
+    /// The current number of partitions, which can be smaller after the topic was created again. Removed partitions stay until
+    /// their records are resolved, but get no new ones.
     count: AtomicU32,
     /// The generation of the client's metadata that `count` was last compared with.
     generation: AtomicU64,
@@ -43,25 +43,16 @@ pub(super) struct ProducerTopic {
 }
 
 impl ProducerTopic {
-    pub(super) fn new(
-        name: TopicName,
-        count: u32,
-        numbering: Numbering,
-        losses: Arc<Losses>,
-    ) -> Self {
+    pub(super) fn new(name: TopicName, count: u32) -> Self {
         // Producers that send only a few records must not all begin with the same partition.
         let sticky = (random_fraction() * f64::from(count)) as u32;
-        let topic = Self {
+        Self {
             name,
-            numbering,
-            losses,
             partitions: RwLock::default(),
-            count: AtomicU32::new(0),
+            count: AtomicU32::new(count),
             generation: AtomicU64::new(0),
             sticky: AtomicU32::new(sticky),
-        };
-        topic.set_count(&mut topic.partitions.write(), count);
-        topic
+        }
     }
 
     /// Takes over the number of partitions from the client's metadata, whichever of its handles has asked for that.
@@ -75,34 +66,17 @@ impl ProducerTopic {
     #[cold]
     fn catch_up_with(&self, metadata: &Metadata) {
         // Under the lock, an older count cannot replace a newer one.
-        let mut partitions = self.partitions.write();
+        let _locked = self.partitions.write();
         let generation = metadata.generation();
         if let Some(known) = metadata.topic(self.name.as_str()) {
-            self.set_count(&mut partitions, known.partition_count());
+            self.count.store(known.partition_count(), Ordering::Release);
         }
         self.generation.store(generation, Ordering::Release);
     }
 
-    /// Sets the number of partitions. Removed partitions stay until their records are resolved, but
-    /// get no new ones.
-    fn set_count(&self, partitions: &mut Vec<Arc<Partition>>, count: u32) {
-        for id in partitions.len() as u32..count {
-            let id = PartitionId::new(id);
-            let losses = Arc::clone(&self.losses);
-            let queue = PartitionQueue::new(self.name.clone(), id, self.numbering, losses);
-            partitions.push(Arc::new(Partition {
-                topic: self.name.clone(),
-                id,
-                queue: Mutex::new(queue),
-                capacity: Notify::new(),
-                unwell: AtomicBool::new(false),
-            }));
-        }
-        self.count.store(count, Ordering::Release);
-    }
-
+    /// The partitions that have had a record.
     pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
-        self.partitions.read().clone()
+        self.partitions.read().iter().flatten().cloned().collect()
     }
 
     pub(super) fn count(&self) -> u32 {
@@ -114,20 +88,49 @@ impl ProducerTopic {
         &self,
         requested: Option<PartitionId>,
         key: Option<&[u8]>,
-        partitioner: &dyn Partitioner,
+        core: &ProducerCore,
     ) -> Result<Arc<Partition>, SendError> {
         let count = self.count();
-        let id = self.pick(requested, key, count, partitioner);
-        let partitions = self.partitions.read();
-        // Partitions beyond the count no longer exist.
-        let found = partitions
-            .get(id.get() as usize)
-            .filter(|_| id.get() < count);
-        found.cloned().ok_or_else(|| SendError::UnknownPartition {
-            topic: self.name.clone(),
-            partition: id,
-            partitions: count,
-        })
+        let id = self.pick(requested, key, count, &*core.partitioner);
+        if id.get() >= count {
+            return Err(SendError::UnknownPartition {
+                topic: self.name.clone(),
+                partition: id,
+                partitions: count,
+            });
+        }
+        let found = self.partitions.read().get(id.get() as usize).cloned();
+        found.flatten().map_or_else(|| self.add(id, core), Ok)
+    }
+
+    /// Makes the queue of a partition for its first record.
+    #[cold]
+    fn add(&self, id: PartitionId, core: &ProducerCore) -> Result<Arc<Partition>, SendError> {
+        let (topic, numbering) = (self.name.clone(), core.options.numbering);
+        let mut partitions = self.partitions.write();
+        // Under the lock, so that the end of a transaction finds every queue that was made for it.
+        if numbering == Numbering::Transactional && core.identity.current(None).is_none() {
+            return Err(SendError::TransactionOver {
+                topic,
+                partition: id,
+                cause: None,
+            });
+        }
+        let index = id.get() as usize;
+        if partitions.len() <= index {
+            partitions.resize(index + 1, None);
+        }
+        let partition = partitions[index].get_or_insert_with(|| {
+            let queue = PartitionQueue::new(topic.clone(), id, numbering, Arc::clone(&core.losses));
+            Arc::new(Partition {
+                topic,
+                id,
+                queue: Mutex::new(queue),
+                capacity: Notify::new(),
+                unwell: AtomicBool::new(false),
+            })
+        });
+        Ok(Arc::clone(partition))
     }
 
     /// The number of the partition for a record.
@@ -157,8 +160,8 @@ impl ProducerTopic {
         }
         let partitions = self.partitions.read();
         let well = |id: &u32| {
-            let partition = partitions.get(*id as usize);
-            partition.is_some_and(|partition| !partition.unwell.load(Ordering::Relaxed))
+            let partition = partitions.get(*id as usize).and_then(Option::as_ref);
+            partition.is_none_or(|partition| !partition.unwell.load(Ordering::Relaxed))
         };
         let mut others = (1..count).map(|step| (from.get() + step) % count);
         let next = others.find(well).unwrap_or((from.get() + 1) % count);

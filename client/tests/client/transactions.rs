@@ -249,15 +249,18 @@ async fn a_dropped_or_leaked_transaction_is_aborted() {
 
 #[tokio::test]
 async fn records_outside_of_a_transaction_fail() {
-    let (_broker, client, mut producer) = with_producer(1).await;
+    let (_broker, client, mut producer) = with_producer(2).await;
     let transaction = soon(producer.begin()).await.unwrap();
     let other_task = transaction.producer().clone();
     send(&other_task, record(0, "a")).await;
     soon(transaction.commit()).await.unwrap();
-    let error = send_error(&other_task, record(0, "b")).await;
-    assert_eq!(error.code(), "TransactionOver");
-    commit(&mut producer, 1, "c").await;
-    assert_eq!(committed(&client).await, ["a", "c"]);
+    // The producer has used the first partition, but not the second.
+    for partition in 0..2 {
+        let error = send_error(&other_task, record(partition, "b")).await;
+        assert_eq!(error.code(), "TransactionOver");
+    }
+    commit(&mut producer, 2, "c").await;
+    assert_eq!(committed(&client).await, ["a", "c", "c"]);
 }
 
 #[tokio::test]
