@@ -224,8 +224,7 @@ fn a_crash_at_any_step_of_log_creation_or_the_first_append_loses_no_synced_recor
 fn a_log_with_an_incomplete_partition_toml_opens_with_its_records_and_gets_its_name_back() {
     let meta = testing::partition(12);
     let whole = crate::log::partition_meta::encode(&meta).into_bytes();
-    // Without only its last newline, the file still has the name.
-    let cut = (0..whole.len() - 1).map(|length| whole[..length].to_vec());
+    let cut = (0..whole.len()).map(|length| whole[..length].to_vec());
     for incomplete in cut.chain([vec![0; whole.len()]]) {
         let disk = SimDisk::new();
         let engine = start(&disk);
@@ -235,7 +234,13 @@ fn a_log_with_an_incomplete_partition_toml_opens_with_its_records_and_gets_its_n
         drop((log, engine));
         disk.crash(&mut Dice::new(1));
         disk.plant(&path, &incomplete);
-        for name in [meta.topic_id.to_string(), meta.topic.to_string()] {
+        // Without only its last newline, the file still has the name.
+        let first_name = if incomplete.len() == whole.len() - 1 {
+            meta.topic.to_string()
+        } else {
+            meta.topic_id.to_string()
+        };
+        for name in [first_name, meta.topic.to_string()] {
             let engine = start(&disk);
             let log = engine.log(&meta).unwrap();
             assert_eq!((log.meta().topic.to_string(), log.end().get()), (name, 1));
