@@ -158,6 +158,11 @@ impl Journal {
         self.is_running.load(Ordering::Acquire)
     }
 
+    /// The size of the newest ring that has run.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     /// The time after which a log with entries is synced, so that the journal can forget them; `None` unless the journal runs.
     pub(crate) fn write_back_ms(&self) -> Option<u64> {
         let after_ms = self.write_back_ms.load(Ordering::Relaxed);
@@ -365,13 +370,14 @@ impl Log {
             && let Some(active) = &writer.active
             && journal.suits_round(&active.undurable())
         {
-            if journal.fits_entry(&(active.unsynced().start..active.undurable().start)) {
+            let synced_to = active.unsynced().start;
+            let journaled_bytes = active.undurable().start - synced_to;
+            if self.shared.rounds.admits(self, journaled_bytes) {
                 let new_bytes = active.note_request();
                 drop(writer);
                 self.shared.rounds.request(self, new_bytes);
                 return;
             }
-            // A round would also write what only the journal has, and all its logs would wait for that.
             self.request_write_back();
         }
         if is_running && self.journal_range(&writer).is_some() {

@@ -129,7 +129,7 @@ impl Engine {
     /// Ends a journal that runs and is larger than this. Returns whether there was one.
     pub(crate) fn end_journal_above(&self, bytes_max: u64) -> bool {
         let journal = &self.shared.journal;
-        if !journal.is_running() || journal.bytes.load(Ordering::Relaxed) <= bytes_max {
+        if !journal.is_running() || journal.bytes() <= bytes_max {
             return false;
         }
         self.stop_journal();

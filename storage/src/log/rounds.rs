@@ -4,12 +4,9 @@
 //! A round starts the writes of all its logs, waits for all, and syncs one file, which commits the file system's own journal for
 //! all of them. Then each log gets an ordinary sync ([`crate::log::flush`]), which has little left to do. Nothing is durable before it.
 //!
-//! A round is cheap only if each log is written once, with all that its producers have in flight. Their bytes in flight are limited,
-//! so two rules bring them into step:
-//!
-//! - Requests that arrive during a round join it in another *pass*, until the producers can send no more. Otherwise each sync would
-//!   find new bytes and commit them by itself, and the acknowledgements would be spread out.
-//! - The next round waits a moment for the acknowledged producers to send again.
+//! A round is cheap only if each log is written once, with all that its producers have in flight. Bytes that arrive during a round
+//! make the syncs of their logs write and commit again. Producers limit their bytes in flight, so the next round waits until those
+//! that were acknowledged have sent again. That brings them into step.
 
 use std::io;
 use std::ops::Range;
@@ -24,16 +21,17 @@ use crate::log::Log;
 use crate::mutant::{Mutant, mutate};
 use crate::segment::tail::{Tail, to_usize};
 
-/// Producers without a limit must not prolong a round for ever.
-const PASSES_MAX: usize = 3;
-
 /// Flush threads that hang must not stop the rounds.
 const SYNCS_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The next round waits for at most this part of the time that the last one took.
-const WAIT_PART: u32 = 2;
-/// A round that has met a stall of the disk must not delay the next one in proportion.
-const WAIT_MAX: Duration = Duration::from_millis(25);
+/// The longest time between two rounds while logs wait. Producers may have a pace of their own, and a round may have met a stall.
+const WAIT_MAX: Duration = Duration::from_millis(50);
+/// When the expected bytes are there, a pause of this part of the last round suffices. The rest of a request arrives in it.
+const SETTLE_PART: u32 = 16;
+
+/// A round also writes the bytes of its logs that only the journal has, and everybody waits for that. So it stops taking such logs
+/// when it has this part of the journal's size.
+const JOURNAL_PART: u64 = 32;
 
 /// The logs for the next round, each at most once.
 #[derive(Debug, Default)]
@@ -45,24 +43,67 @@ pub(crate) struct Rounds {
 #[derive(Debug, Default)]
 struct State {
     logs: Vec<Arc<Log>>,
-    /// Of the requests since the last round began.
+    /// Of the requests for these logs.
     bytes: u64,
-    /// The next round begins with so many bytes, or else at `due`.
-    expected_bytes: u64,
-    due: Option<Instant>,
+    /// What these logs have only in the journal.
+    journaled_bytes: u64,
+    requested_at: Option<Instant>,
+    last_round: Option<Round>,
     is_stopped: bool,
 }
 
+/// A round that has ended.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    bytes: u64,
+    took: Duration,
+    ended: Instant,
+}
+
+impl State {
+    /// Whether the producers have sent again what the last round acknowledged. Requests differ a little in size.
+    fn has_expected_bytes(&self) -> bool {
+        self.last_round
+            .is_none_or(|last| self.bytes >= last.bytes - last.bytes / 8)
+    }
+
+    /// When the next round begins, unless another request arrives before. `None` means at once.
+    fn due(&self) -> Option<Instant> {
+        let last = self.last_round.filter(|_| !self.is_stopped)?;
+        let mut pause = last.took.min(WAIT_MAX / 2);
+        if self.has_expected_bytes() {
+            pause /= SETTLE_PART;
+        }
+        let quiet_since = last.ended.max(self.requested_at?);
+        Some((quiet_since + pause).min(last.ended + WAIT_MAX))
+    }
+}
+
 impl Rounds {
+    /// Whether the next round can take a log that has so many bytes only in the journal. If so, it counts them.
+    pub(crate) fn admits(&self, log: &Log, journaled_bytes: u64) -> bool {
+        if journaled_bytes == 0 || log.jobs.round.is_requested() {
+            return true;
+        }
+        let mut state = self.state.lock();
+        let has_room = state.journaled_bytes < log.shared.journal.bytes() / JOURNAL_PART;
+        if has_room {
+            state.journaled_bytes += journaled_bytes;
+        }
+        has_room
+    }
+
     /// Asks for a sync of a log in the next round. No earlier request has asked for these bytes.
     pub(crate) fn request(&self, log: &Log, new_bytes: u64) {
         let mut state = self.state.lock();
+        let before = (state.logs.is_empty(), state.has_expected_bytes());
         state.bytes += new_bytes;
+        state.requested_at = Some(Instant::now());
         // After the queue has stopped, no thread would take the log out again.
         if log.jobs.round.request() && !state.is_stopped {
             state.logs.extend(log.me.upgrade());
         }
-        let wakes = state.logs.len() == 1 || state.bytes >= state.expected_bytes;
+        let wakes = before != (state.logs.is_empty(), state.has_expected_bytes());
         drop(state);
         if wakes {
             self.ready.notify_one();
@@ -74,34 +115,22 @@ impl Rounds {
         let mut state = self.state.lock();
         let is_idle = |state: &mut State| state.logs.is_empty() && !state.is_stopped;
         self.ready.wait_while(&mut state, is_idle);
-        if let Some(due) = state.due {
-            let is_early =
-                |state: &mut State| state.bytes < state.expected_bytes && !state.is_stopped;
-            self.ready.wait_while_until(&mut state, is_early, due);
+        while let Some(due) = state.due().filter(|due| Instant::now() < *due) {
+            self.ready.wait_until(&mut state, due);
         }
         !state.logs.is_empty()
     }
 
-    /// Takes the logs of a round, and the bytes that were requested for them.
+    /// Takes the queued logs, and the bytes that were requested for them.
     fn take(&self) -> (Vec<Arc<Log>>, u64) {
         let mut state = self.state.lock();
         for log in &state.logs {
             // Cleared before the log end is read: a later request needs another round.
             log.jobs.round.take();
         }
+        state.journaled_bytes = 0;
         let logs = std::mem::take(&mut state.logs);
         (logs, std::mem::take(&mut state.bytes))
-    }
-
-    /// A round is about to acknowledge so many bytes.
-    fn expect(&self, bytes: u64) {
-        let mut state = self.state.lock();
-        // Requests differ a little in size.
-        state.expected_bytes = state.bytes + bytes - bytes / 8;
-    }
-
-    fn on_ended(&self, took: Duration) {
-        self.state.lock().due = Some(Instant::now() + WAIT_MAX.min(took / WAIT_PART));
     }
 
     /// Lets the thread end. It writes the queued logs first, unless they are discarded. An orderly close syncs them.
@@ -118,40 +147,35 @@ impl Rounds {
 /// Background task: syncs the queued logs. Returns whether there were any.
 pub(crate) fn run(shared: &Shared) -> bool {
     let began = Instant::now();
-    let (mut logs, mut bytes) = shared.rounds.take();
+    let (logs, bytes) = shared.rounds.take();
     if logs.is_empty() {
         return false;
     }
     let mut permit = shared.scheduler.round(bytes);
-    let mut last = write_all(&logs);
-    for _ in 1..PASSES_MAX {
-        let (more, more_bytes) = shared.rounds.take();
-        last = write_all(&more).or(last);
-        logs.extend(more);
-        bytes += more_bytes;
-    }
-    if let Some(last) = last {
-        last.wait(Tail::sync);
-    }
-    shared.counters.on_sync(0, began.elapsed());
-    shared.rounds.expect(bytes);
-    // On the flush threads, because each may still wait for the disk's cache, or for a lock of its log.
-    logs.iter().for_each(|log| log.request_flush());
-    if shared.has_threads() {
-        shared.flush.wait_until_taken(SYNCS_WAIT_MAX);
-    }
-    permit.bytes = bytes;
-    shared.rounds.on_ended(began.elapsed());
-    true
-}
-
-/// One pass: starts the writes of all logs, and waits for them. Returns the last.
-fn write_all(logs: &[Arc<Log>]) -> Option<Write> {
-    let mut writes: Vec<_> = logs.iter().filter_map(Write::start).collect();
+    let writes: Vec<_> = logs.iter().filter_map(Write::start).collect();
     for write in &writes {
         write.wait(Tail::await_write_out);
     }
-    writes.pop()
+    if let Some(last) = writes.last() {
+        last.wait(Tail::sync);
+    }
+    shared.counters.on_sync(0, began.elapsed());
+    // The syncs cover late bytes anyway. If all of their logs are synced, late producers are in step afterwards.
+    let (late_logs, late_bytes) = shared.rounds.take();
+    // On the flush threads, because each may still wait for the disk's cache, or for a lock of its log.
+    for log in logs.iter().chain(&late_logs) {
+        log.request_flush();
+    }
+    if shared.has_threads() {
+        shared.flush.wait_until_taken(SYNCS_WAIT_MAX);
+    }
+    permit.bytes = bytes + late_bytes;
+    shared.rounds.state.lock().last_round = Some(Round {
+        bytes: permit.bytes,
+        took: began.elapsed(),
+        ended: Instant::now(),
+    });
+    true
 }
 
 #[cfg(any(test, feature = "testing"))]
@@ -193,6 +217,39 @@ impl Write {
         if let Err(error) = mutate!(written, RoundDropsError => Ok(())) {
             let error = IoError::on("sync a segment in", self.log.dir())(error);
             self.log.sync_failed(&mut data, error);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_waits_while_acknowledged_producers_send_again_but_not_for_ever() {
+        let (ended, ms) = (Instant::now(), Duration::from_millis);
+        // The last round's time, the bytes since then, the last request, and the start of the next round.
+        for (took, bytes, requested, expected) in [
+            (16, 100, 0, 16),
+            (16, 100, 10, 26),
+            (16, 900, 10, 11),
+            (16, 100, 45, 50),
+            (9000, 100, 0, 25),
+            (16, 100, 9000, 50),
+        ] {
+            let mut state = State {
+                bytes,
+                requested_at: Some(ended + ms(requested)),
+                last_round: Some(Round {
+                    bytes: 1000,
+                    took: ms(took),
+                    ended,
+                }),
+                ..State::default()
+            };
+            assert_eq!(state.due(), Some(ended + ms(expected)));
+            state.is_stopped = true;
+            assert_eq!(state.due(), None);
         }
     }
 }

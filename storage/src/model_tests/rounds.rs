@@ -23,17 +23,19 @@ fn a_round_takes_medium_appends_and_leaves_small_ones_to_the_journal() {
 }
 
 #[test]
-fn a_log_with_a_backlog_in_the_journal_is_written_back_before_it_joins_a_round() {
+fn logs_with_a_backlog_in_the_journal_join_the_rounds_one_after_the_other() {
     let engine = testing::start(&SimDisk::new());
     engine.allow_compaction().unwrap();
     engine.replay_journal().unwrap();
-    let log = testing::create(&engine, meta());
+    let logs = [0, 1].map(|number| testing::create(&engine, testing::partition(number)));
     let commits_of = |bytes: usize| {
         let before = engine.stats().journal_commits;
-        append_to(&log, &batch(1, bytes, 1, 1)).unwrap();
-        log.request_durable();
+        for log in &logs {
+            append_to(log, &batch(1, bytes, 1, 1)).unwrap();
+            log.request_durable();
+        }
         engine.run_pending();
-        assert_eq!(log.durable_end(), log.end());
+        assert!(logs.iter().all(|log| log.durable_end() == log.end()));
         engine.stats().journal_commits - before
     };
     // These allocate space, and show that a journal is needed.
@@ -41,9 +43,9 @@ fn a_log_with_a_backlog_in_the_journal_is_written_back_before_it_joins_a_round()
         commits_of(bytes);
     }
     engine.keep_journal(Some(256 << 10)).unwrap();
-    assert_eq!([40_000; 2].map(commits_of), [1, 1]);
+    assert_eq!([20_000; 2].map(commits_of), [1, 1]);
     engine.use_rounds(true);
-    assert_eq!([40_000; 2].map(commits_of), [1, 0]);
+    assert_eq!([20_000; 2].map(commits_of), [1, 0]);
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! but costs an operation for each log. Which is faster depends on the disk and on the load, so both are measured:
 //!
 //! - While the load is light, the journal takes all, for its latency.
-//! - Under a heavy load, rounds are tried. They stay for as long as they store a tenth more bytes a second than the journal did.
+//! - Under a heavy load, rounds are tried. They stay unless they store a tenth fewer bytes a second than the journal did, because at
+//!   the same rate they leave half of the disk to other work.
 //! - The loser gets another turn later, because disks and loads change.
 
 use std::time::{Duration, Instant};
@@ -12,17 +13,18 @@ use std::time::{Duration, Instant};
 /// A smaller commit waits for the latency of the disk, and not for its rate.
 const LARGE_COMMIT_BYTES: u64 = 64 << 10;
 
-/// The load is *heavy* in a period of this length if large commits were in flight for half of it. For rounds, which pause between
-/// them, a quarter is enough.
+/// The load is *heavy* in a period of this length if large commits were in flight for three quarters of it. For rounds, which pause
+/// between them, one quarter is enough.
 const PERIOD: Duration = Duration::from_millis(50);
-/// A volume lets a burst through before it holds to its rate, so the start of a heavy load is not measured.
-const WARM_UP: Duration = Duration::from_millis(100);
+/// The journal's first time under a heavy load is not measured. A volume lets a burst through before it holds to its rate, and the
+/// write-back begins late.
+const WARM_UP: Duration = Duration::from_millis(400);
 /// The shortest time for which a route is measured before it is judged.
-const TRIAL: Duration = Duration::from_millis(200);
+const TRIAL: Duration = Duration::from_millis(300);
 /// A rate is that of about this much of the recent time.
 const MEMORY: Duration = Duration::from_secs(1);
 
-/// For how much time of a heavy load the winner is used, before the loser is measured again. It doubles with each further win.
+/// For how long the winner is used before the loser is measured again. It grows fourfold with each further win.
 const TERM_MIN: Duration = Duration::from_secs(4);
 const TERM_MAX: Duration = Duration::from_secs(32);
 
@@ -67,10 +69,12 @@ pub(super) struct Route {
     period: Written,
     /// The time that the large commits of this period took.
     busy: Duration,
-    /// For how long the load has been heavy; zero while it is light.
+    /// The time since large commits last kept the disk busy.
+    calm_for: Duration,
+    /// For how long this way has had a heavy load; zero while the load is light.
     heavy_for: Duration,
     way: Way,
-    /// For how much more time of a heavy load that way is used at least, unless it is that of rounds and they lose.
+    /// The rest of its term. That of rounds passes only under a heavy load, and ends early if they lose.
     left: Duration,
     by_journal: Written,
     by_rounds: Written,
@@ -84,6 +88,7 @@ impl Route {
             period_began: now,
             period: Written::default(),
             busy: Duration::ZERO,
+            calm_for: Duration::ZERO,
             heavy_for: Duration::ZERO,
             way: Way::Journal,
             left: Duration::ZERO,
@@ -126,19 +131,33 @@ impl Route {
             time,
             ..std::mem::take(&mut self.period)
         };
-        let part = if self.uses_rounds() { 4 } else { 2 };
-        if std::mem::take(&mut self.busy) < time / part {
+        let is_heavy = self.is_heavy(period);
+        if is_heavy || self.way == Way::Journal {
+            self.left = self.left.saturating_sub(time);
+        }
+        if !is_heavy {
             self.heavy_for = Duration::ZERO;
             return;
         }
-        let is_warm = self.heavy_for >= WARM_UP;
-        self.heavy_for += time;
-        self.left = self.left.saturating_sub(time);
         if self.way == Way::Rounds {
             self.judge_rounds(period);
-        } else if is_warm {
+        } else if self.heavy_for >= WARM_UP {
             self.measure_journal(period);
         }
+        self.heavy_for += time;
+    }
+
+    /// Whether the load was heavy in the period that has just ended.
+    fn is_heavy(&mut self, period: Written) -> bool {
+        let quarters = if self.way == Way::Rounds { 1 } else { 3 };
+        if 4 * std::mem::take(&mut self.busy) >= quarters * period.time {
+            self.calm_for = Duration::ZERO;
+            return true;
+        }
+        self.calm_for += period.time;
+        // No commit ends while a full journal waits for its logs, or while a long round is in flight. The disk writes all the same.
+        let keeps_rate = 2 * period.rate() > self.by_journal.rate();
+        keeps_rate && self.calm_for < MEMORY && !self.heavy_for.is_zero()
     }
 
     fn measure_journal(&mut self, period: Written) {
@@ -150,31 +169,29 @@ impl Route {
     }
 
     fn judge_rounds(&mut self, period: Written) {
-        // Until its write-back, a log stays in the journal.
+        // It takes some rounds until they have written what only the journal had.
         let is_switching = self.left + MEMORY > self.next_term(Way::Rounds)
             && period.journal_bytes > period.segment_bytes / 8;
-        if !is_switching {
+        // The start of a heavy load has gone through the journal too, and follows a pause.
+        if !is_switching && self.heavy_for >= 2 * PERIOD {
             self.by_rounds.add(period);
         }
-        // The journal also answers sooner.
-        let is_better = 10 * self.by_rounds.rate() >= 11 * self.by_journal.rate();
-        if self.by_rounds.time >= TRIAL && !is_better {
+        let is_slower = 10 * self.by_rounds.rate() < 9 * self.by_journal.rate();
+        if self.by_rounds.time >= TRIAL && is_slower {
             self.left = self.next_term(Way::Journal);
             self.term = (Way::Journal, self.left);
         } else if self.left.is_zero() {
             self.term = (Way::Rounds, self.next_term(Way::Rounds));
-            // A disk with bytes to spare shows the rate of the journal only when its write-back has begun.
-            self.left = MEMORY;
         } else {
             return;
         }
-        self.way = Way::Journal;
+        (self.way, self.heavy_for) = (Way::Journal, Duration::ZERO);
         self.by_journal = Written::default();
     }
 
     fn next_term(&self, winner: Way) -> Duration {
         match self.term {
-            (last, term) if last == winner => (2 * term).clamp(TERM_MIN, TERM_MAX),
+            (last, term) if last == winner => (4 * term).clamp(TERM_MIN, TERM_MAX),
             _ => TERM_MIN,
         }
     }
@@ -239,6 +256,8 @@ mod tests {
         for (volume, kib, logs, has_rounds) in [
             (CLOUD, 80, 6, true),
             (CLOUD, 48, 100, true),
+            // Rounds are 3% slower here, and write half as much.
+            (CLOUD, 48, 6, true),
             (CLOUD, 16, 1000, false),
             (FEW_OPERATIONS, 48, 100, false),
             (SPINNING, 48, 100, false),
@@ -254,6 +273,36 @@ mod tests {
     }
 
     #[test]
+    fn a_loss_of_rounds_does_not_bind_a_load_that_comes_much_later() {
+        let mut run = Run::new();
+        assert!(run.percent_in_rounds(CLOUD, (16, 1000, Duration::ZERO), 60) < 6);
+        run.now += TERM_MAX;
+        assert!(run.percent_in_rounds(CLOUD, (48, 100, Duration::ZERO), 4) > 75);
+    }
+
+    #[test]
+    fn a_load_stays_heavy_while_a_full_journal_waits_for_its_logs_but_not_for_ever() {
+        let mut run = Run::new();
+        run.percent_in_rounds(CLOUD, (16, 1000, Duration::ZERO), 2);
+        for tenth in 1..=10 {
+            run.now += SECOND / 10;
+            run.route.on_segment_written(12 << 20);
+            run.route.on_block(4096, SECOND / 1000, run.now);
+            assert_eq!(run.route.heavy_for.is_zero(), tenth == 10, "{tenth}");
+        }
+    }
+
+    #[test]
+    fn rounds_are_not_judged_by_the_pauses_between_bursts() {
+        let (mut run, heavy) = (Run::new(), (48, 100, Duration::ZERO));
+        run.percent_in_rounds(CLOUD, heavy, 10);
+        for _ in 0..10 {
+            run.now += SECOND / 8;
+            assert!(run.percent_in_rounds(CLOUD, heavy, 1) > 80);
+        }
+    }
+
+    #[test]
     fn a_light_load_never_leaves_the_journal() {
         for load in [(16, 1, Duration::ZERO), (16, 64, SECOND / 10)] {
             assert_eq!(Run::new().percent_in_rounds(CLOUD, load, 60), 0, "{load:?}");
@@ -264,7 +313,7 @@ mod tests {
     fn the_route_follows_a_change_of_the_load_or_of_the_disk() {
         let (heavy, light) = ((48, 100, Duration::ZERO), (16, 1, Duration::ZERO));
         let mut run = Run::new();
-        assert!(run.percent_in_rounds(CLOUD, heavy, 3) > 80);
+        assert!(run.percent_in_rounds(CLOUD, heavy, 4) > 80);
         assert!(run.percent_in_rounds(CLOUD, light, 5) < 3);
         assert!(run.percent_in_rounds(CLOUD, heavy, 10) > 80);
         run.percent_in_rounds(SPINNING, heavy, 30);
