@@ -3,7 +3,7 @@
 //! - [`ids`] the newtypes, [`limits`] the hard bounds, [`error_code`] the one table of errors
 //! - [`codec`] how values lie on the wire; [`frame`] how requests and responses are delimited;
 //!   [`api`] which there are; [`messages`] one file per API; [`schema`] their layouts as values
-//! - [`record_batch`] the batch header and its checks, [`record`] records inside of it,
+//! - [`record_batch`] the batch header and its checks, [`checksum`] its CRC, [`record`] records inside of it,
 //!   [`batch_builder`] making one, [`compression`] the codecs; [`compacted_batch`] what compaction leaves of one,
 //!   [`control_batch`] those that brokers write themselves
 //! - [`metadata_record`] what the metadata log is made of; [`shard_record`] the format of the records of coordinators,

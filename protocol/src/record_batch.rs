@@ -419,7 +419,6 @@ const fn counts(header: &BatchHeader) -> BatchError {
 /// When `batch` is shorter than a header.
 #[must_use]
 pub fn batch_crc(batch: &[u8]) -> u32 {
-    // The crate `crc-fast` is faster only with AVX-512, and slower without.
     crc32c(&batch[ATTRIBUTES_AT..])
 }
 

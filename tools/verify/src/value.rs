@@ -72,7 +72,7 @@ impl ValueId {
 }
 
 fn seal(mut value: Vec<u8>) -> Vec<u8> {
-    let crc = crc_fast::crc32_iscsi(&value);
+    let crc = crc32c::crc32c(&value);
     value.extend_from_slice(format!(":{crc:08x}").as_bytes());
     value
 }
@@ -138,7 +138,7 @@ impl Seen {
     fn sound(bytes: &[u8]) -> Option<ValueId> {
         let (body, crc) = bytes.split_at_checked(bytes.len().checked_sub(CRC_BYTES)?)?;
         let crc = std::str::from_utf8(crc.strip_prefix(b":")?).ok()?;
-        if u32::from_str_radix(crc, 16).ok()? != crc_fast::crc32_iscsi(body) {
+        if u32::from_str_radix(crc, 16).ok()? != crc32c::crc32c(body) {
             return None;
         }
         let mut parts = body.splitn(3, |byte| *byte == b':');
