@@ -1,5 +1,6 @@
 //! The producer's view of a topic's partitions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
@@ -31,8 +32,8 @@ pub(super) struct Partition {
 #[derive(Debug)]
 pub(super) struct ProducerTopic {
     pub(super) name: TopicName,
-    /// Those that have had a record, each at its number. A producer may use only one of many thousands.
-    partitions: RwLock<Vec<Option<Arc<Partition>>>>,
+    /// Those that have had a record. A producer may use only one of many thousands.
+    partitions: RwLock<BTreeMap<PartitionId, Arc<Partition>>>,
     /// The current number of partitions, which can be smaller after the topic was created again. Removed partitions stay until
     /// their records are resolved, but get no new ones.
     count: AtomicU32,
@@ -76,7 +77,7 @@ impl ProducerTopic {
 
     /// The partitions that have had a record.
     pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
-        self.partitions.read().iter().flatten().cloned().collect()
+        self.partitions.read().values().cloned().collect()
     }
 
     pub(super) fn count(&self) -> u32 {
@@ -99,8 +100,8 @@ impl ProducerTopic {
                 partitions: count,
             });
         }
-        let found = self.partitions.read().get(id.get() as usize).cloned();
-        found.flatten().map_or_else(|| self.add(id, core), Ok)
+        let found = self.partitions.read().get(&id).cloned();
+        found.map_or_else(|| self.add(id, core), Ok)
     }
 
     /// Makes the queue of a partition for its first record.
@@ -116,11 +117,7 @@ impl ProducerTopic {
                 cause: None,
             });
         }
-        let index = id.get() as usize;
-        if partitions.len() <= index {
-            partitions.resize(index + 1, None);
-        }
-        let partition = partitions[index].get_or_insert_with(|| {
+        let partition = partitions.entry(id).or_insert_with(|| {
             let queue = PartitionQueue::new(topic.clone(), id, numbering, Arc::clone(&core.losses));
             Arc::new(Partition {
                 topic,
@@ -160,7 +157,7 @@ impl ProducerTopic {
         }
         let partitions = self.partitions.read();
         let well = |id: &u32| {
-            let partition = partitions.get(*id as usize).and_then(Option::as_ref);
+            let partition = partitions.get(&PartitionId::new(*id));
             partition.is_none_or(|partition| !partition.unwell.load(Ordering::Relaxed))
         };
         let mut others = (1..count).map(|step| (from.get() + step) % count);
