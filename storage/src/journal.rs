@@ -22,8 +22,8 @@
 //! end, `contents` and `replay` the start. `requests` has the queue, and `commit_delay` decides when a commit waits for more
 //! requests. `followers` decides the same for the responses to followers.
 //!
-//! Lock order: `Log::sync`, `Log::data`, `flights`, `ring` or whatever the callbacks take, `Log::writer`. `keeping` comes
-//! before `Log::data`, `flights` and `Engine::stored`.
+//! Lock order: `Log::sync`, `Log::data`, `flights`, `ring` or whatever the callbacks take, `Log::writer`, the queues.
+//! `keeping` comes before `Log::data`, `flights` and `Engine::stored`.
 
 pub(crate) mod block;
 mod commit_delay;

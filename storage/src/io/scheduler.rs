@@ -118,6 +118,8 @@ pub(crate) struct IoPermit<'a> {
     measure: Measure,
     /// The bytes to read or write.
     pub(crate) bytes: u64,
+    /// Of a round: those of the bytes that arrived after it had begun.
+    pub(crate) late_bytes: u64,
     /// What it counts against the window.
     charged_bytes: u64,
     began: Instant,
@@ -190,6 +192,7 @@ impl Scheduler {
             work,
             measure,
             bytes: wanted,
+            late_bytes: 0,
             charged_bytes: wanted,
             began: requested_at,
         };
@@ -254,7 +257,7 @@ impl Scheduler {
         self.overlaps_commits.load(Ordering::Relaxed)
     }
 
-    /// Whether rounds store more bytes a second than the journal, under a load for which that matters.
+    /// Whether the load is heavy, and rounds suit it better than the journal.
     pub(crate) fn uses_rounds(&self) -> bool {
         self.uses_rounds.load(Ordering::Relaxed)
     }
@@ -290,7 +293,9 @@ impl IoPermit<'_> {
     fn report_to(&self, route: &mut Route, now: Instant) {
         match (self.measure, self.work) {
             (Measure::JournalCommit, _) => route.on_block(self.bytes, now - self.began, now),
-            (Measure::Round, _) => route.on_round(self.bytes, now - self.began, now),
+            (Measure::Round, _) => {
+                route.on_round(self.bytes, self.late_bytes, now - self.began, now)
+            }
             (Measure::Transfer | Measure::Sync, Work::Commit | Work::WriteBack) => {
                 route.on_segment_written(self.bytes);
             }

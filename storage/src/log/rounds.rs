@@ -24,7 +24,8 @@ use crate::segment::tail::{Tail, to_usize};
 /// Flush threads that hang must not stop the rounds.
 const SYNCS_WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The longest time between two rounds while logs wait. Producers may have a pace of their own, and a round may have met a stall.
+/// Producers may have a pace of their own, so logs wait at most twice as long as the last round took. It may have met a stall, so
+/// they never wait longer than this.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 /// When the expected bytes are there, a pause of this part of the last round suffices. The rest of a request arrives in it.
 const SETTLE_PART: u32 = 16;
@@ -75,7 +76,7 @@ impl State {
             pause /= SETTLE_PART;
         }
         let quiet_since = last.ended.max(self.requested_at?);
-        Some((quiet_since + pause).min(last.ended + WAIT_MAX))
+        Some((quiet_since + pause).min(last.ended + WAIT_MAX.min(2 * last.took)))
     }
 }
 
@@ -169,7 +170,7 @@ pub(crate) fn run(shared: &Shared) -> bool {
     if shared.has_threads() {
         shared.flush.wait_until_taken(SYNCS_WAIT_MAX);
     }
-    permit.bytes = bytes + late_bytes;
+    (permit.bytes, permit.late_bytes) = (bytes + late_bytes, late_bytes);
     shared.rounds.state.lock().last_round = Some(Round {
         bytes: permit.bytes,
         took: began.elapsed(),
@@ -233,9 +234,10 @@ mod tests {
             (16, 100, 0, 16),
             (16, 100, 10, 26),
             (16, 900, 10, 11),
-            (16, 100, 45, 50),
+            (16, 100, 30, 32),
+            (16, 100, 9000, 32),
             (9000, 100, 0, 25),
-            (16, 100, 9000, 50),
+            (9000, 100, 40, 50),
         ] {
             let mut state = State {
                 bytes,

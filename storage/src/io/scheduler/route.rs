@@ -4,8 +4,9 @@
 //! but costs an operation for each log. Which is faster depends on the disk and on the load, so both are measured:
 //!
 //! - While the load is light, the journal takes all, for its latency.
-//! - Under a heavy load, rounds are tried. They stay unless they store a tenth fewer bytes a second than the journal did, because at
-//!   the same rate they leave half of the disk to other work.
+//! - Under a heavy load, rounds are tried. They stay for as long as they store a tenth more bytes a second than the journal did.
+//! - If the producers wait for their acknowledgements, about the same rate is enough: then the latency is the same too, and rounds leave
+//!   half of the disk to other work. Producers with a pace of their own get the same rate either way, and only wait longer for rounds.
 //! - The loser gets another turn later, because disks and loads change.
 
 use std::time::{Duration, Instant};
@@ -34,6 +35,8 @@ struct Written {
     time: Duration,
     segment_bytes: u64,
     journal_bytes: u64,
+    /// Of the segments' bytes, those that arrived during a round. Their producers did not wait for it.
+    late_bytes: u64,
 }
 
 impl Written {
@@ -42,10 +45,12 @@ impl Written {
             self.time /= 2;
             self.segment_bytes /= 2;
             self.journal_bytes /= 2;
+            self.late_bytes /= 2;
         }
         self.time += more.time;
         self.segment_bytes += more.segment_bytes;
         self.journal_bytes += more.journal_bytes;
+        self.late_bytes += more.late_bytes;
     }
 
     /// The bytes a second that could be stored in the long run. What the journal is ahead of the segments is only half done.
@@ -114,7 +119,8 @@ impl Route {
     }
 
     /// A round has ended. Its syncs report their bytes themselves.
-    pub(super) fn on_round(&mut self, bytes: u64, took: Duration, now: Instant) {
+    pub(super) fn on_round(&mut self, bytes: u64, late_bytes: u64, took: Duration, now: Instant) {
+        self.period.late_bytes += late_bytes;
         self.on_commit(bytes, took, now);
     }
 
@@ -136,8 +142,7 @@ impl Route {
             self.left = self.left.saturating_sub(time);
         }
         if !is_heavy {
-            self.heavy_for = Duration::ZERO;
-            return;
+            return self.on_light_period(now);
         }
         if self.way == Way::Rounds {
             self.judge_rounds(period);
@@ -157,7 +162,19 @@ impl Route {
         self.calm_for += period.time;
         // No commit ends while a full journal waits for its logs, or while a long round is in flight. The disk writes all the same.
         let keeps_rate = 2 * period.rate() > self.by_journal.rate();
-        keeps_rate && self.calm_for < MEMORY && !self.heavy_for.is_zero()
+        // One slow commit must not make a trickle pass for a heavy load.
+        let was_heavy_for = (self.heavy_for + period.time).saturating_sub(self.calm_for);
+        keeps_rate && self.calm_for < MEMORY.min(was_heavy_for)
+    }
+
+    /// The next heavy load may be another one.
+    fn on_light_period(&mut self, now: Instant) {
+        self.heavy_for = Duration::ZERO;
+        if self.calm_for >= TERM_MAX {
+            *self = Self::new(now);
+        } else if self.way == Way::Journal {
+            self.by_journal = Written::default();
+        }
     }
 
     fn measure_journal(&mut self, period: Written) {
@@ -176,8 +193,10 @@ impl Route {
         if !is_switching && self.heavy_for >= 2 * PERIOD {
             self.by_rounds.add(period);
         }
-        let is_slower = 10 * self.by_rounds.rate() < 9 * self.by_journal.rate();
-        if self.by_rounds.time >= TRIAL && is_slower {
+        let is_in_step = self.by_rounds.late_bytes <= self.by_rounds.segment_bytes / 5;
+        let tenths = if is_in_step { 9 } else { 11 };
+        let has_lost = 10 * self.by_rounds.rate() < tenths * self.by_journal.rate();
+        if self.by_rounds.time >= TRIAL && has_lost {
             self.left = self.next_term(Way::Journal);
             self.term = (Way::Journal, self.left);
         } else if self.left.is_zero() {
@@ -215,13 +234,19 @@ mod tests {
     struct Run {
         route: Route,
         now: Instant,
+        /// Half of the bytes of each round arrive during it.
+        has_own_pace: bool,
     }
 
     impl Run {
         fn new() -> Self {
             let now = Instant::now();
             let route = Route::new(now);
-            Self { route, now }
+            Self {
+                route,
+                now,
+                has_own_pace: false,
+            }
         }
 
         /// Returns the percentage of the time in which rounds were used.
@@ -239,7 +264,8 @@ mod tests {
                     let took = time(logs + 2, bytes, 3);
                     self.now += took;
                     in_rounds += took + pause;
-                    self.route.on_round(bytes, took, self.now);
+                    let late_bytes = u64::from(self.has_own_pace) * bytes / 2;
+                    self.route.on_round(bytes, late_bytes, took, self.now);
                 } else {
                     let took = time((2 * bytes).div_ceil(256 << 10), 2 * bytes, 1);
                     self.now += took;
@@ -300,6 +326,35 @@ mod tests {
             run.now += SECOND / 8;
             assert!(run.percent_in_rounds(CLOUD, heavy, 1) > 80);
         }
+    }
+
+    #[test]
+    fn producers_with_a_pace_of_their_own_get_rounds_only_if_those_store_more() {
+        for (logs, expected) in [(6, 0..6), (100, 90..101)] {
+            let mut run = Run::new();
+            run.has_own_pace = true;
+            let percent = run.percent_in_rounds(CLOUD, (48, logs, Duration::ZERO), 300);
+            assert!(expected.contains(&percent), "{logs}: {percent}");
+        }
+    }
+
+    #[test]
+    fn a_slow_commit_now_and_then_does_not_make_a_load_heavy() {
+        let mut run = Run::new();
+        for _ in 0..20 {
+            run.now += PERIOD;
+            run.route.on_block(LARGE_COMMIT_BYTES, PERIOD, run.now);
+            assert_eq!(run.percent_in_rounds(CLOUD, (16, 1, Duration::ZERO), 1), 0);
+        }
+    }
+
+    #[test]
+    fn a_win_of_rounds_does_not_bind_a_load_that_comes_much_later() {
+        let mut run = Run::new();
+        run.percent_in_rounds(CLOUD, (48, 100, Duration::ZERO), 10);
+        run.now += TERM_MAX;
+        let moderate = (16, 32, Duration::from_millis(15));
+        assert_eq!(run.percent_in_rounds(CLOUD, moderate, 10), 0);
     }
 
     #[test]
