@@ -294,7 +294,7 @@ impl IoPermit<'_> {
         match (self.measure, self.work) {
             (Measure::JournalCommit, _) => route.on_block(self.bytes, now - self.began, now),
             (Measure::Round, _) => {
-                route.on_round(self.bytes, self.late_bytes, now - self.began, now)
+                route.on_round(self.bytes, self.late_bytes, now - self.began, now);
             }
             (Measure::Transfer | Measure::Sync, Work::Commit | Work::WriteBack) => {
                 route.on_segment_written(self.bytes);
