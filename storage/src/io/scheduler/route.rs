@@ -19,9 +19,9 @@ const LARGE_COMMIT_BYTES: u64 = 64 << 10;
 const PERIOD: Duration = Duration::from_millis(50);
 /// The journal's first time under a heavy load is not measured. A volume lets a burst through before it holds to its rate, and the
 /// write-back begins late.
-const WARM_UP: Duration = Duration::from_millis(400);
+const WARM_UP: Duration = Duration::from_millis(300);
 /// The shortest time for which a route is measured before it is judged.
-const TRIAL: Duration = Duration::from_millis(300);
+const TRIAL: Duration = Duration::from_millis(200);
 /// A rate is that of about this much of the recent time.
 const MEMORY: Duration = Duration::from_secs(1);
 
@@ -299,11 +299,14 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_of_rounds_does_not_bind_a_load_that_comes_much_later() {
-        let mut run = Run::new();
-        assert!(run.percent_in_rounds(CLOUD, (16, 1000, Duration::ZERO), 60) < 6);
-        run.now += TERM_MAX;
-        assert!(run.percent_in_rounds(CLOUD, (48, 100, Duration::ZERO), 4) > 75);
+    fn a_loss_of_rounds_does_not_bind_a_load_that_comes_after_its_term() {
+        for (seconds, term) in [(2, TERM_MIN), (60, TERM_MAX)] {
+            let mut run = Run::new();
+            run.percent_in_rounds(CLOUD, (16, 1000, Duration::ZERO), seconds);
+            assert_eq!(run.route.term, (Way::Journal, term));
+            run.now += term;
+            assert!(run.percent_in_rounds(CLOUD, (48, 100, Duration::ZERO), 4) > 75);
+        }
     }
 
     #[test]
@@ -368,7 +371,7 @@ mod tests {
     fn the_route_follows_a_change_of_the_load_or_of_the_disk() {
         let (heavy, light) = ((48, 100, Duration::ZERO), (16, 1, Duration::ZERO));
         let mut run = Run::new();
-        assert!(run.percent_in_rounds(CLOUD, heavy, 4) > 80);
+        assert!(run.percent_in_rounds(CLOUD, heavy, 3) > 80);
         assert!(run.percent_in_rounds(CLOUD, light, 5) < 3);
         assert!(run.percent_in_rounds(CLOUD, heavy, 10) > 80);
         run.percent_in_rounds(SPINNING, heavy, 30);
