@@ -7,4 +7,3 @@ mod healing;
 mod placement;
 mod reassignment;
 mod safe_mode;
-mod tick_cost;

@@ -3,10 +3,11 @@
 //! The active controller decides while it holds the lock that heartbeats need, so a slow decision delays them:
 //!
 //! ```text
-//! cargo test --profile dist -p highwater-cluster --test cluster -- --ignored --nocapture decision
+//! cargo bench -p highwater-cluster --bench decisions
 //! ```
 //!
 //! The plan for an added broker is not part of a decision, but its waves are.
+#![allow(clippy::unwrap_used, reason = "a step that fails ends the benchmark")]
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,11 @@ use highwater_cluster::placement::healing::HealingSettings;
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId};
 use highwater_protocol::messages::BrokerHeartbeatRequest;
 
-use super::cluster::{Cluster, DRAINING, node};
+use cluster::{Cluster, DRAINING, node};
+
+#[allow(dead_code, reason = "the tests of the planners use the rest")]
+#[path = "../tests/cluster/planners/cluster.rs"]
+mod cluster;
 
 const BROKERS: u32 = 6;
 const TOPICS: u32 = 30;
@@ -165,9 +170,7 @@ fn longest_decisions() -> [Duration; 5] {
     ]
 }
 
-#[test]
-#[ignore = "measures time"]
-fn a_controller_decision_is_fast_with_very_many_partitions() {
+fn main() {
     let rounds: Vec<_> = (0..7).map(|_| longest_decisions()).collect();
     let events = [
         "quiet",
