@@ -367,6 +367,7 @@ impl Log {
         let writer = self.writer.lock();
         let is_running = journal.is_running();
         if self.shared.scheduler.uses_rounds()
+            && !self.shared.rounds.is_stalled()
             && let Some(active) = &writer.active
             && journal.suits_round(&active.undurable())
         {

@@ -9,6 +9,7 @@
 //! | `hw-journal` | commits of the journal, shared by all logs | `request_durable` |
 //! | `hw-overlap` | the same, while another commit is in flight on a distant disk | `request_durable` |
 //! | `hw-round` | the direct syncs of many logs at once, while the disk is short of bytes | `request_durable` |
+//! | `hw-round-watch` | passes the logs of a round that hangs to the flush threads | a timer, while rounds run |
 //! | `hw-checkpoints` | writes the checkpoints that logs share | a sync that has moved a recovery point |
 //! | `hw-read-ahead` | loads what a reader of cold records will want next | `bring_in` |
 //! | `hw-maintain` | seals, repairs, deletions | a roll, a damaged index, a long trim, a deleted log |
@@ -348,6 +349,7 @@ impl Threads {
                 rounds::run(shared);
             }
         })?;
+        threads.spawn("hw-round-watch", shared, rounds::watch)?;
         threads.spawn("hw-checkpoints", shared, |shared| {
             while shared.checkpoints.wait() {
                 checkpoints::write(shared);

@@ -7,10 +7,14 @@
 //! A round is cheap only if each log is written once, with all that its producers have in flight. Bytes that arrive during a round
 //! make the syncs of their logs write and commit again. Producers limit their bytes in flight, so the next round waits until those
 //! that were acknowledged have sent again. That brings them into step.
+//!
+//! One thread waits for the files of a round in turn, and a file that hangs must not stop the others. So a second one [watches](watch)
+//! it, and appends take their usual ways for as long as a round is *stalled*.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -23,6 +27,8 @@ use crate::segment::tail::{Tail, to_usize};
 
 /// Flush threads that hang must not stop the rounds.
 const SYNCS_WAIT_MAX: Duration = Duration::from_millis(250);
+/// A round is stalled if none of its operations ends in this time. A slow disk still ends one after the other.
+const STALL: Duration = Duration::from_millis(500);
 
 /// Producers may have a pace of their own, so logs wait at most twice as long as the last round took. It may have met a stall, so
 /// they never wait longer than this.
@@ -39,6 +45,11 @@ const JOURNAL_PART: u64 = 32;
 pub(crate) struct Rounds {
     state: Mutex<State>,
     ready: Condvar,
+    has_begun: Condvar,
+    /// Counts the rounds that have begun, and the operations that they have ended.
+    steps: AtomicU64,
+    /// Changed under the lock.
+    is_stalled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +60,8 @@ struct State {
     /// What these logs have only in the journal.
     journaled_bytes: u64,
     requested_at: Option<Instant>,
+    /// The logs of the round in flight, until its stall is noticed.
+    in_flight: Option<Arc<[Arc<Log>]>>,
     last_round: Option<Round>,
     is_stopped: bool,
 }
@@ -81,6 +94,11 @@ impl State {
 }
 
 impl Rounds {
+    /// Whether a request would wait for a file that hangs.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
     /// Whether the next round can take a log that has so many bytes only in the journal. If so, it counts them.
     pub(crate) fn admits(&self, log: &Log, journaled_bytes: u64) -> bool {
         if journaled_bytes == 0 || log.jobs.round.is_requested() {
@@ -134,7 +152,44 @@ impl Rounds {
         (logs, std::mem::take(&mut state.bytes))
     }
 
-    /// Lets the thread end. It writes the queued logs first, unless they are discarded. An orderly close syncs them.
+    fn begin(&self, logs: &Arc<[Arc<Log>]>) {
+        self.step();
+        self.state.lock().in_flight = Some(Arc::clone(logs));
+        self.has_begun.notify_one();
+    }
+
+    fn step(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn end(&self, round: Round) {
+        let mut state = self.state.lock();
+        (state.in_flight, state.last_round) = (None, Some(round));
+        self.is_stalled.store(false, Ordering::Relaxed);
+    }
+
+    /// Waits until a round is stalled, and returns its logs. While that lasts, it returns no logs at intervals, because a request may
+    /// just have missed the news. Returns `None` when the queue is stopped.
+    fn wait_for_stall(&self) -> Option<Arc<[Arc<Log>]>> {
+        let is_running = |state: &State| state.in_flight.is_some() || self.is_stalled();
+        let mut state = self.state.lock();
+        loop {
+            let is_idle = |state: &mut State| !is_running(state) && !state.is_stopped;
+            self.has_begun.wait_while(&mut state, is_idle);
+            let steps = self.steps.load(Ordering::Relaxed);
+            self.has_begun
+                .wait_while_for(&mut state, |state| !state.is_stopped, STALL);
+            if state.is_stopped {
+                return None;
+            }
+            if is_running(&state) && steps == self.steps.load(Ordering::Relaxed) {
+                self.is_stalled.store(true, Ordering::Relaxed);
+                return Some(state.in_flight.take().unwrap_or_default());
+            }
+        }
+    }
+
+    /// Lets the threads end. The queued logs are written first, unless they are discarded. An orderly close syncs them.
     pub(crate) fn stop(&self, discard: bool) {
         let mut state = self.state.lock();
         state.is_stopped = true;
@@ -142,6 +197,7 @@ impl Rounds {
             state.logs.clear();
         }
         self.ready.notify_all();
+        self.has_begun.notify_all();
     }
 }
 
@@ -152,10 +208,14 @@ pub(crate) fn run(shared: &Shared) -> bool {
     if logs.is_empty() {
         return false;
     }
+    let logs = Arc::from(logs);
+    shared.rounds.begin(&logs);
     let mut permit = shared.scheduler.round(bytes);
-    let writes: Vec<_> = logs.iter().filter_map(Write::start).collect();
+    let started = logs.iter().filter_map(Write::start);
+    let writes: Vec<_> = started.inspect(|_| shared.rounds.step()).collect();
     for write in &writes {
         write.wait(Tail::await_write_out);
+        shared.rounds.step();
     }
     if let Some(last) = writes.last() {
         last.wait(Tail::sync);
@@ -171,12 +231,22 @@ pub(crate) fn run(shared: &Shared) -> bool {
         shared.flush.wait_until_taken(SYNCS_WAIT_MAX);
     }
     (permit.bytes, permit.late_bytes) = (bytes + late_bytes, late_bytes);
-    shared.rounds.state.lock().last_round = Some(Round {
+    shared.rounds.end(Round {
         bytes: permit.bytes,
         took: began.elapsed(),
         ended: Instant::now(),
     });
     true
+}
+
+/// Background task: gives ordinary syncs to the logs that wait for a stalled round, until the queue is stopped.
+pub(crate) fn watch(shared: &Shared) {
+    while let Some(stalled) = shared.rounds.wait_for_stall() {
+        let (queued, _) = shared.rounds.take();
+        for log in stalled.iter().chain(&queued) {
+            log.request_flush();
+        }
+    }
 }
 
 #[cfg(any(test, feature = "testing"))]
@@ -225,6 +295,14 @@ impl Write {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Rounds {
+        /// Asks for these logs in the same round.
+        pub(crate) fn request_together(&self, logs: &[&Arc<Log>]) {
+            self.state.lock().logs.extend(logs.iter().copied().cloned());
+            self.ready.notify_one();
+        }
+    }
 
     #[test]
     fn a_round_waits_while_acknowledged_producers_send_again_but_not_for_ever() {

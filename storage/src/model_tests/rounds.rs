@@ -1,8 +1,12 @@
 //! Rounds of direct syncs, in place of the journal and beside it.
 
+use std::sync::mpsc;
+
 use super::journal_crashes::{interrupt_everywhere, on_posix};
 use super::machine::Machine;
 use super::*;
+use crate::Background;
+use crate::testing::{DEADLINE, until};
 
 /// The bytes of a value for which a round is worthwhile, and of one for which it is not.
 const MEDIUM: usize = 1000;
@@ -46,6 +50,48 @@ fn logs_with_a_backlog_in_the_journal_join_the_rounds_one_after_the_other() {
     assert_eq!([20_000; 2].map(commits_of), [1, 1]);
     engine.use_rounds(true);
     assert_eq!([20_000; 2].map(commits_of), [1, 0]);
+}
+
+#[test]
+fn a_file_that_hangs_in_a_round_stops_no_other_log() {
+    let disk = SimDisk::new();
+    let with_threads = EngineOptions {
+        background: Background::Threads,
+        ..testing::simulated(&disk)
+    };
+    let engine = Engine::open(Path::new("/data"), with_threads).unwrap();
+    // No timer syncs these logs.
+    let hourly = crate::LogOptions {
+        durability: crate::Durability::Replicated,
+        flush_interval_ms: 3_600_000,
+        ..crate::LogOptions::default()
+    };
+    let [in_round, hanging, queued] = [0, 1, 2].map(|number| {
+        let log = engine.create_log(testing::partition(number), hourly.clone());
+        let log = log.unwrap();
+        append_to(&log, &batch(1, SMALL, 1, 1)).unwrap();
+        log.sync().unwrap();
+        append_to(&log, &batch(1, MEDIUM, 1, 1)).unwrap();
+        log
+    });
+    let is_durable = |log: &Log| log.durable_end() == log.end();
+    let (arrive, arrived) = mpsc::channel::<()>();
+    let (go_on, may_go_on) = mpsc::channel::<()>();
+    disk.before_sync(move || {
+        arrive.send(()).unwrap();
+        let _ = may_go_on.recv_timeout(2 * DEADLINE);
+    });
+    let rounds = &engine.shared.rounds;
+    rounds.request_together(&[&in_round, &hanging]);
+    arrived.recv_timeout(DEADLINE).unwrap();
+    rounds.request(&queued, 0);
+
+    until("the others", || {
+        is_durable(&in_round) && is_durable(&queued)
+    });
+    assert!(rounds.is_stalled() && !is_durable(&hanging));
+    go_on.send(()).unwrap();
+    until("the end", || is_durable(&hanging) && !rounds.is_stalled());
 }
 
 #[test]
