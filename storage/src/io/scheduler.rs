@@ -340,6 +340,7 @@ impl Drop for IoPermit<'_> {
             let is_one_write = self.measure == Measure::JournalCommit;
             state.pace.on_commit(took, is_one_write, now);
             let least = state.pace.least_latency().unwrap_or_default();
+            state.route.on_least_latency(least);
             let least_us = u64::try_from(least.as_micros()).unwrap_or(u64::MAX);
             let overlaps = state.pace.overlaps_commits(now);
             scheduler

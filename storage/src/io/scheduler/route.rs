@@ -7,9 +7,13 @@
 //! - Under a heavy load, rounds are tried. They stay for as long as they store a tenth more bytes a second than the journal did.
 //! - If the producers wait for their acknowledgements, about the same rate is enough: then the latency is the same too, and rounds leave
 //!   half of the disk to other work. Producers with a pace of their own get the same rate either way, and only wait longer for rounds.
+//! - That holds only for a distant disk. On a near one, a tie often means that the cores are the limit, and rounds need more of them.
+//!   The replicas of a partition also hide such a loss from each other, because the slowest sets the rate for all.
 //! - The loser gets another turn later, because disks and loads change.
 
 use std::time::{Duration, Instant};
+
+use super::pace::DISTANT;
 
 /// A smaller commit waits for the latency of the disk, and not for its rate.
 const LARGE_COMMIT_BYTES: u64 = 64 << 10;
@@ -35,6 +39,8 @@ struct Written {
     time: Duration,
     segment_bytes: u64,
     journal_bytes: u64,
+    /// The bytes that could be stored in the long run. Those that are written twice count half each time.
+    stored_bytes: u64,
     /// Of the segments' bytes, those that arrived during a round. Their producers did not wait for it.
     late_bytes: u64,
 }
@@ -45,18 +51,18 @@ impl Written {
             self.time /= 2;
             self.segment_bytes /= 2;
             self.journal_bytes /= 2;
+            self.stored_bytes /= 2;
             self.late_bytes /= 2;
         }
         self.time += more.time;
         self.segment_bytes += more.segment_bytes;
         self.journal_bytes += more.journal_bytes;
+        self.stored_bytes += more.stored_bytes;
         self.late_bytes += more.late_bytes;
     }
 
-    /// The bytes a second that could be stored in the long run. What the journal is ahead of the segments is only half done.
     fn rate(self) -> u128 {
-        let bytes = self.segment_bytes.midpoint(self.journal_bytes);
-        u128::from(bytes.max(self.segment_bytes)) * 1_000_000 / self.time.as_micros().max(1)
+        u128::from(self.stored_bytes) * 1_000_000 / self.time.as_micros().max(1)
     }
 }
 
@@ -72,6 +78,8 @@ enum Way {
 pub(super) struct Route {
     period_began: Instant,
     period: Written,
+    /// How far the journal is ahead of the segments. Their write-back comes in bursts, which must not pass for the journal's rate.
+    ahead_bytes: u64,
     /// The time that the large commits of this period took.
     busy: Duration,
     /// The time since large commits last kept the disk busy.
@@ -85,6 +93,7 @@ pub(super) struct Route {
     by_rounds: Written,
     /// The last winner, and the length of its term.
     term: (Way, Duration),
+    is_distant: bool,
 }
 
 impl Route {
@@ -92,6 +101,7 @@ impl Route {
         Self {
             period_began: now,
             period: Written::default(),
+            ahead_bytes: 0,
             busy: Duration::ZERO,
             calm_for: Duration::ZERO,
             heavy_for: Duration::ZERO,
@@ -100,7 +110,13 @@ impl Route {
             by_journal: Written::default(),
             by_rounds: Written::default(),
             term: (Way::Journal, Duration::ZERO),
+            is_distant: false,
         }
+    }
+
+    /// The quickest recent commit has taken this long.
+    pub(super) fn on_least_latency(&mut self, least: Duration) {
+        self.is_distant = least >= DISTANT;
     }
 
     pub(super) fn uses_rounds(&self) -> bool {
@@ -133,10 +149,7 @@ impl Route {
             return;
         }
         self.period_began = now;
-        let period = Written {
-            time,
-            ..std::mem::take(&mut self.period)
-        };
+        let period = self.end_period(time);
         let is_heavy = self.is_heavy(period);
         if is_heavy || self.way == Way::Journal {
             self.left = self.left.saturating_sub(time);
@@ -150,6 +163,22 @@ impl Route {
             self.measure_journal(period);
         }
         self.heavy_for += time;
+    }
+
+    fn end_period(&mut self, time: Duration) -> Written {
+        // Rounds write the backlog as fast as anything else. Small blocks are mostly padding, which no segment gets.
+        if self.way == Way::Rounds || self.calm_for >= MEMORY {
+            self.ahead_bytes = 0;
+        }
+        let period = std::mem::take(&mut self.period);
+        let owed_bytes = self.ahead_bytes + period.journal_bytes;
+        let rewritten_bytes = owed_bytes.min(period.segment_bytes);
+        self.ahead_bytes = owed_bytes - rewritten_bytes;
+        Written {
+            time,
+            stored_bytes: period.journal_bytes / 2 + period.segment_bytes - rewritten_bytes / 2,
+            ..period
+        }
     }
 
     /// Whether the load was heavy in the period that has just ended.
@@ -194,10 +223,14 @@ impl Route {
             self.by_rounds.add(period);
         }
         let is_in_step = self.by_rounds.late_bytes <= self.by_rounds.segment_bytes / 5;
-        let tenths = if is_in_step { 9 } else { 11 };
-        let has_lost = 10 * self.by_rounds.rate() < tenths * self.by_journal.rate();
-        if self.by_rounds.time >= TRIAL && has_lost {
-            self.left = self.next_term(Way::Journal);
+        let wins_tie = is_in_step && self.is_distant;
+        let reaches = |percent| 100 * self.by_rounds.rate() >= percent * self.by_journal.rate();
+        if self.by_rounds.time >= TRIAL && !reaches(if wins_tie { 95 } else { 110 }) {
+            // A narrow loss may be noise, and another trial costs little.
+            self.left = match wins_tie && reaches(80) {
+                true => TERM_MIN,
+                false => self.next_term(Way::Journal),
+            };
             self.term = (Way::Journal, self.left);
         } else if self.left.is_zero() {
             self.term = (Way::Rounds, self.next_term(Way::Rounds));
@@ -225,6 +258,8 @@ mod tests {
     /// Operations a second, MiB a second, and the latency in µs.
     type Volume = (u64, u64, u64);
     const CLOUD: Volume = (3000, 125, 1000);
+    /// The same, but ten times as fast.
+    const NEAR: Volume = (30_000, 1250, 100);
     const FEW_OPERATIONS: Volume = (3000, 1000, 1000);
     const SPINNING: Volume = (150, 200, 5000);
 
@@ -259,6 +294,7 @@ mod tests {
             };
             let (began, mut in_rounds, bytes) = (self.now, Duration::ZERO, (kib << 10) * logs);
             while self.now < began + seconds * SECOND {
+                self.route.on_least_latency(Duration::from_micros(latency));
                 self.route.on_segment_written(bytes);
                 if self.route.uses_rounds() {
                     let took = time(logs + 2, bytes, 3);
@@ -284,6 +320,8 @@ mod tests {
             (CLOUD, 48, 100, true),
             // Rounds are 3% slower here, and write half as much.
             (CLOUD, 48, 6, true),
+            (NEAR, 48, 6, false),
+            (NEAR, 48, 100, true),
             (CLOUD, 16, 1000, false),
             (FEW_OPERATIONS, 48, 100, false),
             (SPINNING, 48, 100, false),
@@ -307,6 +345,30 @@ mod tests {
             run.now += term;
             assert!(run.percent_in_rounds(CLOUD, (48, 100, Duration::ZERO), 4) > 75);
         }
+    }
+
+    #[test]
+    fn a_narrow_loss_of_rounds_binds_only_for_the_shortest_term() {
+        let mut run = Run::new();
+        let percent = run.percent_in_rounds(CLOUD, (40, 6, Duration::ZERO), 60);
+        assert!(percent < 10, "{percent}");
+        assert_eq!(run.route.term, (Way::Journal, TERM_MIN));
+    }
+
+    #[test]
+    fn a_burst_of_the_write_back_does_not_pass_for_the_rate_of_the_journal() {
+        let (mut run, bytes) = (Run::new(), 6 << 20);
+        while run.route.way == Way::Journal {
+            run.now += PERIOD;
+            // The journal runs ahead in the warm-up, and then it is full.
+            let to_journal = match run.route.heavy_for < WARM_UP {
+                true => bytes,
+                false => LARGE_COMMIT_BYTES,
+            };
+            run.route.on_segment_written(bytes - to_journal);
+            run.route.on_block(to_journal, PERIOD, run.now);
+        }
+        assert_eq!(run.route.by_journal.rate(), 60 << 20);
     }
 
     #[test]
