@@ -28,6 +28,7 @@ mod types;
 
 use std::sync::Arc;
 
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_protocol::api::Request;
 use highwater_protocol::error_code::ErrorCode;
 
@@ -68,6 +69,14 @@ pub use types::{
 
 /// Topics that one call asks about at the same time.
 const TOPICS_AT_ONCE: usize = 64;
+
+/// Makes calls that are about one topic each. The results keep their order, and the first error ends the other calls.
+async fn about_topics<T>(
+    calls: Vec<impl Future<Output = Result<T, AdminError>>>,
+) -> Result<Vec<T>, AdminError> {
+    let results = stream::iter(calls).buffered(TOPICS_AT_ONCE);
+    results.try_collect().await
+}
 
 /// The administrative calls of a [`Client`](crate::Client).
 ///

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{GroupState, ListedGroup, OffsetSpec, Partitio
 use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
-use super::{Admin, PartitionName, TOPICS_AT_ONCE, TopicDescription, check, only};
+use super::{Admin, PartitionName, TOPICS_AT_ONCE, TopicDescription, about_topics, check, only};
 use crate::admin::handovers;
 use crate::consumer::{COMMIT_PARTITIONS_MAX, Unstable};
 use crate::coordinators::Coordinated;
@@ -410,6 +410,13 @@ impl Admin {
         })
     }
 
+    async fn id_of_topic(&self, name: &str, uses_cache: bool) -> Result<TopicId, AdminError> {
+        match self.core().metadata.topic(name).map(|known| known.id) {
+            Some(id) if uses_cache => Ok(id),
+            _ => Ok(self.describe_topic(name).await?.topic_id),
+        }
+    }
+
     /// With `uses_cache`, a known topic is looked up only if the coordinator does not know its id.
     fn commit_part<'a>(
         &'a self,
@@ -420,14 +427,14 @@ impl Admin {
         uses_cache: bool,
     ) -> BoxFuture<'a, Result<(), AdminError>> {
         Box::pin(async move {
+            let of_topics = Vec::from_iter(offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic));
+            let mut look_ups = Vec::new();
+            for of_topic in &of_topics {
+                look_ups.push(self.id_of_topic(&of_topic[0].0.topic, uses_cache));
+            }
+            let topic_ids = about_topics(look_ups).await?;
             let mut topics: Vec<m::OffsetCommitTopic> = Vec::new();
-            for of_topic in offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
-                let topic = &of_topic[0].0.topic;
-                let cached = self.core().metadata.topic(topic).map(|known| known.id);
-                let topic_id = match cached {
-                    Some(id) if uses_cache => id,
-                    _ => self.describe_topic(topic).await?.topic_id,
-                };
+            for (of_topic, topic_id) in of_topics.into_iter().zip(topic_ids) {
                 let of_topic = of_topic.iter();
                 let partitions =
                     of_topic.map(|(at, (offset, metadata))| m::OffsetCommitPartition {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::handovers::Leaders;
 use super::lost_responses::leaves_doubt;
 use super::offsets::topic_name;
-use super::{Admin, NewTopic, PartitionName, TOPICS_AT_ONCE, TopicDescription};
+use super::{Admin, NewTopic, PartitionName, TOPICS_AT_ONCE, TopicDescription, about_topics};
 use crate::admin::handovers;
 use crate::coordinators::Coordinated;
 use crate::error::{AdminError, RequestError};
@@ -152,15 +152,19 @@ impl Admin {
                 QueueAction::Create => Vec::new(),
                 _ => self.stored_queue(&request.queue).await?.topics,
             };
+            let mut starts = Vec::new();
             for name in &request.add_topics {
                 if known.contains(name) {
                     continue;
                 }
                 known.push(name.clone());
-                let topic = self.describe_topic(name.as_str()).await?;
-                for (at, _, next) in self.locate(&topic, place).await? {
-                    request.positions.push(position(at, next));
-                }
+                starts.push(async move {
+                    let topic = self.describe_topic(name.as_str()).await?;
+                    self.locate(&topic, place).await
+                });
+            }
+            for (at, _, next) in about_topics(starts).await?.into_iter().flatten() {
+                request.positions.push(position(at, next));
             }
             // Using an existing topic needs no permission to create one.
             if let Some(dead) = &settings.dead_letters
@@ -219,9 +223,11 @@ impl Admin {
     pub fn alter_queue(&self, request: AlterQueueRequest) -> Call<'_, QueueDefinition> {
         Box::pin(async move {
             // The coordinator's error for an unknown topic would be retried until the time limit.
+            let mut look_ups = Vec::new();
             for name in &request.add_topics {
-                self.describe_topic(name.as_str()).await?;
+                look_ups.push(self.describe_topic(name.as_str()));
             }
+            about_topics(look_ups).await?;
             let (core, subject) = (self.core(), Coordinated::group(&request.queue));
             let is_repeatable = request.validate_only
                 || request.positions.is_empty()

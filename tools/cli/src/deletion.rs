@@ -1,12 +1,16 @@
 //! What `topic delete`, `group delete` and `queue delete` have in common.
 
 use clap::Args;
+use futures_util::stream::{self, StreamExt as _};
 use highwater_protocol::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
+
+/// Names that are deleted at the same time.
+const AT_ONCE: usize = 16;
 
 #[derive(Debug, Args)]
 pub(crate) struct Deletion {
@@ -36,8 +40,11 @@ impl Deletion {
     ) -> Outcome {
         let mut results = Vec::new();
         let mut failures = session.failures();
-        for name in &self.names {
-            let (what, deleted) = match delete(name).await {
+        let deletions = Vec::from_iter(self.names.iter().map(|name| delete(name)));
+        let mut outcomes = stream::iter(deletions).buffered(AT_ONCE).enumerate();
+        while let Some((number, outcome)) = outcomes.next().await {
+            let name = &self.names[number];
+            let (what, deleted) = match outcome {
                 Ok(()) if self.dry_run => ("would be deleted", false),
                 Ok(()) => ("deleted", true),
                 Err(failure) if self.if_exists && failure.code == unknown.name() => {

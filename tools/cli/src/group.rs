@@ -9,6 +9,7 @@ pub(crate) mod reset;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{AdminError, ErrorCode, GroupEngine, GroupState, PartitionName};
 use highwater_protocol::ids::PartitionId;
 
@@ -17,6 +18,9 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output;
 use crate::topic::partitions_of;
+
+/// Topics that are looked up at the same time.
+const TOPICS_AT_ONCE: usize = 32;
 
 /// Arguments of `highwater group`.
 #[derive(Debug, Args)]
@@ -132,8 +136,13 @@ impl SelectedPartitions {
     pub(crate) async fn find(&self, session: &Session) -> Result<BTreeSet<PartitionName>, Failure> {
         let admin = session.admin();
         let mut selected = BTreeSet::new();
-        for topic in &self.topics {
-            let there = admin.describe_topic(topic).await?.partitions.len();
+        let look_ups = Vec::from_iter(self.topics.iter().map(|name| admin.describe_topic(name)));
+        let described: Vec<_> = stream::iter(look_ups)
+            .buffered(TOPICS_AT_ONCE)
+            .try_collect()
+            .await?;
+        for (topic, described) in self.topics.iter().zip(described) {
+            let there = described.partitions.len();
             for partition in partitions_of(topic, there, &self.partitions)? {
                 selected.insert(PartitionName::new(topic, partition));
             }

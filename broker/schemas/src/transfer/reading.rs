@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::{join_all, try_join_all};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -11,6 +12,9 @@ use crate::rest::{Api, Entry, Failure, STATE, State, escape};
 
 /// How the name of a subject begins if it is in a context.
 const CONTEXT_PREFIX: &str = ":.";
+
+/// Requests that are in flight to Highwater's registry. Others may limit the rate, and a refusal ends the copy, so they get one.
+const AT_ONCE: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Reading {
@@ -38,9 +42,14 @@ pub(super) async fn read(api: &impl Api, earlier: &Dump) -> Result<Reading, Fail
         reading.dump = earlier.clone();
         return Ok(reading);
     }
-    let listed = reading.list_versions(api).await?;
+    let at_once = if state.revision.is_empty() {
+        1
+    } else {
+        AT_ONCE
+    };
+    let listed = reading.list_versions(api, at_once).await?;
     reading
-        .read_versions(api, &listed, &earlier.versions)
+        .read_versions(api, &listed, &earlier.versions, at_once)
         .await?;
     if state == State::default() {
         let mut subjects = BTreeSet::from([String::new()]);
@@ -103,19 +112,27 @@ impl Reading {
     }
 
     /// All versions, and whether each is soft-deleted.
-    async fn list_versions(&mut self, api: &impl Api) -> Result<BTreeMap<Key, bool>, Failure> {
+    async fn list_versions(
+        &mut self,
+        api: &impl Api,
+        at_once: usize,
+    ) -> Result<BTreeMap<Key, bool>, Failure> {
         let mut listed = BTreeMap::new();
-        for subject in api.get::<Vec<String>>("/subjects?deleted=true").await? {
-            if subject.starts_with(CONTEXT_PREFIX) {
-                self.leave(&subject, Item::Subject, unsupported("contexts"));
-                continue;
-            }
-            match versions_of(api, &subject).await {
-                Ok(versions) => listed.extend(versions),
-                Err(failure) if concerns_one_item(&failure) => {
-                    self.leave(&subject, Item::Subject, failure);
+        let mut subjects: Vec<String> = api.get("/subjects?deleted=true").await?;
+        for subject in subjects.extract_if(.., |one| one.starts_with(CONTEXT_PREFIX)) {
+            self.leave(&subject, Item::Subject, unsupported("contexts"));
+        }
+        for some in subjects.chunks(at_once) {
+            let asking = Vec::from_iter(some.iter().map(|subject| versions_of(api, subject)));
+            let responses = join_all(asking).await;
+            for (subject, response) in some.iter().zip(responses) {
+                match response {
+                    Ok(versions) => listed.extend(versions),
+                    Err(failure) if concerns_one_item(&failure) => {
+                        self.leave(subject, Item::Subject, failure);
+                    }
+                    Err(failure) => return Err(failure),
                 }
-                Err(failure) => return Err(failure),
             }
         }
         Ok(listed)
@@ -127,8 +144,20 @@ impl Reading {
         api: &impl Api,
         listed: &BTreeMap<Key, bool>,
         known: &[Entry],
+        at_once: usize,
     ) -> Result<(), Failure> {
-        let known: BTreeMap<Key, &Entry> = known.iter().map(|entry| (key(entry), entry)).collect();
+        let mut known = BTreeMap::from_iter(known.iter().map(|entry| (key(entry), entry.clone())));
+        let mut ahead = Vec::from_iter(listed.keys().cloned());
+        ahead.retain(|at| at_once > 1 && !known.contains_key(at));
+        for some in ahead.chunks(at_once) {
+            let paths = Vec::from_iter(some.iter().map(path_of));
+            let asking = Vec::from_iter(paths.iter().map(|path| api.get::<Entry>(path)));
+            // The walk asks again, and judges the failure.
+            let Ok(entries) = try_join_all(asking).await else {
+                break;
+            };
+            known.extend(some.iter().cloned().zip(entries));
+        }
         let mut steps: Vec<Step> = listed.keys().rev().cloned().map(Step::Fetch).collect();
         let mut seen = BTreeSet::<Key>::new();
         let mut finished = BTreeSet::<Key>::new();
@@ -139,8 +168,8 @@ impl Reading {
                     if subject.starts_with(CONTEXT_PREFIX) || !seen.insert(at.clone()) {
                         continue;
                     }
-                    let entry = match known.get(&at) {
-                        Some(entry) => Some(Entry::clone(entry)),
+                    let entry = match known.remove(&at) {
+                        Some(entry) => Some(entry),
                         None => self.find_version(api, &at).await?,
                     };
                     let Some(entry) = entry else { continue };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::range::{RangeError, Reset};
 use highwater_diagnosis::text::maybe_skipped;
 use highwater_protocol::ids::PartitionId;
@@ -10,7 +11,7 @@ use highwater_protocol::messages::OffsetSpec;
 use highwater_protocol::views::ResetOffset;
 use serde_json::{Value, json};
 
-use super::{SelectedPartitions, has_members, is_unknown};
+use super::{SelectedPartitions, TOPICS_AT_ONCE, has_members, is_unknown};
 use crate::connect::{Session, confirm};
 use crate::consume::Place;
 use crate::exit::{Exit, Failure, Outcome};
@@ -112,18 +113,23 @@ async fn check_members(args: &ResetArgs, session: &Session) -> Result<(), Failur
 }
 
 async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Reset>, Failure> {
-    let admin = session.admin();
+    let admin = &session.admin();
     let selected: Vec<_> = args.selected.find(session).await?.into_iter().collect();
     let committed = admin.group_offsets(&args.name).await?;
-    let mut moves = Vec::with_capacity(selected.len());
-    for of_topic in selected.chunk_by(|a, b| a.topic == b.topic) {
+    let topics = selected.chunk_by(|a, b| a.topic == b.topic);
+    let look_ups = Vec::from_iter(topics.map(|of_topic| async move {
         let topic = &of_topic[0].topic;
         let partitions: Vec<PartitionId> = of_topic.iter().map(|at| at.partition).collect();
-        let bounds = partition_bounds(&admin, topic, &partitions).await?;
+        let bounds = partition_bounds(admin, topic, &partitions).await?;
         let at_time = match args.to {
-            Place::Time(time) => offsets(&admin, topic, &partitions, OffsetSpec::At(time)).await?,
+            Place::Time(time) => offsets(admin, topic, &partitions, OffsetSpec::At(time)).await?,
             _ => BTreeMap::new(),
         };
+        Ok::<_, Failure>((of_topic, bounds, at_time))
+    }));
+    let mut found = stream::iter(look_ups).buffered(TOPICS_AT_ONCE);
+    let mut moves = Vec::with_capacity(selected.len());
+    while let Some((of_topic, bounds, at_time)) = found.try_next().await? {
         for partition in of_topic {
             let Some(bounds) = bounds.get(&partition.partition) else {
                 continue;

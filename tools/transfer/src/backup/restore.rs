@@ -189,6 +189,13 @@ pub(super) async fn run(
     Ok(Exit::ok_or_findings(warnings.is_empty()))
 }
 
+/// Takes a step for several topics at a time, so that their changes share the controller's commits. The results keep the order.
+async fn for_all<T>(
+    steps: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
+) -> Result<Vec<T>, Failure> {
+    stream::iter(steps).buffered(AT_ONCE).try_collect().await
+}
+
 impl<'a> Restore<'a> {
     fn select(&self) -> Result<Vec<Target<'a>>, Failure> {
         let (topics, wanted) = (&self.archive.manifest.topics, &self.args.topics);
@@ -447,19 +454,16 @@ impl<'a> Restore<'a> {
         offsets: &[(String, groups::Offsets)],
         warnings: &mut Vec<String>,
     ) -> Result<(), Failure> {
-        let mut topics = Vec::new();
-        for target in targets {
-            topics.push(self.prepare(target).await?);
-            warnings.extend(self.restore_retention(target).await?);
-        }
+        let topics = for_all(targets.iter().map(|target| self.prepare(target))).await?;
+        let retentions = targets.iter().map(|target| self.restore_retention(target));
+        warnings.extend(for_all(retentions).await?.into_iter().flatten());
         // Before the records: consumers that join from now on find their offsets, and wait there.
         groups::commit(&self.admin, offsets, self.retry_timeout).await?;
         let restored = self.write_queues(targets, &topics).await;
         warnings.extend(restored.map_err(|failure| failure.hint(WITHOUT_QUEUES))?);
-        let mut destinations = Vec::new();
-        for (target, topic) in targets.iter().zip(topics) {
-            destinations.push(self.destination(target, topic).await?);
-        }
+        let pairs = targets.iter().zip(topics);
+        let destinations =
+            for_all(pairs.map(|(target, topic)| self.destination(target, topic))).await?;
 
         let progress = Progress::bytes(Some(targets.iter().map(|one| one.entry.bytes()).sum()));
         progress.say("restoring");
@@ -474,12 +478,16 @@ impl<'a> Restore<'a> {
         let refills = stream::iter(refills).buffer_unordered(AT_ONCE);
         refills.try_collect::<()>().await?;
 
-        for to in &destinations {
-            // Settings are changed by name, and hours may have passed.
-            self.check_locked(&to.topic, to.restore_id).await?;
-            let unlock = || admin.alter_configs(&to.topic.name, [(RESTORE_ID, None::<&str>)]);
-            patiently(self.retry_timeout, unlock).await?;
-        }
+        for_all(destinations.iter().map(|to| self.unlock(to))).await?;
+        Ok(())
+    }
+
+    async fn unlock(&self, to: &Destination) -> Result<(), Failure> {
+        // Settings are changed by name, and hours may have passed.
+        self.check_locked(&to.topic, to.restore_id).await?;
+        let (admin, name) = (&self.admin, &to.topic.name);
+        let unlock = || admin.alter_configs(name, [(RESTORE_ID, None::<&str>)]);
+        patiently(self.retry_timeout, unlock).await?;
         Ok(())
     }
 
