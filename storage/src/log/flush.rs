@@ -377,8 +377,12 @@ impl Log {
             self.write_back_now();
         }
         let mut sync = self.lock_sync();
-        if let Err(error) = self.seal_locked(&mut sync) {
-            tracing::warn!(log = %self.dir.display(), %error, "cannot seal; the next roll tries again");
+        match self.seal_locked(&mut sync) {
+            // A log that is deleted or has failed has no next roll, and a failure has its own line.
+            Ok(()) | Err(StorageError::Offline(_)) => {}
+            Err(error) => {
+                tracing::warn!(log = %self.dir.display(), %error, "cannot seal; the next roll tries again");
+            }
         }
     }
 
