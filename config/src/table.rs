@@ -467,7 +467,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "storage.checkpoint.interval" => Broker storage.checkpoint_interval, Harmless, time(100, HOUR), "5s",
         aliases ["log.flush.offset.checkpoint.interval.ms"];
-    "Interval at which the synced end of every partition is written to a checkpoint. After a crash only records after the checkpoint are verified."
+    "Interval at which the synced end of every partition is written to a checkpoint. A start after a crash verifies the records after it. After a loss of power, it may also read the whole last segment of a busy partition, to rebuild its index."
 
     "storage.retention.check.interval" => Broker storage.retention_check_interval, Harmless, time(100, DAY), "1m",
         aliases ["log.retention.check.interval.ms"];
