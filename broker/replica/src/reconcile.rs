@@ -58,11 +58,12 @@ use crate::topic_settings::{InForce, Settings};
 const MISSING: &str = "its directory is missing, or has no valid partition.toml; put it back and restart the broker, or delete the \
     topic. An empty file will do as partition.toml";
 /// The same if the store has records, which a deletion of the topic would destroy.
-const MISSING_TIERED: &str = "its directory is missing, or has no valid partition.toml; put it back and restart the broker, or continue with the stored records: \
-    `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted topic \
+const MISSING_TIERED: &str = "its directory is missing, or has no valid partition.toml; put it back and restart the broker, or continue \
+    with the stored records: `highwater partition elect TOPIC/N --unclean --accept-data-loss`, or for a compacted topic \
     `highwater tier recover --topic TOPIC --as NEW`";
 /// The same if the partition has other replicas.
-const MISSING_WITH_OTHERS: &str = "its directory is missing, or has no valid partition.toml; it is copied again by itself as soon as another replica leads";
+const MISSING_WITH_OTHERS: &str = "its directory is missing, or has no valid partition.toml; it is copied again by itself as soon \
+    as another replica leads";
 
 /// Reads the clock. Changing thousands of roles takes seconds, so a single time for all of them would be
 /// stale.
