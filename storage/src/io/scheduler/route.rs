@@ -38,6 +38,7 @@ const TERM_MAX: Duration = Duration::from_secs(32);
 struct Written {
     time: Duration,
     segment_bytes: u64,
+    /// Only of one period. Sums leave it out.
     journal_bytes: u64,
     /// The bytes that could be stored in the long run. Those that are written twice count half each time.
     stored_bytes: u64,
@@ -50,13 +51,11 @@ impl Written {
         if self.time > MEMORY {
             self.time /= 2;
             self.segment_bytes /= 2;
-            self.journal_bytes /= 2;
             self.stored_bytes /= 2;
             self.late_bytes /= 2;
         }
         self.time += more.time;
         self.segment_bytes += more.segment_bytes;
-        self.journal_bytes += more.journal_bytes;
         self.stored_bytes += more.stored_bytes;
         self.late_bytes += more.late_bytes;
     }
